@@ -13,7 +13,8 @@ from pathlib import Path
 from benchmarks.histogram import Histogram, quantile
 
 QUANTILES = (0.5, 0.9, 0.99)
-ROWS, BAR = 10, 24
+ROWS = 10
+BAR = 24
 # An election's histogram, seconds.
 _ELECTION_BOUNDS_S = (*(i / 10 for i in range(1, 31)), math.inf)
 
@@ -103,7 +104,8 @@ def write(path: Path, text: str) -> None:
 
 
 def _cluster(measured: Measured) -> list[str]:
-    name, settings = measured.cluster.capitalize(), measured.settings
+    name = measured.cluster.capitalize()
+    settings = measured.settings
     quantiles = [f"p{100 * q:g}" for q in QUANTILES]
     return [
         f"## {name} cluster: replication latency, ms",
@@ -131,7 +133,8 @@ def _row(cells: Sequence[str]) -> str:
 
 
 def _replication(setting: Setting) -> list[str]:
-    nodes, clients = setting.nodes_s, setting.clients_s
+    nodes = setting.nodes_s
+    clients = setting.clients_s
     return [
         _row(
             [f"{setting.round_trip_ms:g} ms", "nodes", str(nodes.count), _ms(nodes.mean)]
@@ -204,7 +207,8 @@ def bars(histograms: Mapping[str, Histogram]) -> list[str]:
 
 def _bucket(histogram: Histogram, q: float) -> int:
     """Return the index of the bucket that holds the quantile."""
-    wanted, below = max(1, math.ceil(q * histogram.count)), 0
+    wanted = max(1, math.ceil(q * histogram.count))
+    below = 0
     for i, count in enumerate(histogram.counts):
         below += count
         if below >= wanted:

@@ -61,7 +61,8 @@ def main() -> None:
     parser.add_argument("--repeats", type=int, default=7)
     options = parser.parse_args()
     with tempfile.TemporaryDirectory() as name:
-        folder, lines = Path(name) / "columns", Path(name) / "history.jsonl"
+        folder = Path(name) / "columns"
+        lines = Path(name) / "history.jsonl"
         ops = recorded(options.records)
         write_columns(folder, ops)
         write_ops(lines, ops)

@@ -24,7 +24,8 @@ from crosswind.harness.scripted import App
 from tests.systems.compose.images import stand_in
 
 FRESH_CLUSTERS = 4
-FRESH_CLUSTER_S, TRIAL_S = 4.0, 0.3
+FRESH_CLUSTER_S = 4.0
+TRIAL_S = 0.3
 
 
 class Shop:
@@ -45,7 +46,8 @@ def trials_s(faults: str, only: str) -> list[float]:
     took_s: list[float] = []
 
     def order(app: App, key: str) -> None:
-        began_s, api = time.monotonic(), http.client.HTTPConnection(app.address("api"), timeout=5)
+        began_s = time.monotonic()
+        api = http.client.HTTPConnection(app.address("api"), timeout=5)
         try:
             api.request("POST", f"/orders/{key}")
             api.getresponse()
@@ -61,7 +63,8 @@ def trials_s(faults: str, only: str) -> list[float]:
 
 def show(what: str, seconds: list[float], target_s: float | None = None) -> bool:
     """Print one line, and return whether the median meets the target."""
-    median_s, target = statistics.median(seconds), f"  (target: {target_s:g} s)" if target_s else ""
+    median_s = statistics.median(seconds)
+    target = f"  (target: {target_s:g} s)" if target_s else ""
     print(f"{what:<44} {median_s:5.2f} s, worst {max(seconds):5.2f} s  (n = {len(seconds)}){target}")
     return target_s is None or median_s <= target_s
 

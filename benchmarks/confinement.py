@@ -26,20 +26,25 @@ from crosswind.harness.explore.judgement.api import explore_cases
 SHOP = Path(__file__).resolve().parents[1] / "examples" / "shop" / "app.toml"
 # The other faults wait for timeouts, which would hide the cost.
 FAULTS = "lose-request,lose-reply,crash"
-ROUNDS, MOST_COST = 3, 0.1
+ROUNDS = 3
+MOST_COST = 0.1
 
 
 def trials_per_s(*, is_confined: bool) -> float:
-    file, began_s = read(SHOP), time.monotonic()
+    file = read(SHOP)
+    began_s = time.monotonic()
     with closing(Confinement(file, [], is_recorded=False)) as confinement, redirect_stdout(io.StringIO()):
         used = confinement if is_confined else None
         shell = Shell(file, used)
-        pay, rules = shell.action("pay"), replace(file.rules, prepare=shell.prepare)
-        system, cases = roles.system(file, "", used), [Case((pay,)), Case((pay, pay))]
+        pay = shell.action("pay")
+        rules = replace(file.rules, prepare=shell.prepare)
+        system = roles.system(file, "", used)
+        cases = [Case((pay,)), Case((pay, pay))]
         result = explore_cases(
             system, cases, rules, FAULTS, title="shop", command=str, seed=1, watch=confinement.watch
         )
-    trials, took_s = sum(it.trials for it in result.cases), time.monotonic() - began_s
+    trials = sum(it.trials for it in result.cases)
+    took_s = time.monotonic() - began_s
     print(f"{'confined' if is_confined else 'plain':8}  {trials} trials in {took_s:.1f} s", flush=True)
     return trials / took_s
 

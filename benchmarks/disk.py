@@ -56,7 +56,8 @@ def rate(folder: Path, work: Callable[[int, int], None]) -> float:
     try:
         os.write(file, bytes(100 * 4096))
         os.fsync(file)
-        began, count = time.perf_counter(), 0
+        began = time.perf_counter()
+        count = 0
         while (now := time.perf_counter()) < began + SECONDS:
             work(file, count)
             count += 1
@@ -72,7 +73,8 @@ def figures(rates: list[float]) -> str:
 
 def main() -> None:
     with tempfile.TemporaryDirectory(dir=next(iter(sys.argv[1:]), None)) as scratch:
-        real, ours = Path(scratch, "real"), Path(scratch, "ours")
+        real = Path(scratch, "real")
+        ours = Path(scratch, "ours")
         real.mkdir()
         ours.mkdir()
         print(f"{REPEATS} repeats of {SECONDS:g} s; load average {os.getloadavg()[0]:.1f}\n")

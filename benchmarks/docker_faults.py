@@ -48,7 +48,8 @@ async def measure(*verbs: tuple[str, Verb], repeats: int = REPEATS) -> float:
             await verb()
             took_ms[name].append(1e3 * (time.monotonic() - began_s))
     for name, samples_ms in took_ms.items():
-        middle_ms, worst_ms = statistics.median(samples_ms), max(samples_ms)
+        middle_ms = statistics.median(samples_ms)
+        worst_ms = max(samples_ms)
         print(f"{name:<52} {middle_ms:>7.0f} ms, worst {worst_ms:>6.0f} ms  (n = {repeats})", flush=True)
     return statistics.median(next(iter(took_ms.values())))
 
@@ -59,7 +60,8 @@ async def faults(cluster: DockerCluster) -> float:
     leader = await cluster.leader()
     follower = next(node for node in cluster.nodes if node != leader)
     links = [(a, b) for a in cluster.nodes for b in cluster.nodes if a != b]
-    ours, engines = up.firewall, ThroughTheEngine(up.engine, compose.homes(up.slot.number), up.container)
+    ours = up.firewall
+    engines = ThroughTheEngine(up.engine, compose.homes(up.slot.number), up.container)
     engines._conditions = ours._conditions
     cut_ms = await measure(
         ("partition, rules only", lambda: ours.cut(links)), ("mend, rules only", lambda: ours.mend(links))

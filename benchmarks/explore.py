@@ -24,7 +24,8 @@ from redis.retry import Retry
 import crosswind
 from crosswind.harness.scripted import App
 
-TARGET_S, TARGET_RATIO = 0.2, 1.5
+TARGET_S = 0.2
+TARGET_RATIO = 1.5
 WRITES = 30
 
 
@@ -60,7 +61,8 @@ def search_s(*, has_bug: bool) -> float:
                 (db.incr if has_bug else db.set)(it, 1)
             assert db.mget(keys) == [b"1"] * WRITES
 
-    began_s, failures = time.monotonic(), 0
+    began_s = time.monotonic()
+    failures = 0
     with contextlib.redirect_stdout(io.StringIO()):
         try:
             crosswind.explore(Store, write, "lose-reply", repeats=WRITES)
@@ -78,7 +80,8 @@ def main() -> int:
             costs = costs_s(fault)
             medians.append(statistics.median(costs))
             print(f"{fault:12} {len(costs)} runs: median {medians[-1]:.3f} s, most {max(costs):.3f} s")
-        broken_s, twin_s = search_s(has_bug=True), search_s(has_bug=False)
+        broken_s = search_s(has_bug=True)
+        twin_s = search_s(has_bug=False)
     print(
         f"{WRITES} equal failures: {broken_s:.1f} s; their twin: {twin_s:.1f} s; ratio {broken_s / twin_s:.2f}"
     )

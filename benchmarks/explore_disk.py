@@ -38,7 +38,8 @@ def measure(journal: str, faults: str) -> dict[str, float]:
         "sqlite3 -bail db", setup=["sqlite3", "db", f"pragma journal_mode={journal}; {TABLES}"]
     )
     explore = crosswind.explore
-    began_s, began_cpu_s = time.monotonic(), sum(os.times()[:4])
+    began_s = time.monotonic()
+    began_cpu_s = sum(os.times()[:4])
     with contextlib.redirect_stdout(io.StringIO()):
         result = explore(sqlite, lambda app, key: app.run(UPDATE), faults, check=check, repeats=50, seed=1)
     assert result.complete

@@ -28,7 +28,9 @@ CROSS_CLOUD_MS = 25.0
 CALM_S = 0.8
 TIMEOUT_S = 5.0
 # Samples in one measurement.
-TIMERS, SYNCS, TRIPS = 10, 4, 4
+TIMERS = 10
+SYNCS = 4
+TRIPS = 4
 # Makes a frame of about 300 bytes.
 RECORD = Append(LogEntry(1, 1, EntryKind.COMMAND, b"x" * 180))
 

@@ -60,7 +60,8 @@ class Histogram:
         finite bound where it lies above. Raises ValueError where nothing was observed."""
         if not self.count:
             raise ValueError("no observations, no quantiles")
-        wanted, below = q * self.count, 0
+        wanted = q * self.count
+        below = 0
         for i, count in enumerate(self.counts[:-1]):
             if count and below + count >= wanted:
                 low = self.bounds[i - 1] if i else 0.0
@@ -73,5 +74,6 @@ def quantile(samples: Sequence[float], q: float) -> float:
     """Return the quantile of samples, interpolated between the two nearest."""
     ordered = sorted(samples)
     at = q * (len(ordered) - 1)
-    low, high = ordered[math.floor(at)], ordered[math.ceil(at)]
+    low = ordered[math.floor(at)]
+    high = ordered[math.ceil(at)]
     return low + (high - low) * (at - math.floor(at))

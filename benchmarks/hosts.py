@@ -20,8 +20,12 @@ from crosswind.clusters.user.backends.hosts import HostsCluster
 from crosswind.harness import on_hosts
 from crosswind.system.program import Program
 
-STARTS, TURNS, REQUESTS, CONNECTIONS = 5, 21, 20_000, 32
-READY_WITHIN_S, LEAST_SHARE = 1.0, 0.9
+STARTS = 5
+TURNS = 21
+REQUESTS = 20_000
+CONNECTIONS = 32
+READY_WITHIN_S = 1.0
+LEAST_SHARE = 0.9
 DIRECT = "direct, on loopback"
 
 

@@ -32,9 +32,13 @@ from crosswind.system.orchestrator.rpc import CHANNEL_OPTIONS, SERVER_OPTIONS  #
 CUTS_S = (0.1, 0.3, 0.6, 0.8, 1.0, 3.0)
 REPEATS = int(sys.argv[1]) if sys.argv[1:] and sys.argv[1].isdigit() else 15
 INTERVAL_S = 0.15
-A, B = "cp-aws-1", "cp-gcp-1"
-NAMESPACE, OURS, THEIRS = "crosswind-bench", "cwbench0", "cwbench1"
-OUR_IP, THEIR_IP = "10.77.99.1", "10.77.99.2"
+A = "cp-aws-1"
+B = "cp-gcp-1"
+NAMESPACE = "crosswind-bench"
+OURS = "cwbench0"
+THEIRS = "cwbench1"
+OUR_IP = "10.77.99.1"
+THEIR_IP = "10.77.99.2"
 NOBODY = "02:00:00:00:00:99"
 
 Cut = Callable[[bool], Awaitable[None]]

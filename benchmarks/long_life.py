@@ -84,8 +84,10 @@ class Feed:
         """Flush until the replica has nothing left to do."""
         self.replica.flush(1000)
         while self._mark or self._saved:
-            mark, self._mark = self._mark, 0
-            saved, self._saved = self._saved, None
+            mark = self._mark
+            self._mark = 0
+            saved = self._saved
+            self._saved = None
             if mark:
                 self.replica.on_durable(1000, mark)
             if saved:

@@ -109,12 +109,15 @@ def explored(system: Any, scenario: Scenario, said: str = "") -> tuple[int, floa
 
 def stressed(case: Case, for_s: float) -> str:
     """Return what stress finds in this time."""
-    common, first = importlib.import_module("common"), "no failure"
+    common = importlib.import_module("common")
+    first = "no failure"
     with plain_app() as app:
         with common.connect(app.address("db")) as db:
             db.execute(common.TABLES)
         case.start(app)
-        began_s, runs, failed = time.monotonic(), 0, 0
+        began_s = time.monotonic()
+        runs = 0
+        failed = 0
         for has_failed in failures(app, case.broken[1], case.said, for_s):
             runs += 1
             if has_failed and not failed:

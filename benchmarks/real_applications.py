@@ -73,7 +73,9 @@ def explore(crosswind: Path, folder: Path, log: Path, flags: argparse.Namespace)
         "bash",
         "e2e.sh",
     ]
-    began_s, races, report = time.monotonic(), dict[str, float](), None
+    began_s = time.monotonic()
+    races = dict[str, float]()
+    report = None
     with (
         log.open("w", buffering=1) as lines,
         subprocess.Popen(
@@ -140,7 +142,8 @@ def main() -> int:
     parser.add_argument("--side", choices=["old", "new"], help="run only this one")
     parser.add_argument("--time-limit", default="3m")
     parser.add_argument("--case", action="append", default=[], help="explore only this request or race")
-    flags, is_met = parser.parse_args(), True
+    flags = parser.parse_args()
+    is_met = True
     for name in (
         it for it in flags.applications if not ((Path(it) if "/" in it else RECIPES / it) / "e2e.sh").exists()
     ):

@@ -39,7 +39,8 @@ from crosswind.reports.stored.record import LATEST, RecordError
 ROOT = Path(__file__).parents[1]
 BUILD = ROOT / "build" / "recall"
 BASELINE = "48d5406"
-BREADTH_VERSION, BREADTH_TIME = "etcd-3.4.23", "3m"
+BREADTH_VERSION = "etcd-3.4.23"
+BREADTH_TIME = "3m"
 # Tune the hunt with seeds below 100, so that these stay a test.
 SEEDS = (101, 102, 103)
 _INTERRUPTED = threading.Event()
@@ -73,7 +74,8 @@ def alarms_of(outcomes: Sequence[Outcome], directory: Path) -> list[Alarm]:
     for outcome in outcomes:
         if outcome.failure is None:
             continue
-        dropped, first = has_dropped(directory / outcome.directory), alarms.get(outcome.attempt.of)
+        dropped = has_dropped(directory / outcome.directory)
+        first = alarms.get(outcome.attempt.of)
         is_same = first and (first.failure.name.symptom, first.dropped) == (
             outcome.failure.name.symptom,
             dropped,
@@ -89,7 +91,8 @@ def search(part: str, side: str, seed: int, env: Mapping[str, str], folder: Path
     """Hunt in a folder that keeps the runs. The hunt of a version ends when all its bugs are found."""
     shutil.rmtree(folder, ignore_errors=True)
     folder.mkdir(parents=True)
-    directory, bugs = folder / HUNTS / LATEST, [bug for bug in BUGS if bug.version == part]
+    directory = folder / HUNTS / LATEST
+    bugs = [bug for bug in BUGS if bug.version == part]
 
     def outcomes() -> list[Outcome]:
         with contextlib.suppress(RecordError):
@@ -124,7 +127,8 @@ def hunt_until(
     flags: Sequence[str], env: Mapping[str, str], folder: Path, is_over: Callable[[], bool]
 ) -> tuple[int | None, float]:
     """Run a hunt until it ends, or interrupt it. Return its exit code if it ended, and the mean load average."""
-    loads, command = [os.getloadavg()[0]], [sys.executable, "-m", "crosswind.harness.cli", "hunt", *flags]
+    loads = [os.getloadavg()[0]]
+    command = [sys.executable, "-m", "crosswind.harness.cli", "hunt", *flags]
     with (
         (folder / "output.log").open("ab") as log,
         subprocess.Popen(command, cwd=folder, env=env, stdout=log, stderr=log) as process,
@@ -166,7 +170,8 @@ def main() -> int:
     options = parser.parse_args()
     if not {*options.parts} <= {*parts} or options.jobs < 1:
         parser.error(f"expected --jobs of at least 1, and parts among: {' '.join(parts)}")
-    installing, seeds = threading.Lock(), options.seed or SEEDS
+    installing = threading.Lock()
+    seeds = options.seed or SEEDS
 
     def measure(job: tuple[int, str, str]) -> bool:
         seed, part, side = job

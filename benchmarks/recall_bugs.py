@@ -151,7 +151,8 @@ class InstallError(Exception):
 def install(version: str, cache: Path) -> dict[str, str]:
     """Install a version unless the cache or the PATH has it. Return the environment that selects it."""
     name, number = version.split("-")
-    folder, source = cache / version, VERSIONS[version][1]
+    folder = cache / version
+    source = VERSIONS[version][1]
     if source == "pypi":
         if not (folder / name).is_dir():
             _run(

@@ -60,7 +60,8 @@ def main() -> None:
         ("runs", [float(shrunk.tries) for shrunk in every]),
         ("CPU s", [shrunk.took_s for shrunk in every]),
     ):
-        median, high = statistics.median(values), percentile_95(values)
+        median = statistics.median(values)
+        high = percentile_95(values)
         most = f"most {max(values):.3g} (n = {len(values)})"
         print(f"{what:<12} median {median:.3g}, 95th percentile {high:.3g}, {most}")
 

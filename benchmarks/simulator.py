@@ -40,14 +40,16 @@ class Round:
 
 def plain_loop_s() -> float:
     """Return the CPU time of two million additions."""
-    began_s, total = time.process_time(), 0
+    began_s = time.process_time()
+    total = 0
     for number in range(LOOPS):
         total += number
     return time.process_time() - began_s
 
 
 def once(campaign: Campaign, seeds: Sequence[int]) -> Round:
-    before_s, began_s = plain_loop_s(), time.process_time()
+    before_s = plain_loop_s()
+    began_s = time.process_time()
     probes = probe_all(campaign, seeds)
     cpu_s = time.process_time() - began_s
     return Round(

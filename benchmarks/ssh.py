@@ -21,7 +21,8 @@ from crosswind.clusters.user.backends.machines import SshCluster
 from crosswind.system.program import Program
 from tests.systems.ssh.bed import Bed, refusal
 
-STARTS, READY_WITHIN_S = 9, 3.0
+STARTS = 9
+READY_WITHIN_S = 3.0
 
 
 class Idle:

@@ -16,9 +16,13 @@ import redis
 import crosswind
 from crosswind.harness.explore.state import Store, Stores, stores_of
 
-READS, TRIALS, LIMIT_S = 5, 10, 0.5
+READS = 5
+TRIALS = 10
+LIMIT_S = 0.5
 # For a request that changes 10,000 rows, and for all rows of MySQL together.
-BULK, BULK_LIMIT_S, LIMIT_MB = "10,000 changed rows", 5.0, 150
+BULK = "10,000 changed rows"
+BULK_LIMIT_S = 5.0
+LIMIT_MB = 150
 _TABLES = """
     create table orders (id int primary key, note varchar(80));
     create table items (id int primary key, owner int, foreign key (owner) references orders (id) on delete cascade);
@@ -80,7 +84,8 @@ def trial(stores: Stores, change: Callable[[], object], count: int) -> float:
 def main() -> bool:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--rows", type=int, default=100_000, help="in each of three tables; at least 10,000")
-    rows, has_missed = parser.parse_args().rows, False
+    rows = parser.parse_args().rows
+    has_missed = False
     print(f"The median of {TRIALS} trials of {READS} reads and a reset, beside {rows:,} rows in each table:")
     with crosswind.start(
         postgres=crosswind.Postgres(), mysql=crosswind.MySQL(), redis=crosswind.Redis()

@@ -37,8 +37,10 @@ class PlainApp:
     """
 
     def __init__(self, directory: Path, stack: contextlib.ExitStack) -> None:
-        self.directory, self._stack = directory, stack
-        self.spread_s, self._draws = 0.0, Random(0)
+        self.directory = directory
+        self._stack = stack
+        self.spread_s = 0.0
+        self._draws = Random(0)
         self._addresses: dict[str, Address] = {}
 
     def address(self, role: str, *, direct: bool = True) -> Address:

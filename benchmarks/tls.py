@@ -19,7 +19,8 @@ from crosswind.clusters.orchestrator.local import LocalCluster
 from crosswind.system.orchestrator import certificates
 from crosswind.system.orchestrator.client import Append
 
-WARM_UP, APPENDS = 50, 400
+WARM_UP = 50
+APPENDS = 400
 
 
 async def main(directory: Path) -> None:

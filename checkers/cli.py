@@ -399,7 +399,8 @@ def _began(call: Call) -> int:
 
 def _call_in_words(call: Call) -> str:
     """Return a line such as "#12 to #15  process 3  read: ok 4"."""
-    invoke, completion = call.invoke, call.completion
+    invoke = call.invoke
+    completion = call.completion
     until = f"#{completion.index}" if completion is not None and completion.type != "info" else "…"
     value = "" if invoke.value is None else f" {json.dumps(invoke.value, default=str, ensure_ascii=False)}"
     words = f"#{invoke.index} to {until}  process {invoke.process}  {invoke.f}{value}: {call.type}"

@@ -272,8 +272,10 @@ def _windows(ops: list[Op]) -> list[FaultWindow]:
 
 
 def _window(step: int, seen: dict[tuple[str, bool], Op]) -> FaultWindow:
-    inject, injected = seen["inject", False], seen.get(("inject", True))
-    heal, healed = seen.get(("heal", False)), seen.get(("heal", True))
+    inject = seen["inject", False]
+    injected = seen.get(("inject", True))
+    heal = seen.get(("heal", False))
+    healed = seen.get(("heal", True))
     # The proof of the heal comes first: some faults can only be proven at their end.
     words = [op for op in (injected, healed) if op is not None]
     hit, freed = (tuple(op.value.get("nodes") or ()) if op is not None else () for op in (injected, healed))

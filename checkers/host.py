@@ -25,7 +25,8 @@ def lag_within(lag: Sequence[tuple[int, int]], start_ns: int, end_ns: int) -> in
     happened at `time_ns`.
     Overlapping delays are counted once.
     """
-    waited_ns, counted_ns = 0, start_ns
+    waited_ns = 0
+    counted_ns = start_ns
     for due_ns, over_ns in sorted((at - late, at) for at, late in lag):
         until_ns = min(over_ns, end_ns)
         waited_ns += max(0, until_ns - max(due_ns, counted_ns))

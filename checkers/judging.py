@@ -384,13 +384,15 @@ _SILENT = frozenset({"write", "put", "append", "add", "remove", "enqueue", "push
 
 
 def _linear(model: Model, history: History, request: Request) -> Verdict:
-    keyed, initial = request.options.get("keyed"), request.options.get("initial")
+    keyed = request.options.get("keyed")
+    initial = request.options.get("initial")
     if model.name == "fenced-mutex":
         history = without_reentry(history)
     if initial is not None:
         keyed = is_keyed(model, history.paired, keyed)
         if model.name in BEGINNINGS:
-            history, initial = begun(model.name, history, initial, keyed=keyed), None
+            history = begun(model.name, history, initial, keyed=keyed)
+            initial = None
         elif keyed:
             expect_keys(initial, keys_of(history))
     verdict = linearizable(
@@ -411,7 +413,8 @@ def _of_objects(model: Model) -> Judge:
     commands = frozenset({*_SILENT, "cas", "contains", "fetch-add"})
 
     def observes(history: History, call: Call) -> bool:
-        f, done = call.invoke.f, call.completion
+        f = call.invoke.f
+        done = call.completion
         if done is None or call.type == "info":
             return False
         if call.type == "fail":
@@ -474,7 +477,8 @@ def _phantom(history: History, request: Request) -> Verdict:
 
 def _classic(classic: Classic, history: History, request: Request) -> Verdict:
     options = dict(request.options)
-    keyed, initial = options.pop("keyed", None), options.pop("initial", None)
+    keyed = options.pop("keyed", None)
+    initial = options.pop("initial", None)
     if classic.functions:
         expect_known(history, classic.functions, classic.name)
     if keyed is None:

@@ -37,7 +37,8 @@ class Relays:
     """
 
     def __init__(self, ends: Mapping[str, End], ports: Ports, taps: Taps | None) -> None:
-        self._ends, self._taps = ends, taps
+        self._ends = ends
+        self._taps = taps
         self._callers = {end.addresses[0]: name for name, end in ends.items()}
         self._connections: set[Connection] = set()
         self.direct = {
@@ -55,7 +56,8 @@ class Relays:
 
     def _open_direct(self, node: str, port: int) -> str:
         namespaces.join(self._ends[CLIENTS].namespace)
-        listener, server = listen(("127.0.0.1", 0)), (self._ends[node].addresses[0], port)
+        listener = listen(("127.0.0.1", 0))
+        server = (self._ends[node].addresses[0], port)
         asyncio.get_running_loop().add_reader(listener, self._accept, listener, node, server)
         return f"127.0.0.1:{listener.getsockname()[1]}"
 

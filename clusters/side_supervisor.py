@@ -38,11 +38,13 @@ from crosswind.clusters.proxies.tunnel import Event, Tunnel
 from crosswind.clusters.relays import RELAY_PORTS
 from crosswind.clusters.supervisor import Supervisor
 
-RELAY_PORT, _HTTPS_PORT = RELAY_PORTS[0], 443
+RELAY_PORT = RELAY_PORTS[0]
+_HTTPS_PORT = 443
 # From linux/netfilter_ipv4.h.
 _SO_ORIGINAL_DST = 80
 # A program has finished its start when so many looks in a row find it waiting.
-_IDLE_LOOKS, _IDLE_PAUSE_S = 6, 0.015
+_IDLE_LOOKS = 6
+_IDLE_PAUSE_S = 0.015
 
 
 class SideSupervisor(Supervisor):
@@ -70,7 +72,9 @@ class SideSupervisor(Supervisor):
         certificate: that of the stubs, if any. tells_refusals: if not, a refused call counts as a stranger
         links:   keyword arguments for Routes
         """
-        self._loop, self._holders, self._nodes = asyncio.get_running_loop(), holders, nodes
+        self._loop = asyncio.get_running_loop()
+        self._holders = holders
+        self._nodes = nodes
         self._own = os.open("/proc/self/ns/net", os.O_RDONLY)
         self._owners = {address: name for name, it in holders.items() for address in it["addresses"]}
         taps = self._open_taps(self._crash, links["seed"], naming=True)
@@ -144,7 +148,8 @@ class SideSupervisor(Supervisor):
             near = socket.create_connection(self._loopback.getsockname())
             self._unwrapping.add(task := self._loop.create_task(self._unwrap(caller, near, source, node)))
             task.add_done_callback(self._unwrapping.discard)
-            caller, port = self._loopback.accept()[0], ports[0]
+            caller = self._loopback.accept()[0]
+            port = ports[0]
         self._carry(
             caller, source, node, (socket.inet_ntoa(host), port), stand_in(address) if source else None
         )
@@ -176,7 +181,8 @@ class SideSupervisor(Supervisor):
 
         Inside the side container, the data passes through a pair of TCP sockets, since a Unix socket cannot be reset.
         """
-        near, end = socket.create_connection(self._loopback.getsockname()), self._tunnel.open(number)
+        near = socket.create_connection(self._loopback.getsockname())
+        end = self._tunnel.open(number)
         host = next((it for it in self._holders[node]["addresses"] if ":" not in it), "127.0.0.1")
         prepare(near)
         self._carry(self._loopback.accept()[0], "" if direct else CLIENT, node, (host, port), None)

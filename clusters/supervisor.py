@@ -182,7 +182,8 @@ class Supervisor(Tapping, ProcessVerbs):
         for step in [number] if isinstance(number, int) else number or ():
             self._gate.release(step, keep_reply=keep_reply)
         is_quiet = await self._gate.rest(wait_s, 0.5)
-        steps, taps = self._gate.report(), self._taps
+        steps = self._gate.report()
+        taps = self._taps
         return {
             "quiet": is_quiet,
             "steps": steps,

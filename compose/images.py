@@ -108,7 +108,8 @@ def _provide_store(chosen: Mapping[str, str], base: str) -> None:
     if wanted not in ("seaweedfs", DEFAULT_STORE):
         raise Trouble(f"MINIO_IMAGE={wanted} cannot be pulled; unset MINIO_IMAGE to build without a registry")
     _build_stage("store", WITHOUT_MINIO, base)
-    image, server = WITHOUT_MINIO, "SeaweedFS, as MINIO_IMAGE asks"
+    image = WITHOUT_MINIO
+    server = "SeaweedFS, as MINIO_IMAGE asks"
     if wanted != "seaweedfs":
         try:
             image, server = store.add_minio(WITHOUT_MINIO)

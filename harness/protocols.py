@@ -76,7 +76,8 @@ class Slot:
     @classmethod
     def of(cls, number: int, sites: Mapping[str, str | None], role: str) -> Slot:
         site = list(sites)[number % len(sites)]
-        pinned, retry = number % 4 >= 2, number % 2 == 0
+        pinned = number % 4 >= 2
+        retry = number % 2 == 0
         return cls(number, site, sites[site] if pinned else None, retry, pinned and not retry, role)
 
 

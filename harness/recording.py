@@ -46,7 +46,8 @@ class Recording:
     @contextmanager
     def __call__(self, f: str, value: Any = None) -> Iterator[Answer]:
         """Record an operation of this thread or task. f, value: as the model has them (docs/judging.md)"""
-        client, answer = _client(), Answer(value)
+        client = _client()
+        answer = Answer(value)
         if client not in self._processes:
             self._processes[client] = next(self._numbers)
         process = self._processes[client]

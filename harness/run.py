@@ -89,7 +89,8 @@ class UnsavedViolationError(RecordError, AssertionError):
         head = f"{words.OUTCOME[Validity.NO]}  {finding.rule}"
         end = [f"no whole report: {why}", "reproduce:", words.visible(run.meta["command"])]
         error = cls("\n".join([head, *story(finding), *end]))
-        error.run, error.__cause__ = run, why
+        error.run = run
+        error.__cause__ = why
         return error
 
 
@@ -175,7 +176,8 @@ def run_and_report(
         _raise_internal(crash, judged, run.trial)
     if crash is not None:
         _raise_unless_judged(crash, judged, run.trial)
-    verdicts, took_s = judged.verdicts or (), (time.monotonic_ns() - began_ns) / 1e9
+    verdicts = judged.verdicts or ()
+    took_s = (time.monotonic_ns() - began_ns) / 1e9
     summary = counts, counts["leader_changes"], took_s, _describe(crash), tuple(run.trial.schedule)
     return Result(plan, directory.path, worst(verdicts), tuple(verdicts), *summary)
 
@@ -216,7 +218,8 @@ def _raise_unless_judged(crash: BaseException, judged: Run, trial: Trial) -> Non
     __tracebackhide__ = True
     if not isinstance(crash, Exception):
         raise crash
-    is_violated, logs = judged.validity is Validity.NO, judged.path / "nodes"
+    is_violated = judged.validity is Validity.NO
+    logs = judged.path / "nodes"
     # A violation goes before the error that it may have caused. Only a failed start tells more than its verdict.
     if is_violated and (judged.history.ops or not isinstance(crash, ClusterError)):
         return
@@ -340,7 +343,8 @@ class _Run:
 
     def save(self, crash: BaseException | None) -> None:
         """Write all files of the run except the verdicts."""
-        trial, watch = self.trial, self.trial.watch
+        trial = self.trial
+        watch = self.trial.watch
         trial.recorder.close()
         trial.note_end(self.directory.path / "nodes")
         self.directory.write(FILE, lambda path: write(trial.schedule, path))
@@ -398,7 +402,8 @@ class _Run:
 
         For crash points and back-to-back faults it names the saved schedule, since the seed does not determine them.
         """
-        trial, plan = self.trial, self.trial.plan
+        trial = self.trial
+        plan = self.trial.plan
         is_adaptive = plan.back_to_back or trial.facts.get("crash_points")
         if is_adaptive and trial.schedule and plan.loadable and plan.schedule is None:
             return plan.command_with(os.path.relpath(self.directory.path))

@@ -94,7 +94,8 @@ def run_in_simulator(trial: Trial, cluster: SimCluster, logs: Path | None) -> No
     Raises HaltedError if the loop was halted; EndlessError, RestlessError, StandstillError or StormError if
     the run would not end.
     """
-    loop, rate = cluster.loop, trial.plan.least_rate
+    loop = cluster.loop
+    rate = trial.plan.least_rate
     loop.most_events = min(loop.most_events, int(EVENTS + EVENTS_PER_OPERATION * rate))
     trial.keys = cluster.knobs.keys or None
     trial.prepare(cluster)

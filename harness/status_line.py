@@ -18,7 +18,9 @@ class StatusLine:
     """
 
     def __init__(self, stream: TextIO, *, is_on: bool, after_cursor: bool = False) -> None:
-        self._stream, self._is_on, self._after_cursor = stream, is_on, after_cursor
+        self._stream = stream
+        self._is_on = is_on
+        self._after_cursor = after_cursor
         self._shown = ""
 
     @property

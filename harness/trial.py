@@ -135,7 +135,8 @@ class Trial:
     ) -> None:
         self.plan = plan
         self.clock = clock
-        self._system, self._faults = system_under_test(plan), plan.faults()
+        self._system = system_under_test(plan)
+        self._faults = plan.faults()
         self._aimed = plan.aimed_faults
         self.workload: Workload | None = None
         self.recorder = Recorder(clock.now_ns)
@@ -170,7 +171,8 @@ class Trial:
         if is_own(self.plan.workload):
             self.facts["own_workload"] = True
         if not self._given and not self.plan.back_to_back:
-            plan, words = self.plan, self.plan.fault_words
+            plan = self.plan
+            words = self.plan.fault_words
             fail_over = [word for word in words if self._must_fail_over(word, cluster)]
             self.schedule = self._draw(cluster, words, plan.seed, plan.length_s / plan.pace, fail_over)
         for name in dict.fromkeys([*self._faults, *(step.nemesis for step in self.schedule)]):
@@ -259,7 +261,9 @@ class Trial:
 
     def _load(self, cluster: Cluster) -> Load:
         """Make a load for each workload, and return the first."""
-        plan, clients, first = self.plan, self._system.clients(cluster), None
+        plan = self.plan
+        clients = self._system.clients(cluster)
+        first = None
         for name in plan.workloads:
             workload = self._system.workload(name, plan.keys or self.keys)
             if plan.system != ORCHESTRATOR:

@@ -7,6 +7,8 @@ from crosswind.nemesis import NEMESES, having
 from crosswind.nemesis.does import declared
 
 OUTAGES = tuple(name for name in having("outage") if NEMESES[name].on == "nodes")
-BEGIN_WITH_LEADER, ALSO_ALONE = having("begins_with_leader"), having("also_alone")
-OPT_IN, MIXERS = having("opt_in"), having("mixes")
+BEGIN_WITH_LEADER = having("begins_with_leader")
+ALSO_ALONE = having("also_alone")
+OPT_IN = having("opt_in")
+MIXERS = having("mixes")
 FAULTS = {name: declared(fault).hunt_weight for name, fault in NEMESES.items()}

@@ -204,7 +204,8 @@ def _expected_ms(link: Link, links: Sequence[Link], extra_ms: float) -> float:
 
 
 def _grown_ms(before: Facts, after: Facts, link: Link) -> float | None:
-    then, now = _fact(before, name(link), "rtt_before_ms"), _fact(after, name(link), "rtt_ms")
+    then = _fact(before, name(link), "rtt_before_ms")
+    now = _fact(after, name(link), "rtt_ms")
     return None if then is None or now is None else float(now) - float(then)
 
 

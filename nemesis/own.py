@@ -53,7 +53,9 @@ class OwnFault(BaseNemesis):
 
     def __init__(self, name: str, own: Any) -> None:
         """Wrap the user's object. Raises TypeError if one of its methods takes an unknown argument."""
-        self.name, self._own, self.does = name, own, declared(own)
+        self.name = name
+        self._own = own
+        self.does = declared(own)
         self._takes = {method: _takes(name, own, method) for method in METHODS if hasattr(own, method)}
         self.lasts = "heal" in self._takes
         self.targets = ("one" if any("node" in takes for takes in self._takes.values()) else "all",)
@@ -69,8 +71,10 @@ class OwnFault(BaseNemesis):
         chosen = await choose_nodes(cluster, step.target, step.options["pick"], aim=step.aim)
         if not chosen.nodes:
             return no_target(step.target, chosen.note)
-        force, node = in_force(cluster), chosen.nodes[0]
-        injected, silenced = force.injected, force.watch()
+        force = in_force(cluster)
+        node = chosen.nodes[0]
+        injected = force.injected
+        silenced = force.watch()
         if not self.does.outage and any(_pid(cluster, it) for it in cluster.nodes):
             watching = asyncio.create_task(_record_stops(cluster, step.number))
             force.learned.setdefault(OwnFault, {})[step.number] = watching
@@ -111,7 +115,8 @@ class OwnFault(BaseNemesis):
 
         If the method raises while another fault has paused or ended a node, retry once all nodes run again.
         """
-        force, restart = in_force(cluster), Restart(cluster, step.number)
+        force = in_force(cluster)
+        restart = Restart(cluster, step.number)
         try:
             async with restart.within(CALL_S):
                 while True:
@@ -152,10 +157,8 @@ async def _record_stops(cluster: CanRunUserCode, step: int) -> None:
         before_ns = force.now_ns()
         stopped = {node: it for node in cluster.nodes if (it := _stopped(_pid(cluster, node)))}
         if stopped != seen:
-            seen, span = (
-                stopped,
-                {"step": step, "nodes": [*stopped], "state": "paused", "from_ns": force.now_ns()},
-            )
+            seen = stopped
+            span = {"step": step, "nodes": [*stopped], "state": "paused", "from_ns": force.now_ns()}
         elif stopped:
             if "until_ns" not in span:
                 force.spans.append(span)

@@ -22,9 +22,11 @@ from crosswind.nemesis.does import Does, declared
 from crosswind.nemesis.nemesis import Aimed, Nemesis, Step
 from crosswind.nemesis.own import OwnFault
 
-DURING, AFTER = "during", "after"
+DURING = "during"
+AFTER = "after"
 # The second fault hits the node that the first has hit, or one of those that carry on.
-SAME, OTHERS = "same", "others"
+SAME = "same"
+OTHERS = "others"
 # After such a fault a node may lack data that it has acknowledged, so the system depends on a majority of the others.
 _FRAGILE = frozenset({"data", "members", "unknown"})
 _WHO = re.compile(r"\b(leader|follower|one|random|all|majority)$")
@@ -103,7 +105,8 @@ def why_not(pair: Pair, faults: Mapping[str, Nemesis], roles: Mapping[str, str])
 
 
 def _out_of_order(pair: Pair, first: Nemesis, second: Nemesis) -> Iterator[str]:
-    one, two = declared(first), declared(second)
+    one = declared(first)
+    two = declared(second)
     for fault in (first, second):
         if not _is_aimable(fault) or declared(fault).mixes:
             yield f"{fault.name} cannot be aimed at a node, so it joins no pair"
@@ -120,7 +123,8 @@ def _out_of_order(pair: Pair, first: Nemesis, second: Nemesis) -> Iterator[str]:
 
 
 def _out_of_place(pair: Pair, first: Nemesis, second: Nemesis, roles: Mapping[str, str]) -> Iterator[str]:
-    one, two = declared(first), declared(second)
+    one = declared(first)
+    two = declared(second)
     if pair.on and not is_aimed(second):
         yield f"{second.name} chooses its own node; leave out @{pair.on}"
     aims = (Aimed.parse(word).aim for word in pair[:2])

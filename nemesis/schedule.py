@@ -244,7 +244,10 @@ def _step(position: int, data: Any, known: Known) -> Step:
             raise ScheduleError(
                 f"{where}: unknown field '{field}'; a step has {', '.join(_FIELDS)}, when, aim, {_FOLLOWS}"
             )
-    number, at_s, action, options = data["number"], data["at_s"], data["action"], data["options"]
+    number = data["number"]
+    at_s = data["at_s"]
+    action = data["action"]
+    options = data["options"]
     if not isinstance(number, int) or isinstance(number, bool) or number < 0:
         raise ScheduleError(f"{where}: number is {number!r}, expected a whole number, 0 or more")
     if not _is_number(at_s) or at_s < 0:
@@ -337,7 +340,8 @@ def _check_pairs(steps: Sequence[Step]) -> None:
         if len(pair) < 2:
             missing = "heal" if "inject" in pair else "inject"
             raise ScheduleError(f"schedule: step {number} has no {missing}")
-        inject, heal = pair["inject"], pair["heal"]
+        inject = pair["inject"]
+        heal = pair["heal"]
         if (inject.word, inject.target, inject.options) != (heal.word, heal.target, heal.options):
             raise ScheduleError(f"schedule: step {number} injects one fault and heals another")
         if heal.at_s <= inject.at_s:

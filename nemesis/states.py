@@ -8,7 +8,8 @@ from typing import Any, Protocol
 
 POLL_S = 0.02
 # A system serves once so many operations have succeeded; under a light load, two that are SERVED_FOR_S apart.
-SERVED, SERVED_FOR_S = 15, 2.0
+SERVED = 15
+SERVED_FOR_S = 2.0
 
 # {node: {"role", "term", "commit_index", "applied_index"}} of the nodes that answer.
 Statuses = Mapping[str, Mapping[str, Any]]
@@ -56,11 +57,13 @@ async def serving(succeeded: Callable[[], int], within_s: float) -> bool:
     """
     now = asyncio.get_running_loop().time
     before = last = succeeded()
-    until_s, first_s = now() + within_s, None
+    until_s = now() + within_s
+    first_s = None
     while now() < until_s:
         await asyncio.sleep(POLL_S)
         if (count := succeeded()) > last:
-            last, first_s = count, first_s or now()
+            last = count
+            first_s = first_s or now()
             if count - before >= SERVED or now() - first_s >= SERVED_FOR_S:
                 return True
     return False

@@ -102,7 +102,8 @@ def _variety(faults: Sequence[Fault]) -> int:
 
 def _choose(rng: Random, among: Sequence[tuple[Nemesis, int]], count: int) -> list[Nemesis]:
     """Draw `count` different nemeses, by weight."""
-    left, chosen = list(among), []
+    left = list(among)
+    chosen = []
     for _ in range(count):
         place = rng.choices(range(len(left)), [weight for _, weight in left])[0]
         chosen.append(left.pop(place)[0])
@@ -111,7 +112,8 @@ def _choose(rng: Random, among: Sequence[tuple[Nemesis, int]], count: int) -> li
 
 def _thinned(rng: Random, steps: Sequence[Step]) -> list[Fault]:
     """Keep a random share of the faults, but at least one."""
-    faults, rate = pairs(steps), rng.uniform(*KEPT)
+    faults = pairs(steps)
+    rate = rng.uniform(*KEPT)
     kept = [fault for fault in faults if rng.random() < rate]
     return kept or faults[:1]
 

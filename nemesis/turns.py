@@ -28,7 +28,8 @@ LONG_SHARE = 0.25
 LONGEST_S = max(high for _, _, high in LENGTHS)
 # A clock that is set back so far is still behind after a restart, and shows times that the node has already used,
 # if the load has run for PAST_S.
-BACK_MS, PAST_S = (4_000, 5_500), 3.5
+BACK_MS = (4_000, 5_500)
+PAST_S = 3.5
 
 
 @dataclass(frozen=True, slots=True)

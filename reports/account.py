@@ -141,7 +141,8 @@ class Account:
 
     def count(self, unit: str) -> Count:
         entries = [it for it in self if it.unit == unit]
-        known, tried = sum(it.size for it in entries), sum(it.tried for it in entries)
+        known = sum(it.size for it in entries)
+        tried = sum(it.tried for it in entries)
         missed = sum(it.size - it.tried for it in entries if it.is_gap)
         return Count(unit, known, tried, known - tried - missed, missed)
 

@@ -79,7 +79,8 @@ def as_json(result: SearchResult) -> str:
 
 def as_junit(result: SearchResult) -> bytes:
     """Return a test case for each finding, and one for the search, which passes only if that was complete."""
-    root, title = Element("testsuites"), visible(result.title)
+    root = Element("testsuites")
+    title = visible(result.title)
     suite = SubElement(root, "testsuite", name=title, time=f"{result.seconds:.3f}")
 
     def add(name: str, kind: str, message: str, lines: Sequence[str]) -> None:

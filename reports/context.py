@@ -45,7 +45,8 @@ def loss_of(measured: Measured, checker: str, anomaly: Anomaly) -> Loss | None:
         calls = calls[-2:] if anomaly.kind == "stale-read" and _spans_crash(measured, calls[-2:]) else []
     if not calls:
         return None
-    proof, lacking = calls[0], calls[-1]
+    proof = calls[0]
+    lacking = calls[-1]
     since = "deleted" if proof.invoke.f == "delete" else "written"
     if (
         checker == "set-full"
@@ -53,13 +54,15 @@ def loss_of(measured: Measured, checker: str, anomaly: Anomaly) -> Loss | None:
         lacking = measured.by_index.get(anomaly.ops[-1], lacking)
         shown = measured.by_index.get(anomaly.ops[1]) if len(anomaly.ops) > 2 else None
         if shown is not None and shown.invoke.time_ns <= lacking.invoke.time_ns:
-            proof, since = shown, "last seen"
+            proof = shown
+            since = "last seen"
     elif (
         len(calls) == 2
         and lacking.invoke.f == "read"
         and (shown := _last_read_with(measured, proof, lacking))
     ):
-        proof, since = shown, "last seen"
+        proof = shown
+        since = "last seen"
     # An element that never leaves a queue has no operation that lacks it.
     done = lacking.completion if lacking.invoke.f != calls[0].invoke.f or since == "last seen" else None
     written_ns = calls[0].invoke.time_ns if since == "last seen" else None
@@ -91,7 +94,8 @@ def cause_since_ns(measured: Measured, loss: Loss) -> int:
 
 def _last_read_with(measured: Measured, write: Call, lacking: Call) -> Call | None:
     """Return the last read that shows a written value or element, and starts before the read that lacks it."""
-    f, asked = write.invoke.f, write.invoke.value
+    f = write.invoke.f
+    asked = write.invoke.value
     if f not in ("append", "write", "cas") or not isinstance(asked, list) or len(asked) != 2:
         return None
     written = asked[1][-1] if f == "cas" and isinstance(asked[1], list) else asked[1]

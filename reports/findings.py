@@ -31,7 +31,8 @@ __all__ = ["RULES", "Consequence", "Finding", "Row", "call_row", "counted", "fin
 _One = tuple[str, Anomaly]
 
 # Steps of a cycle in a headline; of longer ones, the operations.
-_STEPS_TOLD, _OPS_NAMED = 3, 8
+_STEPS_TOLD = 3
+_OPS_NAMED = 8
 # Characters of a headline that quotes a failed check or a crash.
 _MOST_QUOTED = 300
 # A message may name an event's place in the node's log. The event's row has it too.
@@ -136,7 +137,8 @@ class Finding:
 
     @property
     def _timed_title(self) -> str:
-        word, title = self.title.partition(" ")[0], self.title
+        word = self.title.partition(" ")[0]
+        title = self.title
         if self.name:
             return f"{self.name[0].upper()}{self.name[1:]}{self.at and ' at '}{self.at}: {title}"
         if word.isalpha() and word not in self.nodes and self.anomaly.kind != FAILED_CHECK:

@@ -9,7 +9,8 @@ from crosswind.checkers.transactions import KINDS
 from crosswind.checkers.verdict import Anomaly, Verdict
 
 # CPU time for all weaker models together, and the longest history (invocations and completions) that is tried.
-_BUDGET_S, _MOST_OPS = 6.0, 200_000
+_BUDGET_S = 6.0
+_MOST_OPS = 200_000
 
 
 def name_of(verdict: Verdict, anomaly: Anomaly) -> str:

@@ -15,8 +15,10 @@ from crosswind.checkers.shared import part_of
 from crosswind.checkers.verdict import Verdict
 
 # Calls listed at each end of the run, and around the operations of each verdict's first anomalies.
-AT_ENDS, AROUND = 2_000, 400
-_ANOMALIES, _OPS = 3, 4
+AT_ENDS = 2_000
+AROUND = 400
+_ANOMALIES = 3
+_OPS = 4
 
 
 def listed_calls(ops: StoredOps, verdicts: Sequence[Verdict]) -> list[Call]:

@@ -127,7 +127,8 @@ def measure(history: History, time_zero_ns: int | None = None, verdicts: Sequenc
     ops = history.ops
     calls: list[Call] = []
     faults: list[FaultWindow] = []
-    table, problem = CallTable.of(()), None
+    table = CallTable.of(())
+    problem = None
     try:
         table, faults = table_of(history), _faults(history)
         # Anomalies in event logs name their operations by log index, so any call may be needed.
@@ -254,7 +255,8 @@ def completed(measured: Measured, outcome: str | None = None) -> tuple[Numbers, 
     outcome: include only the operations with this outcome
     """
     step = 1 + measured.table.functions(outcome).total() // SAMPLE
-    ends, took = [_none()], [_none()]
+    ends = [_none()]
+    took = [_none()]
     for ends_ns, took_ns, outcomes in completions(measured):
         chosen = np.flatnonzero(outcomes == (outcomes if outcome is None else OUTCOMES.index(outcome)))[
             ::step

@@ -17,7 +17,8 @@ from crosswind.reports.spans import leaders_at
 
 Event = dict[str, Any]
 # Rows that the first screen has room for, and how long before an anomaly a change of role may explain it.
-FIRST_ROWS, _SHORTLY_NS = 4, 1_000_000_000
+FIRST_ROWS = 4
+_SHORTLY_NS = 1_000_000_000
 # Characters of a process and its node: their column does not wrap.
 _MOST_OF_NAME = 48
 
@@ -48,7 +49,8 @@ def time_of(anomaly: Anomaly) -> float:
 def deletions(measured: Measured, anomaly: Anomaly, ns: int) -> list[Row]:
     """Return rows for the events in which nodes deleted the anomaly's log entry shortly before the anomaly."""
     index = next(iter(log_indices(anomaly)), 0)
-    held, found = set(), []
+    held = set()
+    found = []
     for event in measured.events if index else ():
         if event["time_ns"] > ns:
             break
@@ -184,7 +186,8 @@ def calls_named(measured: Measured, anomaly: Anomaly) -> list[Call]:
 
 def call_row(measured: Measured, call: Call) -> Row:
     """Format an operation as a `Row`."""
-    op, done = call.invoke, call.completion
+    op = call.invoke
+    done = call.completion
     node = (done.node if done is not None else None) or op.node
     return Row(
         op.time_ns,

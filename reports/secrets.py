@@ -70,7 +70,8 @@ _FLAGS = [
     )
 ]
 _FIELD = re.compile(rf"{CERTAIN}|{OF_FIELDS}")
-_AMBIGUOUS_FIELD, _TABLE = re.compile(AMBIGUOUS), re.compile(OF_TABLES, re.IGNORECASE)
+_AMBIGUOUS_FIELD = re.compile(AMBIGUOUS)
+_TABLE = re.compile(OF_TABLES, re.IGNORECASE)
 _PLAIN = re.compile(r"-?\d{1,4}|true|false|\{\}|\[\]|")
 # A colon also separates the parts of a finding's name, as in "serial:POST /new-password:users".
 _FINDING = re.compile(r"\b(?:acknowledged|refused|atomic|serial|alive):(?:\S[^\n=\"'{]*)?\Z")
@@ -216,7 +217,8 @@ def _is_evidence(found: re.Match[str]) -> bool:
     This is the case if the name is ambiguous, and is followed by a number, a short value or a sentence.
     It is also the case if the name is a part of the name of a finding or a case.
     """
-    last, text = found.lastindex or 0, found.string
+    last = found.lastindex or 0
+    text = found.string
     is_part = re.match(r"[\w-]+:[\w*]", found[0]) and _FINDING.search(
         text, max(found.start() - 300, 0), found.start()
     )

@@ -117,7 +117,8 @@ def _seen_roles(measured: Measured, node: str) -> list[Span]:
     spans: list[Span] = []
     state: str | None = None
     moments = sorted({*(said["time_ns"] for said in seen), *(since for since, _ in ended), measured.end_ns})
-    while_down, while_paused = _within(moments, ended), _within(moments, paused)
+    while_down = _within(moments, ended)
+    while_paused = _within(moments, paused)
     for at_ns, later_ns in pairwise(moments):
         if at_ns in while_down:
             state = "down"
@@ -142,14 +143,18 @@ def _within(moments: list[int], spans: list[tuple[int, int]]) -> set[int]:
 
 
 def _roles(boot: list[_Event], end_ns: int) -> Iterator[Span]:
-    since_ns, role, term = boot[0]["time_ns"], "follower", boot[0].get("term")
+    since_ns = boot[0]["time_ns"]
+    role = "follower"
+    term = boot[0].get("term")
     for event in boot:
         if event.get("event") not in ("role", "term"):
             continue
         new_role = event.get("role", role) if event["event"] == "role" else role
         if (new_role, event.get("term")) != (role, term):
             yield Span(since_ns, min(event["time_ns"], end_ns), role, term)
-            since_ns, role, term = event["time_ns"], new_role, event.get("term")
+            since_ns = event["time_ns"]
+            role = new_role
+            term = event.get("term")
     yield Span(since_ns, end_ns, role, term)
 
 

@@ -157,7 +157,9 @@ def describe_call(call: Call, most: int = _TEXT_LIMIT, *, own: bool = False) -> 
 
 def _own(call: Call, most: int) -> str:
     """Describe a user-defined operation, such as "pay 17 → true". Its completion's value may be [argument, result]."""
-    f, asked, done = call.invoke.f, call.invoke.value, call.completion
+    f = call.invoke.f
+    asked = call.invoke.value
+    done = call.completion
     said = f if asked is None else f"{f} {_compact(asked)}"
     if done is None or done.type != "ok" or done.value == asked:
         return said
@@ -166,7 +168,9 @@ def _own(call: Call, most: int) -> str:
 
 
 def _described(call: Call) -> str:
-    f, asked, done = call.invoke.f, call.invoke.value, call.completion
+    f = call.invoke.f
+    asked = call.invoke.value
+    done = call.completion
     if isinstance(asked, list) and asked and isinstance(asked[0], list) and all(map(_is_micro, asked)):
         answered = done.value if done is not None and call.type == "ok" and done.value else asked
         return "; ".join(map(_micro, answered[:_MICRO_OPERATIONS])) + (
@@ -268,7 +272,8 @@ def _vote(event: dict[str, Any]) -> str:
 
 
 def _appended(event: dict[str, Any]) -> str:
-    (first, *_), (last, term, *_) = event["entries"][0], event["entries"][-1]
+    (first, *_) = event["entries"][0]
+    (last, term, *_) = event["entries"][-1]
     what = f"entry {last}" if first == last else f"entries {first} to {last}"
     how = "read back" if event.get("recovered") else "appended"
     return f"{how} {what} of term {term}"

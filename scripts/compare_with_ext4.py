@@ -48,7 +48,8 @@ BLOCK_BYTES = 4096
 # commit: the journal is written only for a sync. noauto_da_alloc: a rename or truncation saves no data by itself.
 OPTIONS = "loop,noatime,commit=3600,noauto_da_alloc"
 # EXT4_IOC_SHUTDOWN, and EXT4_GOING_FLAGS_NOLOGFLUSH: not even the journal is written.
-SHUTDOWN, NO_LOG_FLUSH = 0x8004587D, 2
+SHUTDOWN = 0x8004587D
+NO_LOG_FLUSH = 2
 MEMORY = Path("/dev/shm")
 
 SAME = "left the same files, byte for byte"
@@ -60,7 +61,8 @@ class Ext4:
     """A real ext4 that can lose its power."""
 
     def __init__(self, scratch: Path) -> None:
-        self._image, self.path = scratch / "image", scratch / "ext4"
+        self._image = scratch / "image"
+        self.path = scratch / "ext4"
         self.path.mkdir()
         with self._image.open("wb") as image:
             image.truncate(64 << 20)
@@ -95,11 +97,13 @@ class Call(NamedTuple):
 
 def write(root: Path, call: Call, flags: int = 0) -> None:
     with _opened(root / call.name, os.O_CREAT | os.O_WRONLY | flags) as file:
-        offset, size = call.offset, call.size
+        offset = call.offset
+        size = call.size
         if flags & os.O_APPEND:
             offset = os.fstat(file).st_size
         elif flags & os.O_DSYNC:  # ext4 syncs only the bytes that are written: write all
-            offset, size = 0, max(size, os.fstat(file).st_size)
+            offset = 0
+            size = max(size, os.fstat(file).st_size)
         if flags & os.O_DIRECT:  # takes only whole blocks
             size = -(-size // BLOCK_BYTES) * BLOCK_BYTES
         with mmap.mmap(-1, size) as data:
@@ -135,7 +139,8 @@ ACTS = SYNCS | {
 def draw_history(draw: Random) -> list[Call]:
     def call() -> Call:
         what = draw.choice([*ACTS, "write", "write", "append", "rename", "fsync"])
-        size, byte = draw.randrange(1, 9000), draw.choice("abcdefghijklmnopqrstuvwxyz")
+        size = draw.randrange(1, 9000)
+        byte = draw.choice("abcdefghijklmnopqrstuvwxyz")
         return Call(what, draw.choice(NAMES), draw.choice(NAMES), draw.randrange(9000), size, byte)
 
     return [call() for _ in range(CALLS)]
@@ -185,7 +190,8 @@ def play(disk: Disk | Ext4, history: list[Call]) -> Played:
 
 def compare(disk: Disk, ext4: Ext4, history: list[Call]) -> str:
     """Return SAME, MORE or DIFFERENT."""
-    ours, real = play(disk, history), play(ext4, history)
+    ours = play(disk, history)
+    real = play(ext4, history)
     if (ours.answers, ours.left) == (real.answers, real.left):
         return SAME
     if ours.answers != real.answers or ours.left.keys() != real.left.keys():

@@ -50,7 +50,8 @@ def main(arguments: Sequence[str] | None = None) -> int:
     if listed.returncode or not tests:
         print(f"{listed.stdout}the long tests could not be listed")
         return 1
-    began_s, has_failed = time.monotonic(), False
+    began_s = time.monotonic()
+    has_failed = False
     for number, test in enumerate(shuffled(tests, options.commit), 1):
         print(f"long test {number} of {len(tests)} for {options.commit}: {test}", flush=True)
         code = run(test, began_s + options.end_s - time.monotonic())

@@ -80,11 +80,13 @@ def judged(run: Run) -> tuple[Measured, Finding]:
 
 def add(source: Path, name: str) -> Path:
     """Save in docs/found/<name> what the verdict on a run rests on, and return the finding's page."""
-    run, folder = load(source), FOUND / name
+    run = load(source)
+    folder = FOUND / name
     ops = sorted(_kept(run, frozenset(judged(run)[1].anomaly.ops)), key=lambda op: (op.time_ns, op.index))
     lines = [{k: value for k, value in asdict(op).items() if value is not None or k == "value"} for op in ops]
     folder.mkdir(parents=True)
-    command, plan = "pytest " + run.meta["command"].partition(" ")[2], run.meta["plan"]
+    command = "pytest " + run.meta["command"].partition(" ")[2]
+    plan = run.meta["plan"]
     if "--schedule=" in command:  # the command then finds that file here
         shutil.copy(source / SCHEDULE, folder)
         here = str(folder.relative_to(DOCS.parent))

@@ -28,8 +28,11 @@ PICTURES = {
     "terminal.png": {"pytest --workload=append --nemesis=partition": 0},
     "explore.gif": {"crosswind new app.toml": 0, "crosswind explore app.toml pay --faults=lose-reply": 1},
 }
-COLUMNS, LINES = 126, 40
-WIDTH, HEIGHT, MARGIN = 9, 20, 16
+COLUMNS = 126
+LINES = 40
+WIDTH = 9
+HEIGHT = 20
+MARGIN = 16
 COLOURS = {"green": "#a6e22e", "red": "#ff6188", "brown": "#ffd866"}
 FONTS = {
     is_bold: ImageFont.truetype(Path(mpl.get_data_path(), "fonts/ttf", name), 15)
@@ -68,7 +71,9 @@ def drawn(screen: pyte.Screen) -> Image.Image:
 
 def draw(name: str) -> None:
     """Run the commands of a picture, and save it."""
-    screen, frames, times_s = pyte.Screen(COLUMNS, LINES), list[Image.Image](), list[float]()
+    screen = pyte.Screen(COLUMNS, LINES)
+    frames = list[Image.Image]()
+    times_s = list[float]()
     stream = pyte.ByteStream(screen)
     with TemporaryDirectory() as folder:
         chunks = [

@@ -30,7 +30,8 @@ class Shell:
     def __init__(
         self, node: str, execute: Callable[[Sequence[str], bytes, float], subprocess.CompletedProcess[bytes]]
     ) -> None:
-        self._node, self._execute = node, execute
+        self._node = node
+        self._execute = execute
 
     def __reduce__(self) -> tuple[object, ...]:
         return type(None), ()  # a copy of a node, as in a client's process, has no cluster
@@ -50,9 +51,11 @@ class Shell:
             packed = io.BytesIO()
             with tarfile.open(fileobj=packed, mode="w") as archive:
                 archive.add(source.resolve(), ".")
-            script, data = 'mkdir -p -- "$1" && tar -xof - -C "$1"', packed.getvalue()
+            script = 'mkdir -p -- "$1" && tar -xof - -C "$1"'
+            data = packed.getvalue()
         else:
-            mode, data = source.stat().st_mode & 0o777, source.read_bytes()
+            mode = source.stat().st_mode & 0o777
+            data = source.read_bytes()
             # A program that runs cannot be overwritten, but it can be replaced.
             script = (
                 f'mkdir -p -- "$(dirname -- "$1")" && rm -f -- "$1" && cat >"$1" && chmod {mode:o} -- "$1"'

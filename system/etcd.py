@@ -175,7 +175,8 @@ class Etcd(System):
 
             The event is a delete for every third element and otherwise a put, since etcd compacts the two differently.
             """
-            key, by_delete = f"watch/{element}", element % 3 == 0
+            key = f"watch/{element}"
+            by_delete = element % 3 == 0
             answer = self.post("kv/put", put(key, None if by_delete else element))
             if by_delete:
                 answer = self.post("kv/deleterange", {"key": encode_text(key)})

@@ -105,7 +105,8 @@ class Connection(socketserver.StreamRequestHandler):
             return put(key, value)
         stamp, newest = max(self.ask_majority(["get", key]), key=lambda found: found[0])
         if what == "write":
-            stamp, newest = [stamp[0] + 1, uuid.uuid4().hex], value
+            stamp = [stamp[0] + 1, uuid.uuid4().hex]
+            newest = value
         self.ask_majority(["put", key, [stamp, newest]])
         return newest
 

@@ -18,7 +18,8 @@ from crosswind.system.interface import Delivery, Network, Node, Start, System
 from crosswind.system.libraries import library
 from crosswind.system.servers import kafka
 
-TOPIC, PARTITIONS = "log", 4
+TOPIC = "log"
+PARTITIONS = 4
 WAIT_S = 4.0  # for one request
 LEAVE_S = 0.3  # for a member to give up its partitions
 
@@ -156,7 +157,8 @@ class Kafka(System):
 
         def _positions(self) -> list[Any]:
             """Return the next offset to read in each partition that has delivered records since the previous call."""
-            polled, self.polled = self.polled, {}
+            polled = self.polled
+            self.polled = {}
             return [self.library.TopicPartition(TOPIC, *it) for it in polled.items()]
 
 

@@ -81,7 +81,8 @@ def word_of(thing: Any) -> str:
         return thing if isinstance(thing, str) else str(thing)
     named = thing if isinstance(thing, type) or inspect.isroutine(thing) else type(thing)
     module = sys.modules.get(named.__module__)
-    file, here = Path(getattr(module, "__file__", None) or "unknown.py").resolve(), Path.cwd()
+    file = Path(getattr(module, "__file__", None) or "unknown.py").resolve()
+    here = Path.cwd()
     word = Reference(f"{file.relative_to(here) if file.is_relative_to(here) else file}:{named.__name__}")
     word.thing = thing
     is_top = getattr(module, named.__name__, None) is named and file.is_file()

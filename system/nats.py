@@ -34,13 +34,15 @@ from crosswind.system.libraries import library
 
 STREAM = "crosswind"
 # Errors of the JetStream API, by err_code.
-NO_MESSAGE, WRONG_SEQUENCE = 10037, (10071, 10164)
+NO_MESSAGE = 10037
+WRONG_SEQUENCE = (10071, 10164)
 # How often an update is tried again whose guard failed, since another client was faster.
 ATTEMPTS = 20
 # How long a request waits for its reply.
 TIMEOUT_S = 5
 # How long a poll waits for the first message, and how often an idle consumer says that it is there.
-POLL_S, HEARTBEAT_S = 0.05, 1
+POLL_S = 0.05
+HEARTBEAT_S = 1
 # Five of these fill a block of the stream. NATS has no setting for the size of its blocks or of its Raft log.
 BALLAST_BYTES = 900_000
 
@@ -331,9 +333,11 @@ class Consumer:
     """
 
     def __init__(self, connection: Connection, start: int) -> None:
-        self._connection, self._start = connection, start
+        self._connection = connection
+        self._start = start
         self._messages: SimpleQueue[Any] = SimpleQueue()
-        self._count, self._heard_s = 0, time.monotonic()
+        self._count = 0
+        self._heard_s = time.monotonic()
         inbox = connection.nats.new_inbox()
         self._subscription = connection.run(connection.nats.subscribe(inbox, cb=self._receive))
         self.config = {
@@ -355,7 +359,8 @@ class Consumer:
                 message = self._messages.get(block=not events, timeout=POLL_S)
                 if message.data:
                     self._count += 1
-                    sent, position = message.metadata.sequence.consumer, message.metadata.sequence.stream
+                    sent = message.metadata.sequence.consumer
+                    position = message.metadata.sequence.stream
                     # A replica that is behind the wanted start begins at its own end instead.
                     if position >= self._start:
                         self._start = 0

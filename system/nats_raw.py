@@ -49,7 +49,8 @@ class Requests:
         return "socket" in vars(self) or type(self).answer is not Requests.answer
 
     def _raw_request(self, subject: str, body: bytes, header: str) -> bytes:
-        reply, head = f"answers.{uuid4().hex}", f"NATS/1.0\r\n{header}\r\n".encode()
+        reply = f"answers.{uuid4().hex}"
+        head = f"NATS/1.0\r\n{header}\r\n".encode()
         once = f"SUB {reply} {reply}\r\nUNSUB {reply} 1\r\n"
         publish = f"HPUB {subject} {reply} {len(head)} {len(head) + len(body)}\r\n"
         self.socket.sendall(b"".join([(once + publish).encode(), head, body, b"\r\n"]))

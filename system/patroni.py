@@ -93,7 +93,8 @@ class Patroni(System):
         "etcd": "apt-get install etcd-server",
         **Postgres.requires,
     }
-    uncertain, failed = Postgres.uncertain, Postgres.failed
+    uncertain = Postgres.uncertain
+    failed = Postgres.failed
     start_s = 180
 
     def prepare(self, nodes: Sequence[Node]) -> None:

@@ -61,11 +61,18 @@ class Program:
             raise TypeError(
                 f"Program got env={env!r}; expected a dict, such as {{'PORT': '{{listen.port}}'}}"
             )
-        self.command, self.setup, self.env = _split(command), _split(setup), dict(env or {})
+        self.command = _split(command)
+        self.setup = _split(setup)
+        self.env = dict(env or {})
         self.ports = dict(port) if isinstance(port, Mapping) else {} if port is None else {"main": port}
-        self.restart, self.count, self.root, self.parser = restart, count, root, parser
-        self.log_files, self.log_patterns = log_files, log_patterns
-        self.versions, self.can_downgrade = versions, can_downgrade
+        self.restart = restart
+        self.count = count
+        self.root = root
+        self.parser = parser
+        self.log_files = log_files
+        self.log_patterns = log_patterns
+        self.versions = versions
+        self.can_downgrade = can_downgrade
         if ready is not None:
             self.ready = ready
         self.here = Path(sys._getframe(1).f_globals.get("__file__", "-")).resolve().parent
@@ -115,7 +122,8 @@ class Program:
         With them, the node finds the modules beside the test, and the programs of the current virtual environment even
         if that environment is not activated.
         """
-        path, programs = os.environ.get("PATH", os.defpath), str(Path(sys.executable).parent)
+        path = os.environ.get("PATH", os.defpath)
+        programs = str(Path(sys.executable).parent)
         if sys.prefix != sys.base_prefix and programs not in path.split(os.pathsep):
             path = os.pathsep.join((programs, path))
         return {

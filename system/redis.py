@@ -392,7 +392,8 @@ class Connection:
     def _answer_from_file(self) -> Any:
         if not (line := self.file.readline()).endswith(b"\r\n"):
             raise ConnectionError("the server closed the connection")
-        kind, rest = line[:1], line[1:-2].decode()
+        kind = line[:1]
+        rest = line[1:-2].decode()
         if kind == b"-":
             raise Fail(rest)
         if kind == b"*":

@@ -65,7 +65,8 @@ def is_close(name: str, known: str) -> bool:
 def _is_within(slips: int, a: str, b: str) -> bool:
     """Return whether the edit distance between `a` and `b` is at most `slips`. A swap of letters is one edit."""
     while a and a[:1] == b[:1]:
-        a, b = a[1:], b[1:]
+        a = a[1:]
+        b = b[1:]
     if a == b or not slips:
         return a == b
     rests = [(a[1:], b), (a, b[1:]), (a[1:], b[1:]), (a[1:2] + a[:1] + a[2:], b)]

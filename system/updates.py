@@ -41,7 +41,8 @@ class Updates:
         return self.read("total") or 0
 
     def transfer(self, source: int, target: int, amount: int) -> bool:
-        payer, payee = f"account-{source}", f"account-{target}"
+        payer = f"account-{source}"
+        payee = f"account-{target}"
 
         def change(old: Values) -> Values:
             enough = old[payer] >= amount

@@ -28,7 +28,9 @@ from crosswind.system.zookeeper_raw import REFUSED
 
 JARS = "/usr/share/java"
 # Kinds of nodes (CreateMode).
-PERSISTENT, EPHEMERAL, SEQUENTIAL = 0, 1, 2
+PERSISTENT = 0
+EPHEMERAL = 1
+SEQUENTIAL = 2
 # A session ends this long after its client was last heard of. kazoo sends heartbeats from its own thread,
 # so a client that stands still keeps its session and its lock.
 SESSION_MS = 3000
@@ -48,7 +50,8 @@ class Zookeeper(System):
     ports = {"client": 2181, "peer": 2888, "election": 3888, "relay": 1080}
     failover_s = 2.0
     # Followers give up a leader that has been silent for `sync_limit` ticks.
-    tick_ms, sync_limit = 200, 5
+    tick_ms = 200
+    sync_limit = 5
     requires = {
         "java": "apt-get install default-jre-headless",
         "/usr/share/java/zookeeper.jar": "apt-get install --no-install-recommends zookeeper",
@@ -263,7 +266,8 @@ class Synced(Zookeeper):
     """
 
     failover_s = 3.0
-    tick_ms, sync_limit = 1000, 2
+    tick_ms = 1000
+    sync_limit = 2
 
     class Client(Zookeeper.Client):
         def refresh(self) -> None:
@@ -299,7 +303,8 @@ async def relay(listen: Address, public: Mapping[str, str]) -> None:
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         request = await reader.readexactly(8)
         await reader.readuntil(b"\0")  # the user's name
-        host, port = socket.inet_ntoa(request[4:]), unpack_from(">H", request, 2)[0]
+        host = socket.inet_ntoa(request[4:])
+        port = unpack_from(">H", request, 2)[0]
         real = next((real for real, other in public.items() if other == host), host)
         if not listens(real, port):
             writer.write(b"\0\x5b" + bytes(6))  # refused

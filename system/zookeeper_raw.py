@@ -12,7 +12,14 @@ from types import SimpleNamespace
 from typing import Any
 
 # Kinds of requests (ZooDefs.OpCode).
-CREATE, DELETE, GET, SET, CHILDREN, SYNC, CHECK, MULTI = 1, 2, 4, 5, 8, 9, 13, 14
+CREATE = 1
+DELETE = 2
+GET = 4
+SET = 5
+CHILDREN = 8
+SYNC = 9
+CHECK = 13
+MULTI = 14
 # Errors of requests that changed nothing (KeeperException.Code): no such node, another version, exists already.
 REFUSED = (-101, -103, -110)
 ANY_VERSION = -1
@@ -73,7 +80,8 @@ class Requests:
         if "socket" in vars(self):
             self.socket.sendall(text(message))
             return
-        (number, kind), body = unpack_from(">ii", message), message[8:]
+        (number, kind) = unpack_from(">ii", message)
+        body = message[8:]
         request = SimpleNamespace(type=kind, serialize=lambda: body, deserialize=lambda data, at: data[at:])
         pending = self.kazoo.handler.async_result()
         type(self.kazoo)._call(self.kazoo, request, pending)

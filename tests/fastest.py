@@ -9,7 +9,8 @@ def fastest(measure: Callable[[], float], below: float, patience_s: float = 60.0
 
     A busy machine lengthens some measurements and shortens none. A wrong delay is in all of them.
     """
-    until_s, results = time.monotonic() + patience_s, [measure()]
+    until_s = time.monotonic() + patience_s
+    results = [measure()]
     while results[-1] >= below:
         assert time.monotonic() < until_s, f"the least of {len(results)} is {min(results)}, not below {below}"
         results.append(measure())

@@ -24,11 +24,13 @@ TRIES = 3
 async def suffer(cluster: Any, plan: Plan, name: str) -> Evidence:
     """Inject faults of one kind, and heal each, until one took effect, which is what a run demands; return the last
     one's evidence. plan: the load, and how slow the system is"""
-    nemesis, subject = NEMESES[name], plan.subject
+    nemesis = NEMESES[name]
+    subject = plan.subject
     on = cluster.workers if nemesis.on == "workers" else cluster.nodes
     steps = nemesis.plan(Random(1), Setting(on, 60, cluster.capabilities), 0)
     workload = subject.workload(plan.workload, None)
-    stop, recorder = asyncio.Event(), Recorder()
+    stop = asyncio.Event()
+    recorder = Recorder()
     in_force(cluster).succeeded = lambda: recorder.counts["ok"]
     loading = asyncio.create_task(Load(plan, workload, cluster, recorder).run(stop))
     try:

@@ -80,7 +80,9 @@ def anchors(page):
 
 
 def test_links_lead_somewhere_and_every_page_has_one():
-    pages, linked, broken = {*ROOT.glob("docs/*.md"), *ROOT.glob("docs/benchmarks/*.md")}, set(), []
+    pages = {*ROOT.glob("docs/*.md"), *ROOT.glob("docs/benchmarks/*.md")}
+    linked = set()
+    broken = []
     for page in (*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md")):
         for file, anchor in re.findall(r"\]\((?!http)([^)#]*)#?([^)]*)\)", page.read_text(encoding="utf-8")):
             target = (page.parent / file).resolve() if file else page

@@ -101,7 +101,8 @@ ABOVE_ALL = ("harness/api.py", "harness/replay.py")
 
 @pytest.mark.parametrize("package", LAYERS)
 def test_a_subpackage_imports_only_those_below_it(package):
-    layers, wrong = LAYERS[package], []
+    layers = LAYERS[package]
+    wrong = []
     for path in modules(package):
         own = "".join(path.relative_to(ROOT / package).parts[:-1][:1])
         for name in imports(path) if str(path.relative_to(ROOT)) not in ABOVE_ALL else ():

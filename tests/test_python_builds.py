@@ -50,7 +50,8 @@ def test_decrypt():
         listener.settimeout(60)
         threads.submit(echo)
         with crosswind.start(db=crosswind.External(*listener.getsockname()), decrypt="client -> db") as app:
-            at, trusting = app.address("db"), ssl.create_default_context(cafile=app.ca_file)
+            at = app.address("db")
+            trusting = ssl.create_default_context(cafile=app.ca_file)
             plain = socket.create_connection((at.host, at.port), 60)
             with trusting.wrap_socket(plain, server_hostname="db.example") as client:
                 client.sendall(b"hello\n")

@@ -35,7 +35,8 @@ class Numbers:
         return self._size
 
     def issubset(self, values: Iterable[object]) -> bool:
-        missing, end = self._has.copy(), len(self._has)
+        missing = self._has.copy()
+        end = len(self._has)
         for value in values:
             if isinstance(value, int) and 0 <= value < end:
                 missing[value] = 0
@@ -46,7 +47,8 @@ class Keys:
     """An insertion-ordered set of keys. Each key is `prefix` followed by a number that is at least `first`."""
 
     def __init__(self, prefix: str, first: int = 0) -> None:
-        self._prefix, self._first = prefix, first
+        self._prefix = prefix
+        self._first = first
         self._known = Numbers()
         self._order = array("I")
 

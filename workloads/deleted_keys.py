@@ -14,9 +14,11 @@ from crosswind.workloads.keyed import KeySpace
 from crosswind.workloads.workload import Operation, Value
 
 # The shares of all operations that write or delete such a key, and that read a deleted one.
-CHANGES, READS = 0.04, 0.06
+CHANGES = 0.04
+READS = 0.06
 # Up to so many keys wait for their delete, so that snapshots have them by then. So many deleted ones are read.
-WAITING, REMEMBERED = 16, 64
+WAITING = 16
+REMEMBERED = 64
 
 
 class DeletedKeys:
@@ -26,7 +28,8 @@ class DeletedKeys:
     """
 
     def __init__(self, keys: KeySpace, make: Callable[[Random], Value]) -> None:
-        self._keys, self._make = keys, make
+        self._keys = keys
+        self._make = make
         self._waiting: deque[str] = deque()
         self._deleted: deque[str] = deque(maxlen=REMEMBERED)
         self._drawn: deque[str] = deque(maxlen=REMEMBERED)  # their write may still be answered

@@ -20,7 +20,9 @@ class KeySpace:
     """
 
     def __init__(self, prefix: str, live: int, uses: int) -> None:
-        self._prefix, self._size, self._most_uses = prefix, live, uses
+        self._prefix = prefix
+        self._size = live
+        self._most_uses = uses
         self.begin_at(0)
 
     def begin_at(self, first: int) -> None:

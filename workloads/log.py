@@ -31,19 +31,23 @@ from crosswind.workloads.workload import Drain, Operation, Origin, Reads, Stalle
 
 PARTITIONS = (0, 1, 2, 3)
 GROUP = "crosswind"
-SENDS, LONGEST = 0.5, 4
+SENDS = 0.5
+LONGEST = 4
 ABORT_EVERY = 10  # transactions
 # Of three new clients, two join the group.
 ASSIGNED_EVERY = 3
 # A member leaves after the group's 4th, 8th, 16th … poll with records, and then after every 32nd.
-FIRST_REBALANCE, REBALANCE_EVERY = 4, 32
+FIRST_REBALANCE = 4
+REBALANCE_EVERY = 32
 STALE_S = 0.5  # how long that poll waits before its commit
 # An assigned consumer begins so many records before the end, and goes back there after so many polls.
-RECENT, SEEK_EVERY = 8, 25
+RECENT = 8
+SEEK_EVERY = 25
 # A drain that gets nothing for so long sends its markers again, since they may be lost or skipped.
 MARK_AGAIN_S = 1.0
 RECORDS_A_SECOND = 200  # the least that a drain is expected to poll
-NO_RECORD, ABORTED = "no new record", "aborted on purpose"
+NO_RECORD = "no new record"
+ABORTED = "aborted on purpose"
 _ABORT = ["abort"]
 
 Records = dict[str, list[list[Any]]]
@@ -279,8 +283,10 @@ class Logs(Workload):
         Raises Stalled if no new record arrives for `catch_up_s` seconds.
         """
         yield begin
-        waiting, highest = set(PARTITIONS), dict.fromkeys(PARTITIONS, -1)
-        heard_s, marked_s = now_s(), float("-inf")
+        waiting = set(PARTITIONS)
+        highest = dict.fromkeys(PARTITIONS, -1)
+        heard_s = now_s()
+        marked_s = float("-inf")
         while waiting:
             if marks and now_s() - marked_s >= MARK_AGAIN_S:
                 for key in sorted(waiting):
@@ -317,7 +323,8 @@ class Logs(Workload):
             asked_s = now_s()
             yield "poll", [["poll"]]
             if came := owed & self._got:
-                owed, heard_s = owed - came, now_s()
+                owed = owed - came
+                heard_s = now_s()
 
 
 def _subscribe() -> Operation:

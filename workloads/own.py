@@ -30,7 +30,9 @@ class OwnWorkload(Workload):
     operations = ("",)  # of any kind
 
     def __init__(self, name: str, own: Any, methods: Collection[str]) -> None:
-        self.name, self.own, self.methods = name, own, frozenset(methods)
+        self.name = name
+        self.own = own
+        self.methods = frozenset(methods)
         self.threaded = getattr(own, "threaded", False) is True
         # Where only a lock's holder can release it, a client that was closed would hold it for the rest of the run.
         model = LINEAR_MODELS.get(str(getattr(own, "model", "")))
@@ -100,7 +102,8 @@ class OwnWorkload(Workload):
     def _drain(self, client: Any) -> Reads:
         """Yield the operations of the user's `final_reads`, and send each result back into that generator."""
         assert self._sessions is not None
-        reads, result = self.own.final_reads(client=self._sessions[client]), None
+        reads = self.own.final_reads(client=self._sessions[client])
+        result = None
         if not isinstance(reads, Generator):
             reads = (read for read in self._listed(reads))
         while True:

@@ -13,11 +13,15 @@ from crosswind.workloads.txn import answered
 from crosswind.workloads.workload import Operation, Value, Workload
 
 # A transaction stays within one block of numbers, so that reads stay short and each block can be judged alone.
-BLOCK, LIVE_BLOCKS = 1000, 2
+BLOCK = 1000
+LIVE_BLOCKS = 2
 WIDTHS = (250, 500, 1000)
 # A block is retired after so many writes that were not refused, or before its narrowest range has no number left.
-WRITES_A_BLOCK, NUMBERS_A_BLOCK = 16, 200
-READ_ONLY, REMOVES, READS_AGAIN = 0.2, 0.4, 0.3
+WRITES_A_BLOCK = 16
+NUMBERS_A_BLOCK = 200
+READ_ONLY = 0.2
+REMOVES = 0.4
+READS_AGAIN = 0.3
 # This share of new rows lies on a bound of their range, where scans and range locks are off by one.
 ON_A_BOUND = 0.1
 

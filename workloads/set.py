@@ -50,7 +50,9 @@ class Sets(Deleting):
         self._elements = 0
         self._added = Numbers()
         self._budget = FIRST_BUDGET
-        self._chosen, self._removed = Numbers(), Numbers()  # elements whose remove was drawn; acknowledged
+        # elements whose remove was drawn; acknowledged
+        self._chosen = Numbers()
+        self._removed = Numbers()
         self._removable = Sessions(lambda origin: (deque[int](maxlen=REMEMBERED), ()))
         self._spares: set[int] = set()
 

@@ -16,7 +16,8 @@ from crosswind.workloads.workload import Unfinished, Value, Workload
 
 PUBLISHES = 0.6
 # The share of polls that subscribe anew, at one of the last RECENT acknowledged positions or just after it.
-JUMPS, RECENT = 0.1, 40
+JUMPS = 0.1
+RECENT = 40
 # Further clients see only the newest events, so that the history does not grow with events times clients.
 MOST_WATCHERS = 16
 PAUSE_S = 0.02
@@ -142,7 +143,8 @@ class Watches(Workload):
                 raise Fail(
                     f"position {watcher.position} was refused as compacted, although only {refusal}"
                 ) from None
-            watcher.position, watcher.subscribed = refusal.oldest, False
+            watcher.position = refusal.oldest
+            watcher.subscribed = False
             batches[-1]["compacted"] = refusal.oldest
             return []
         batches[-1]["events"] += events
@@ -154,9 +156,11 @@ class Watches(Workload):
     async def _follow(self, client: Any, watcher: _Watcher, batches: Batches) -> bool:
         """Poll until the newest known event arrives. Return False after `catch_up_s` seconds without any event."""
         now_s = asyncio.get_running_loop().time
-        newest, heard_s = self._newest, now_s()
+        newest = self._newest
+        heard_s = now_s()
         while watcher.position <= newest:
-            before, asked_s = watcher.position, now_s()
+            before = watcher.position
+            asked_s = now_s()
             events = await self._poll(client, watcher, batches)
             if watcher.position > before:
                 heard_s = now_s()

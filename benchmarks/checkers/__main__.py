@@ -66,7 +66,8 @@ def main() -> int:
             if source == SOURCES[0]
         ]
     program = build_porcupine(options.cache)
-    lines, differ = [_line(HEAD), _line(["---"] * len(HEAD))], False
+    lines = [_line(HEAD), _line(["---"] * len(HEAD))]
+    differ = False
     print(*lines, sep="\n")
     for source, size, remark, path in rows:
         ours = [partial(crosswind, source.model, path, compiled=compiled) for compiled in (False, True)]

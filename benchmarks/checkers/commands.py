@@ -66,7 +66,9 @@ def _measure(command: Sequence[str], verdicts: Mapping[int, str]) -> Measured:
             if int(memory.read_text().split()[1]) * os.sysconf("SC_PAGE_SIZE") > MEMORY_BYTES:
                 os.kill(process.pid, signal.SIGKILL)
             time.sleep(0.005)
-    wall_s, code, usage = time.perf_counter() - began_s, os.waitstatus_to_exitcode(ended[1]), ended[2]
+    wall_s = time.perf_counter() - began_s
+    code = os.waitstatus_to_exitcode(ended[1])
+    usage = ended[2]
     verdict = "out of memory" if code == -signal.SIGKILL else verdicts.get(code)
     if verdict is None:
         raise RuntimeError(f"{' '.join(command)}: exit code {code}")

@@ -19,14 +19,16 @@ CASES = (("register", 30, 10_000), ("register", 30, 100_000), ("stack", 5, 200_0
 
 def drawn(model: str, clients: int, operations: int) -> Iterator[Op]:
     """Yield a valid history of one object. A stack's values are unique, and a register's repeat."""
-    rng, is_stack = Random(SEED), model == "stack"
+    rng = Random(SEED)
+    is_stack = model == "stack"
     stores, looks = ("push", "pop") if is_stack else ("write", "read")
     stored: list[int | None] = []
     asked: dict[int, tuple[str, int | None]] = {}
     done: dict[int, tuple[str, int | None]] = {}
     at = 0
     while operations or asked or done:
-        at, client = at + 1, rng.randrange(clients)
+        at = at + 1
+        client = rng.randrange(clients)
         if client in done:
             yield Op(at, at, client, "ok", *done.pop(client))
         elif client in asked:

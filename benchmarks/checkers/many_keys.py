@@ -14,7 +14,8 @@ from crosswind.checkers.history import History, Op
 from crosswind.checkers.judging import JUDGES, judge
 
 # Each key gets so many pairs of a change and a look, and so many keys are in use at a time.
-ROUNDS, AT_ONCE = 30, 7
+ROUNDS = 30
+AT_ONCE = 7
 # The name, the value of the invocation, and that of the completion.
 Step = tuple[str, Any, Any]
 
@@ -31,7 +32,8 @@ def _round(model: str, key: int, n: int) -> list[Step]:
     def txn(*steps: Step) -> Step:
         return "txn", [[f, *asked] for f, asked, _ in steps], [[f, *done] for f, _, done in steps]
 
-    so_far, fresh = list(range(1, n + 1)), (key * ROUNDS + n) // 2 * 2
+    so_far = list(range(1, n + 1))
+    fresh = (key * ROUNDS + n) // 2 * 2
     fork = [("r", [fresh + i, None], [fresh + i, 1 if i <= n % 2 and fresh + i else None]) for i in (0, 1)]
     at = (key // AT_ONCE * ROUNDS + n) * AT_ONCE + key % AT_ONCE  # a position that grows with time
     rounds: dict[str, list[Step]] = {

@@ -110,7 +110,8 @@ def _record(source: Source, folder: Path) -> Path:
         "time_limit_s": _LONGEST_S,
         "seed": SEED,
     }
-    command, log = [sys.executable, "-c", _RUN, json.dumps(options)], folder / "output"
+    command = [sys.executable, "-c", _RUN, json.dumps(options)]
+    log = folder / "output"
     invoked = offset = 0
     with log.open("w") as output, subprocess.Popen(command, cwd=folder, stdout=output, stderr=output) as run:
         try:

@@ -27,7 +27,9 @@ def explore(python: Path, name: str, mode: str, until_s: float) -> tuple[float |
         # Not the repository itself, or the older Python would import this checkout's crosswind.
         Path(directory, "benchmarks").symlink_to(Path(__file__).resolve().parents[1])
         command = [str(python), "-m", "benchmarks.first_failure.programs", name, mode]
-        began_s, seconds, said = time.monotonic(), None, ""
+        began_s = time.monotonic()
+        seconds = None
+        said = ""
         with subprocess.Popen(
             command, cwd=directory, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True
         ) as process:
@@ -51,14 +53,17 @@ def explore(python: Path, name: str, mode: str, until_s: float) -> tuple[float |
 
 def compare(pythons: Sequence[Path], names: Sequence[str], mode: str, until_s: float) -> tuple[str, bool]:
     """Print a row for each program. Return the cells of their sum, and whether all results were right."""
-    sums, counted, right = [0.0] * len(pythons), 0, True
+    sums = [0.0] * len(pythons)
+    counted = 0
+    right = True
     for name in names:
         try:
             results = [explore(python, name, mode, until_s) for python in pythons]
         except TimeoutError:
             print(f"{mode:4} {name:9} left out by --time-limit-s", flush=True)
             continue
-        times, cells = [], []
+        times = []
+        cells = []
         for python, (seconds, said) in zip(pythons, results, strict=True):
             trials = max(map(int, TRIAL.findall(said)), default=0)
             if seconds is None:
@@ -68,7 +73,8 @@ def compare(pythons: Sequence[Path], names: Sequence[str], mode: str, until_s: f
             cells.append(f"{'wrong' if seconds is None else f'{seconds:5.1f} s'} ({trials:2} trials)")
         print(f"{mode:4} {name:9}", *cells, sep="   ", flush=True)
         if len(times) == len(sums):
-            sums, counted = [a + b for a, b in zip(sums, times, strict=True)], counted + 1
+            sums = [a + b for a, b in zip(sums, times, strict=True)]
+            counted = counted + 1
     return " | ".join([f"{counted} programs", *(f"{it:.1f} s" for it in sums)]), right
 
 
@@ -96,7 +102,9 @@ def main() -> int:
     if not pythons[0].exists():
         parser.error(f"{pythons[0]} is missing; run `make setup` in that checkout")
     print(f"{os.cpu_count()} cores, load {os.getloadavg()[0]:.1f}", flush=True)
-    until_s, rows, right = time.monotonic() + options.time_limit_s, [], True
+    until_s = time.monotonic() + options.time_limit_s
+    rows = []
+    right = True
     if "wait" in options.rows:
         rows.append(
             " | ".join(["a fresh cluster with PostgreSQL", *(f"{wait_s(it):.2f} s" for it in pythons)])

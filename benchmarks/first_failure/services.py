@@ -23,7 +23,8 @@ ERRORS = (psycopg.Error, redis.RedisError)
 
 class Service:
     def __init__(self, sql_at: str, redis_at: str, *, fixed: bool) -> None:
-        self.fixed, self._url = fixed, f"postgresql://postgres@{sql_at}?sslmode=disable&connect_timeout=2"
+        self.fixed = fixed
+        self._url = f"postgresql://postgres@{sql_at}?sslmode=disable&connect_timeout=2"
         self._db: psycopg.Connection[Any] | None = None
         host = redis_at.partition(":")[0]
         self.redis: Any = redis.Redis(

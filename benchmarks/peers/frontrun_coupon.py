@@ -39,7 +39,8 @@ def explore(lock):
     began_s = time.monotonic()
     customers = [customer(number, lock) for number in range(2)]
     result = frontrun.explore(setup, customers, lambda answers: sum(answers) == 1, reproduce_on_failure=0)
-    runs, took_s = result.num_explored, time.monotonic() - began_s
+    runs = result.num_explored
+    took_s = time.monotonic() - began_s
     if "inconclusive" in (result.explanation or ""):
         return f"is inconclusive: run {runs} timed out"
     verdict = "passed" if result.property_holds else "failed"

@@ -84,9 +84,11 @@ def first_failure(
         return next((it for it in outcomes() if it.ending == "no"), None)
 
     code, busy = hunt_until(flags, env, folder, lambda: first_failed() is not None)
-    failed, runs = first_failed(), outcomes()
+    failed = first_failed()
+    runs = outcomes()
     if failed and failed.failure:
-        runs, result = runs[: runs.index(failed) + 1], f"`{failed.failure.name}`"
+        runs = runs[: runs.index(failed) + 1]
+        result = f"`{failed.failure.name}`"
     else:
         result = "nothing" if code == 0 else f"nothing, exit code {code}"
     seconds = max((it.at_s for it in runs), default=0)
@@ -96,7 +98,8 @@ def first_failure(
 
 def directed(bug: str, seed: int) -> tuple[bool, list[object]]:
     """Return whether the run for a bug fails with it and passes without it, and its row."""
-    verdicts, cells = [], []
+    verdicts = []
+    cells = []
     for store in (bug, CORRECT):
         folder, env = _prepare(f"{bug}-s{seed}-directed-{store}", store)
         (folder / "pytest.ini").write_text("[pytest]\ncrosswind_rate = 300\n")  # it also keeps the run here

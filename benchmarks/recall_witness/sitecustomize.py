@@ -12,7 +12,8 @@ from typing import Any
 def _watch() -> None:
     sys.path.insert(0, os.environ["PYSYNCOBJ_PATH"])
     library = import_module("pysyncobj").SyncObj
-    load, last_index = library._SyncObj__loadDumpFile, library._SyncObj__getCurrentLogIndex
+    load = library._SyncObj__loadDumpFile
+    last_index = library._SyncObj__getCurrentLogIndex
 
     def watched(self: Any, clearJournal: bool) -> None:  # noqa: N803
         before = last_index(self)

@@ -74,7 +74,8 @@ def rows(scale: float, folder: Path) -> Iterator[Row]:
 
 
 def client_processes(folder: Path) -> Row:
-    flags, system = "--workload=register --rate=max", f"{costly.__file__}:Costly"
+    flags = "--workload=register --rate=max"
+    system = f"{costly.__file__}:Costly"
     one, two = (passing(flags + more, folder, system).rate for more in ("", " --client-processes=2"))
     return (
         "a client that computes for about 1 ms, with `--client-processes=2`",
@@ -98,17 +99,21 @@ def sets(folder: Path) -> Row:
 
 
 def judging(done: Run, operations: int, folder: Path) -> Iterator[Row]:
-    file, earlier = folder / "history.edn", folder / "earlier"
+    file = folder / "history.edn"
+    earlier = folder / "earlier"
     with (done.path / "history.jsonl").open() as lines, file.open("w") as edn:
         edn.writelines(map(as_edn, islice(lines, 2 * operations)))
     subprocess.run(["git", "archive", "-o", folder / "earlier.tar", EARLIER], check=True)
     shutil.unpack_archive(folder / "earlier.tar", earlier)
     words = ["crosswind", "judge", str(file), "--model=cas-register", "--budget=10m"]
     measure(words, earlier)  # its first use compiles
-    now, then = measure(words, folder), measure(words, earlier)  # Python imports from its folder first
+    # Python imports from its folder first
+    now = measure(words, folder)
+    then = measure(words, earlier)
     if now.code or then.code:
         sys.exit(f"crosswind judge did not say yes:\n{now.output}{then.output}")
-    cpu, memory = now.cpu_s / then.cpu_s, now.peak_mb / then.peak_mb
+    cpu = now.cpu_s / then.cpu_s
+    memory = now.peak_mb / then.peak_mb
     yield (
         f"`crosswind judge`, {operations:,} operations of EDN, beside version 0.2.0",
         (

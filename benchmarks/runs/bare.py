@@ -43,7 +43,8 @@ def rate(length_s: float, folder: Path, *, pinned: bool = False) -> float:
 
 def _loop(client: Client, number: int, until_s: float) -> int:
     drawn = cycle(Random(f"{SEED}/{number}").choices(list(WEIGHTS), list(WEIGHTS.values()), k=1000))
-    key, done = f"r{number}", 0
+    key = f"r{number}"
+    done = 0
     while time.monotonic() < until_s:
         done += 1
         match next(drawn):

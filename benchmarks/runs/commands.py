@@ -57,7 +57,8 @@ class Run:
     @cached_property
     def operations(self) -> int:
         """Count the operations that clients invoked during the load."""
-        begin_ns, end_ns = self.phases["load"], self.phases["heal"]
+        begin_ns = self.phases["load"]
+        end_ns = self.phases["heal"]
         with (self.path / "history.jsonl").open("rb") as file:
             ops = (msgspec.json.decode(line) for line in file if b'"invoke"' in line)
             return sum(op["process"] != "nemesis" and begin_ns <= op["time_ns"] <= end_ns for op in ops)
@@ -86,7 +87,8 @@ class Run:
 def measure(words: Sequence[str], folder: Path) -> Command:
     """Run a module of Python in this folder."""
     folder.mkdir(parents=True, exist_ok=True)
-    log, memory = folder / "output.txt", []
+    log = folder / "output.txt"
+    memory = []
     with log.open("wb") as output:
         child = subprocess.Popen([sys.executable, "-m", *words], cwd=folder, stdout=output, stderr=output)
     ended = os.pidfd_open(child.pid)
@@ -95,7 +97,8 @@ def measure(words: Sequence[str], folder: Path) -> Command:
     os.close(ended)
     _, status, used = os.wait4(child.pid, 0)
     child.returncode = os.waitstatus_to_exitcode(status)
-    cpu_s, largest_mb = used.ru_utime + used.ru_stime, used.ru_maxrss * 1024 / MB
+    cpu_s = used.ru_utime + used.ru_stime
+    largest_mb = used.ru_maxrss * 1024 / MB
     return Command(child.returncode, log.read_text(), time.monotonic_ns(), cpu_s, memory, largest_mb)
 
 
@@ -120,7 +123,8 @@ def print_head(*cells: str) -> None:
 
 def _memory_mb(root: psutil.Process) -> float:
     """Add up private memory; of the files that each process maps, take the largest share."""
-    private, mapped = 0, 0
+    private = 0
+    mapped = 0
     for process in (root, *root.children(recursive=True)):
         with suppress(psutil.Error, OSError, KeyError):  # it has just ended
             if Path(process.exe()).name.startswith("python"):

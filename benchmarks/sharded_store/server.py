@@ -19,8 +19,11 @@ from pathlib import Path
 from typing import Any
 
 LOG = Path("log")
-CALL_S, LOCK_WAIT_S, IN_DOUBT_S = 0.8, 0.15, 0.3
-RESERVED_US, MOST_BYTES = 1_000_000, 2**26
+CALL_S = 0.8
+LOCK_WAIT_S = 0.15
+IN_DOUBT_S = 0.3
+RESERVED_US = 1_000_000
+MOST_BYTES = 2**26
 Spans = list[list[str]]  # of keys: [first, last]
 
 
@@ -102,7 +105,9 @@ class Node:
     """Serves clients and other nodes. A request names one of the methods `on_…`."""
 
     def __init__(self, bug: str, number: int, addresses: list[str]) -> None:
-        self.bug, self.number, self.addresses = bug, number, addresses
+        self.bug = bug
+        self.number = number
+        self.addresses = addresses
         self.shard = Shard(bug)
         if bug == "trusts-clock":
             self.shard.ceiling = 0
@@ -156,12 +161,16 @@ class Node:
         return await self.call(self.owner(steps[0][1]), "coordinate", steps)
 
     async def on_coordinate(self, steps: list[Any]) -> Any:
-        name, oracle, parts = os.urandom(8).hex(), len(self.addresses) - 1, defaultdict(list)
+        name = os.urandom(8).hex()
+        oracle = len(self.addresses) - 1
+        parts = defaultdict(list)
         for f, key, value in steps:
             for node in range(len(self.addresses)) if f == "scan" else [self.owner(key)]:
                 parts[node].append([key, value if f == "scan" else key])
         self.active.add(name)
-        asked, at, rows = [], 0, dict[str, Any]()
+        asked = []
+        at = 0
+        rows = dict[str, Any]()
         try:
             start = await self.call(oracle, "timestamp")
             for node, spans in parts.items():
@@ -190,7 +199,8 @@ class Node:
             self.shard.decided.pop(name, None)
 
     async def on_read(self, spans: Spans, start: int) -> dict[str, Any]:
-        shard, until_s = self.shard, time.monotonic() + LOCK_WAIT_S
+        shard = self.shard
+        until_s = time.monotonic() + LOCK_WAIT_S
         while shard.is_locked(spans) and time.monotonic() < until_s:
             await asyncio.sleep(0.005)
         if shard.is_locked(spans) and self.bug != "reads-past-locks":
@@ -234,7 +244,8 @@ class Node:
         host, port = listen.split(":")
         await asyncio.start_server(self.serve, host, int(port), limit=MOST_BYTES)
         while True:
-            names, decided = [*self.shard.prepared], [*self.shard.decided.items()][-5:]
+            names = [*self.shard.prepared]
+            decided = [*self.shard.decided.items()][-5:]
             await asyncio.sleep(IN_DOUBT_S)
             await asyncio.gather(self.resolve(names), *(self.deliver(name, **it) for name, it in decided))
 

@@ -107,4 +107,5 @@ class ShardedStore(System):
             scans = (it for it in self.ask("txn", steps) if isinstance(it, list))
             return [[f, where, next(scans) if f == "r" else new] for f, where, new in operations]
 
-        read_list, register_txn = read, txn
+        read_list = read
+        register_txn = txn

@@ -48,7 +48,8 @@ def bank(
                 f"{NAME} cannot have the initial state {initial!r:.60};"
                 " expected an object that maps accounts to balances"
             )
-        total, accounts = sum(map(_exact, balances.values())), balances
+        total = sum(map(_exact, balances.values()))
+        accounts = balances
     calls = list(history.calls())
     reads = [_Read.of(*pair) for pair in acknowledged(calls, "read") if is_recorded(history, pair[1])]
     books = _books(history, calls, reads, total, accounts)
@@ -172,9 +173,11 @@ def _wrong(read: _Read, books: _Books, negative_balances: bool) -> Anomaly | Non
     below = sorted(name for name, balance in read.balances.items() if balance is not None and balance < 0)
     ops: tuple[int, ...] = (op.index,)
     if strange:
-        kind, message = "unexpected-account", f"shows {_some(strange)}, which the bank does not have"
+        kind = "unexpected-account"
+        message = f"shows {_some(strange)}, which the bank does not have"
     elif read.nils:
-        kind, message = "nil-balance", f"shows no balance for {_some(read.nils)}"
+        kind = "nil-balance"
+        message = f"shows no balance for {_some(read.nils)}"
     elif read.total != books.total:
         kind = "wrong-total"
         message = f"shows {_shown(read.total)} in all; it should be {_shown(books.total)}"
@@ -183,7 +186,8 @@ def _wrong(read: _Read, books: _Books, negative_balances: bool) -> Anomaly | Non
             ops = (books.source.index, op.index)
     elif below and not negative_balances:
         balances = listed(f"{name} at {_shown(read.balances[name])}" for name in below[:8])
-        kind, message = "negative-balance", f"shows {balances}, below zero"
+        kind = "negative-balance"
+        message = f"shows {balances}, below zero"
     else:
         return None
     return Anomaly(kind, f"{named(op)} (process {op.process}) {message}", ops, time_ns=op.time_ns)
@@ -199,7 +203,8 @@ def _not_found(calls: list[Call]) -> Iterator[Anomaly]:
         for account in _balances(done.value) or ():
             shown.setdefault(str(account), (invoke, done))
     for call in calls:
-        op, error = call.invoke, str(call.completion and call.completion.error)
+        op = call.invoke
+        error = str(call.completion and call.completion.error)
         account = error.partition(_NOT_FOUND)[2]
         if account and account in shown and precedes(shown[account][1], op):
             read = shown[account][0]

@@ -66,10 +66,13 @@ class _Read:
         It also lists the additions that started before the read completed, if there are only a few.
         """
         if self.value < self.low:
-            bound, kind = f"at least {self.low} must have been counted", "below-bounds"
+            bound = f"at least {self.low} must have been counted"
+            kind = "below-bounds"
         else:
-            bound, kind = f"at most {self.high} can have been counted", "above-bounds"
-        read, done = self.call.invoke, self.call.completion
+            bound = f"at most {self.high} can have been counted"
+            kind = "above-bounds"
+        read = self.call.invoke
+        done = self.call.completion
         by_then = [add.invoke.index for add in adds if done is not None and precedes(add.invoke, done)]
         message = f"{named(read)} ({asker(self.call)}) returned {self.value}, but {bound} by then"
         shown = by_then if len(by_then) <= _FEW else []

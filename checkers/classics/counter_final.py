@@ -23,7 +23,8 @@ NAME = "counter-final"
 # An anomaly shows the additions if they are so few.
 _FEW = 8
 # The work that the search for a sum may take: bits of a table of all sums, or else members of a set of them.
-_BITS, _SUMS = 1 << 28, 1 << 20
+_BITS = 1 << 28
+_SUMS = 1 << 20
 
 
 def counter_final(history: History) -> Verdict:
@@ -34,7 +35,8 @@ def counter_final(history: History) -> Verdict:
     ]
     last_change = max((_last_heard(call) for call, _ in adds), key=order, default=None)
     reads = _final_reads(history, calls, last_change)
-    anomalies, unknown = [], []
+    anomalies = []
+    unknown = []
     # All reads after the last change have the same possible sums.
     answers: dict[tuple[int | None, int], tuple[bool | None, str]] = {}
     for read, done in reads:
@@ -95,7 +97,8 @@ def _explained(value: int, read: Op, done: Op, adds: Sequence[tuple[Call, int]])
 
     The first item is None if there are too many possible sums to try.
     """
-    certain, optional = 0, []
+    certain = 0
+    optional = []
     for call, amount in adds:
         if call.type == "ok" and precedes(_last_heard(call), read):
             certain += amount
@@ -128,7 +131,8 @@ def _is_subset_sum(wanted: int, amounts: Sequence[int]) -> bool | None:
         for bundle in bundles:
             table |= table << bundle
         return bool(table >> wanted & 1)
-    sums, work = {0}, 0
+    sums = {0}
+    work = 0
     for bundle in bundles:
         sums |= {one + bundle for one in sums if one + bundle <= wanted}
         work += len(sums)

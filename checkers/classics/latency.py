@@ -61,7 +61,9 @@ def latency(history: History, *, bound_ms: float, share: float = 0.99) -> Verdic
     """
     calls = list(history.calls())
     _, end_ns = _span(history) if calls else (0, 0)
-    anomalies, unknown, worst_ms = [], [], 0.0
+    anomalies = []
+    unknown = []
+    worst_ms = 0.0
     functions = sorted({call.invoke.f for call in calls if call.type != "fail"})
     for f in functions:
         mine = [call for call in calls if call.invoke.f == f and call.type != "fail"]

@@ -67,7 +67,8 @@ def log(history: History, *, at_least_once: bool = False, competing_consumers: b
     anomalies: list[Anomaly] = []
     delivery = "at-least-once" if at_least_once else history.facts.get("delivery")
     compete = competing_consumers or bool(history.facts.get("competing_consumers"))
-    at_least_once, groups = delivery == "at-least-once", Groups(delivery, compete=compete)
+    at_least_once = delivery == "at-least-once"
+    groups = Groups(delivery, compete=compete)
     seen_somewhere = {
         (str(key), identity(value))
         for call in history.calls()
@@ -82,7 +83,8 @@ def log(history: History, *, at_least_once: bool = False, competing_consumers: b
     crashed = [call for call in history.calls() if call.type == "info" and _was_to_poll(call)]
     missing = 0
     for one in logs.values():
-        polled, was_passed = one.polled_at(), one.passed()
+        polled = one.polled_at()
+        was_passed = one.passed()
         highest = max(polled, default=-1)
         for name, offset in one.missing(highest):
             if crashed and offset > one.replayed and not was_passed(offset):
@@ -166,7 +168,8 @@ class _Log:
         in_order: bool = True,
         gapless: bool = True,
     ) -> Iterator[Anomaly]:
-        op, key = call.invoke, str(self.key)
+        op = call.invoke
+        key = str(self.key)
         for at, (offset, value) in enumerate(records):
             name = identity(value)
             self.shown[name] = value
@@ -188,7 +191,9 @@ class _Log:
                 yield from self._unexpected(call, name, value)
 
     def _unexpected(self, call: Call, name: Hashable, value: Any) -> Iterator[Anomaly]:
-        op, sent, refused = call.invoke, self.sent.get(name), self.refused.get(name)
+        op = call.invoke
+        sent = self.sent.get(name)
+        refused = self.refused.get(name)
         told = f"{named(op)} returned {value!r}"
         if sent is None and refused is not None:
             why = f" ({self.errors[name]})" if name in self.errors else ""
@@ -221,7 +226,8 @@ class _Log:
         )
         if last is None:
             return
-        later, poll = self.sent[last], self.polled[last]
+        later = self.sent[last]
+        poll = self.polled[last]
         for name, done in self.done.items():
             offset = self.stored[name]
             if (offset is None or offset > highest) and name not in self.polled and precedes(done, later):
@@ -276,7 +282,8 @@ class _Log:
                 highest = max(highest, ended[at], key=lambda one: one[0])
                 at += 1
             if offset < highest[0]:
-                before, send = self.sent[highest[1]], self.sent[name]
+                before = self.sent[highest[1]]
+                send = self.sent[name]
                 message = (
                     f"{named(send)} got offset {offset}, although {named(before)} had been acknowledged at offset"
                     f" {highest[0]} before it began"
@@ -464,7 +471,8 @@ def _read_sends(logs: dict[str, _Log], call: Call, seen: Collection[tuple[str, H
         call.type == "info" and any((str(key), identity(value)) in seen for key, value, _ in sends)
     )
     for key, value, offset in sends:
-        one, name = logs.setdefault(str(key), _Log(key)), identity(value)
+        one = logs.setdefault(str(key), _Log(key))
+        name = identity(value)
         one.shown[name] = value
         if call.type == "fail":
             one.refused[name] = call.invoke

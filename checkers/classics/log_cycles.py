@@ -32,7 +32,8 @@ class Polled(NamedTuple):
     value: Any
 
     def __str__(self) -> str:
-        sender, poller = named(self.sender.invoke), named(self.poller.invoke)
+        sender = named(self.sender.invoke)
+        poller = named(self.poller.invoke)
         return f"{poller} polled {self.value!r} from log {self.key!r}, which {sender} sent"
 
 
@@ -43,7 +44,8 @@ def uncommitted_polls(polled: Sequence[Polled]) -> Iterator[Anomaly]:
         between.setdefault((one.sender.invoke.index, one.poller.invoke.index), one)
     others = []
     for one in between.values():
-        op, end = one.poller.invoke, _returned(one.poller)
+        op = one.poller.invoke
+        end = _returned(one.poller)
         if one.sender.invoke.index == op.index:
             message = f"log {one.key!r}: {named(op)} polled {one.value!r}, its own send, before it committed"
             yield Anomaly("precommitted-read", message, (op.index,), time_ns=op.time_ns)
@@ -65,7 +67,8 @@ def _cycles(polled: Sequence[Polled]) -> Iterator[Anomaly]:
     events += [(end, t) for t, call in enumerate(calls) if (end := _returned(call)) is not None]
     graph = Graph(len(calls), 1, len(events) - len(calls) + 1)
     for at, one in enumerate(polled):
-        sender, poller = number[one.sender.invoke.index], number[one.poller.invoke.index]
+        sender = number[one.sender.invoke.index]
+        poller = number[one.poller.invoke.index]
         graph.link(sender, poller, Step(sender, poller, WR, read=at))
     moment = graph.moment
     for op, t in sorted(events, key=lambda event: order(event[0])):
@@ -83,11 +86,14 @@ def _cycles(polled: Sequence[Polled]) -> Iterator[Anomaly]:
 def _anomaly(steps: Sequence[Step], calls: Sequence[Call], polled: Sequence[Polled]) -> Anomaly:
     cycle = []
     for step in steps:
-        source, target = calls[step.source].invoke, calls[step.target].invoke
+        source = calls[step.source].invoke
+        target = calls[step.target].invoke
         if step.relation == WR:
-            relation, why = f"wr {polled[step.read].key}", str(polled[step.read])
+            relation = f"wr {polled[step.read].key}"
+            why = str(polled[step.read])
         else:
-            relation, why = "realtime", f"{named(source)} returned before {named(target)} was invoked"
+            relation = "realtime"
+            why = f"{named(source)} returned before {named(target)} was invoked"
         cycle.append(Dependency(source.index, target.index, relation, why))
     told = [each.why for each in cycle]
     if len(told) > _STEPS:

@@ -59,7 +59,8 @@ class Groups:
     """
 
     def __init__(self, delivery: str | None, *, compete: bool = False) -> None:
-        self.compete, self.may_redeliver = compete, delivery != "at-most-once"
+        self.compete = compete
+        self.may_redeliver = delivery != "at-most-once"
         self._once = delivery if delivery in ("at-most-once", "exactly-once") else None
         self._may_lose = delivery not in ("at-least-once", "exactly-once")
         self._in_order = delivery != "at-least-once" and not compete
@@ -108,9 +109,11 @@ class Groups:
             if self._in_order and not group.blind:
                 yield from _reordered(f"log {key}: the group {name!r}", group.got[key], group.maybe[key])
             for offset, (first, *others) in sorted(group.got[key].items()):
-                self._got, self._again = self._got + 1, self._again + bool(others)
+                self._got = self._got + 1
+                self._again = self._again + bool(others)
                 if others and self._once:
-                    one, other = first.invoke, others[0].invoke
+                    one = first.invoke
+                    other = others[0].invoke
                     message = (
                         f"log {key}: the group {name!r} got offset {offset} in {named(one)} and again in"
                         f" {named(other)}, but delivery is {self._once}"
@@ -118,7 +121,9 @@ class Groups:
                     yield _anomaly("redelivered", message, one, other)
 
     def _skipped(self, who: str, group: _Group, key: str, records: Sequence[Record]) -> Iterator[Anomaly]:
-        got, maybe, values = group.got[key], group.maybe[key], group.values[key]
+        got = group.got[key]
+        maybe = group.maybe[key]
+        values = group.values[key]
         # Each run of records that the group lacks, with the next record that it certainly got.
         runs: list[tuple[list[Record], int]] = []
         pending: list[list[Record]] = []
@@ -144,7 +149,8 @@ class Groups:
                 # The poll that took the record before this run may have cut the crashed poll's run in two.
                 is_excused |= precedes(parting[0].invoke, crashed_at)
             if not is_excused and blind and precedes(blind[-1].invoke, _end(passed)):
-                is_excused, crashed = True, blind.pop()
+                is_excused = True
+                crashed = blind.pop()
                 if self.compete:
                     crashed_at = _end(crashed)
                     taking_until = max(crashed_at, _end(passed), key=order)

@@ -150,7 +150,8 @@ def _fork(
 ) -> Anomaly:
     by = [op for key in (mine, its) for op in writers.get(key, ())]
     written = f" (written by {named(by[0])} and {named(by[1])})" if len(by) == 2 else ""
-    a, b = one.keys[mine], one.keys[its]
+    a = one.keys[mine]
+    b = one.keys[its]
     message = (
         f"{named(one.op)} saw the write of key {a!r} but not that of key {b!r}, {named(other.op)} saw that of"
         f" {b!r} but not that of {a!r}{written}; no order of the two writes explains both"

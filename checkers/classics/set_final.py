@@ -24,7 +24,8 @@ def set_final(history: History) -> Verdict:
     calls = list(history.calls())
     gone = removed(calls)
     asked = added(calls, gone)
-    reads, marks = answered_reads(history), marked(history)
+    reads = answered_reads(history)
+    marks = marked(history)
     evidence = {
         "attempted": sum(element.invoke is not None for element in asked.values()),
         "acknowledged": sum(element.acknowledged is not None for element in asked.values()),

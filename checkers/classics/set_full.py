@@ -142,7 +142,8 @@ def _lives(
     shown: dict[Hashable, _Read] = {}
     for read in reads:
         shown.update(dict.fromkeys(read.shown, read))
-    absent, finally_absent = _last_without(asked, reads), _last_without(asked, final)
+    absent = _last_without(asked, reads)
+    finally_absent = _last_without(asked, final)
     lives = []
     for key, element in asked.items():
         if element.invoke is not None:
@@ -189,20 +190,26 @@ def _life(
     if missed is not None and missed is reads[-1]:
         since = max(order(known), order(shown.invoke if shown else known))
         missed = reads[bisect_right(reads, since, key=lambda read: order(read.invoke))]
-        outcome, until = "lost", shown
+        outcome = "lost"
+        until = shown
     elif finally_absent is not None and precedes(known, finally_absent.invoke):
-        outcome, until, missed = "lost", finally_absent, finally_absent
+        outcome = "lost"
+        until = finally_absent
+        missed = finally_absent
     elif shown is not None and shown is reads[-1]:
-        outcome, until = "stable", missed
+        outcome = "stable"
+        until = missed
     else:
-        outcome, until = "never-read", None
+        outcome = "never-read"
+        until = None
     latency_ns = 0 if until is None else max(0, until.invoke.time_ns - known.time_ns)
     return _Life(element, outcome, known, shown, missed, latency_ns)
 
 
 def _lost(life: _Life) -> Anomaly:
     assert life.element.invoke is not None and life.missed is not None
-    shown, missed = life.shown, life.missed.invoke
+    shown = life.shown
+    missed = life.missed.invoke
     if shown is not None and precedes(missed, shown.invoke):
         but = f"this final read does not show it, although {_name(shown)} does"
     else:

@@ -43,16 +43,20 @@ def judges_removes(history: History) -> bool:
 
 def removed_elements(history: History, *, linearizable: bool) -> Removed:
     """Check the elements that may have been removed. Each such element has one remove that succeeded or crashed."""
-    calls, reads, marks = list(history.calls()), answered_reads(history), marked(history)
+    calls = list(history.calls())
+    reads = answered_reads(history)
+    marks = marked(history)
     removes = {identity(invoke.value): (invoke, done) for invoke, done in attempted(calls, "remove")}
     if not removes or not reads:
         return Removed([], 0)
-    asked, last = added(calls, ()), reads[-1][0]
+    asked = added(calls, ())
+    last = reads[-1][0]
     showing: defaultdict[Hashable, list[_Read]] = defaultdict(list)
     for read in reads:
         for key in removes.keys() & map(identity, elements(read[1])):
             showing[key].append(read)
-    anomalies, undecided = [], []
+    anomalies = []
+    undecided = []
     final = [read for read in reads if read[0].index in marks]
     for key, (remove, done) in removes.items():
         shown = showing[key]

@@ -73,12 +73,15 @@ def added(calls: Iterable[Call], gone: Container[Hashable]) -> dict[Hashable, Ad
 def unexpected(value: Any, element: Added | None, read: Op, done: Op) -> Anomaly | None:
     """Return an anomaly if the read returned `value` before any add could have inserted it; otherwise None."""
     if element is None or (element.invoke is None and element.refused is None):
-        why, by = "which no operation added", None
+        why = "which no operation added"
+        by = None
     elif element.invoke is None:
         assert element.refused is not None  # of the two, one is there
-        why, by = f"whose add is recorded as failed{failure(element.refused)}", element.refused
+        why = f"whose add is recorded as failed{failure(element.refused)}"
+        by = element.refused
     elif precedes(done, element.invoke):
-        why, by = f"which was only added later, by {named(element.invoke)}", element.invoke
+        why = f"which was only added later, by {named(element.invoke)}"
+        by = element.invoke
     else:
         return None
     message = f"{named(read)} shows element {value!r}, {why}"

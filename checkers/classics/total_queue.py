@@ -180,7 +180,8 @@ def _is_partial_drain(call: Call) -> bool:
 def _emptied(calls: Sequence[Call]) -> Iterator[tuple[Op, Op]]:
     """Yield (invocation, completion) for each dequeue or drain that found or left the queue empty."""
     for call in calls:
-        f, done = call.invoke.f, call.completion
+        f = call.invoke.f
+        done = call.completion
         if f not in ("dequeue", "drain") or done is None:
             continue
         empty = f == "drain" or done.value is None

@@ -37,7 +37,8 @@ from crosswind.checkers.words import asker, count
 
 NAME = "watch"
 # Arguments of the last polls: one finishes an open subscription, the other reads the whole log after the faults.
-CATCH_UP, REPLAY = "catch-up", "replay"
+CATCH_UP = "catch-up"
+REPLAY = "replay"
 
 
 @dataclass(frozen=True, slots=True)
@@ -121,7 +122,8 @@ class _Log:
         if (position, key) in self._told:
             return
         self._told.add((position, key))
-        event, publish = _Event(position, element, call), self.publishes.get(key)
+        event = _Event(position, element, call)
+        publish = self.publishes.get(key)
         if publish is None or precedes(_end(call), publish.invoke):
             found = _anomaly("unexpected-event", f"{event.source}, but no client had published it", call)
         elif publish.type == "fail":

@@ -97,11 +97,9 @@ def _operations(records: Records, locate: Callable[[int], str]) -> Iterator[tupl
         if not _is_event(fields):
             yield number, fields
             continue
-        name, value, kind = (
-            str(fields.pop("id")),
-            fields.pop("value", None),
-            _KINDS[plain(fields.pop("kind"))],
-        )
+        name = str(fields.pop("id"))
+        value = fields.pop("value", None)
+        kind = _KINDS[plain(fields.pop("kind"))]
         if (name in called) == (kind == "call"):
             raise HistoryError(
                 f"{locate(number)}: the events with Id {shown(name)} must be one call and then one return"
@@ -131,7 +129,8 @@ def _nested(record: dict[str, Any], name: str, known: tuple[str, ...]) -> dict[s
 
 def _op_maps(record: dict[str, Any]) -> tuple[OpMap, OpMap]:
     """Return an operation's invocation and its completion. Raises ValueError."""
-    began, ended = time_of(record.get("call")), time_of(record.get("return"))
+    began = time_of(record.get("call"))
+    ended = time_of(record.get("return"))
     if began is None:
         raise ValueError("the record has no call time; expected a record with Input, Call, Output and Return")
     if plain(record.get("type")) in _STATUS:
@@ -146,7 +145,8 @@ def _op_maps(record: dict[str, Any]) -> tuple[OpMap, OpMap]:
         argument = [asked["expected"], argument]
     shared = {name: asked[name] for name in ("process", "key", "node") if name in asked} | {"f": f}
     if ended is None or ended >= LATEST or (ended in (0, -1) and ended < began):
-        ended, outcome = began, {"type": "info"}
+        ended = began
+        outcome = {"type": "info"}
     elif ended < began:
         raise ValueError(
             f"the operation returns at {shown(record['return'])}, before its call at {shown(record['call'])}"
@@ -161,7 +161,8 @@ def _op_maps(record: dict[str, Any]) -> tuple[OpMap, OpMap]:
 
 def _outcome(f: str, argument: Any, answer: dict[str, Any]) -> dict[str, Any]:
     """Return the type, value and error of a completion. Raises ValueError."""
-    status, error = answer.get("status") or "ok", answer.get("error") or None
+    status = answer.get("status") or "ok"
+    error = answer.get("error") or None
     if plain(status) not in _STATUS:
         raise ValueError(f"status {shown(status)}; expected one of {', '.join(_STATUS)}")
     if f in _QUERIES and plain(error).endswith(("nokey", "notfound")):
@@ -169,7 +170,8 @@ def _outcome(f: str, argument: Any, answer: dict[str, Any]) -> dict[str, Any]:
     kind = _STATUS[plain(status)]
     if kind != "ok" or _flag(answer, "unknown") or (error and plain(error) != "ok"):
         return {"type": "fail" if kind == "fail" else "info", "error": error}
-    result, refused = answer.get("value"), _flag(answer, "ok") is False
+    result = answer.get("value")
+    refused = _flag(answer, "ok") is False
     if f == "cas":
         return {"type": "fail", "error": "mismatch"} if refused or result is False else {"type": "ok"}
     if f in _QUERIES and _flag(answer, "found") is False:

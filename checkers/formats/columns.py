@@ -57,7 +57,8 @@ class ColumnWriter:
     """
 
     def __init__(self, folder: Path, functions: Sequence[str] = (), nodes: Sequence[str] = ()) -> None:
-        self._folder, self._count = folder, 0
+        self._folder = folder
+        self._count = 0
         self._names: dict[str, list[str]] = {"type": [*TYPES], "f": [*functions], "node": [*nodes]}
         folder.mkdir(parents=True, exist_ok=True)
         for name in _NUMBERS:
@@ -133,7 +134,8 @@ class Texts:
 
     def decoded(self) -> list[Any]:
         """Return the value of every text. Raises HistoryError."""
-        blob, count = self.blob.tobytes(), len(self)
+        blob = self.blob.tobytes()
+        count = len(self)
         if blob == b"null" * count and bool(np.all(np.diff(self.offsets) == 4)):
             return [None] * count
         texts = [blob[start:end] for start, end in pairwise(self.offsets.tolist())]
@@ -229,7 +231,8 @@ def _read_header(path: Path) -> tuple[int, dict[str, list[str]]]:
         raise HistoryError(f"{path}: not JSON ({error})") from None
     if not isinstance(header, dict) or header.get("schema") != SCHEMA:
         raise HistoryError(f"{path}: expected columns of schema {SCHEMA}")
-    count, names = header.get("count"), header.get("dictionaries")
+    count = header.get("count")
+    names = header.get("dictionaries")
     if type(count) is not int or count < 0:
         raise HistoryError(f"{path}: count is {count!r}; expected the number of operations")
     if not isinstance(names, dict) or not all(_are_names(names.get(name)) for name in ("type", "f", "node")):
@@ -244,7 +247,8 @@ def _are_names(names: Any) -> bool:
 
 
 def _read_array(path: Path, dtype: str, count: int) -> Numbers:
-    size, expected = _size(path), count * np.dtype(dtype).itemsize
+    size = _size(path)
+    expected = count * np.dtype(dtype).itemsize
     if size != expected:
         raise HistoryError(f"{path}: {size} bytes; expected {expected} for {count} numbers")
     return _mapped(path, dtype)

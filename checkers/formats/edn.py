@@ -69,7 +69,10 @@ class _Mark:
     __slots__ = ("closer", "is_list", "kind", "namespace")
 
     def __init__(self, kind: str, closer: str = "", namespace: str = "", is_list: bool = False) -> None:
-        self.kind, self.closer, self.namespace, self.is_list = kind, closer, namespace, is_list
+        self.kind = kind
+        self.closer = closer
+        self.namespace = namespace
+        self.is_list = is_list
 
 
 _NOTHING = _Mark("nothing")
@@ -96,7 +99,8 @@ class Edn:
     """A parser for the EDN text of one file. Its errors include path:line:column."""
 
     def __init__(self, text: str, path: Path | str) -> None:
-        self._text, self._path = text, path
+        self._text = text
+        self._path = path
 
     def place(self, number: int) -> str:
         """Return where the token with this number is: path:line:column."""
@@ -114,7 +118,10 @@ class Edn:
         plain_keys: set[tuple[Any, ...]] = set()
         open_ones: list[tuple[list[Any], _Mark, int]] = []
         items: list[Any] = []
-        around, began, level, number = _NOTHING, 0, -1, 0
+        around = _NOTHING
+        began = 0
+        level = -1
+        number = 0
         try:
             for number, token in tokens:
                 value = values[token]
@@ -126,7 +133,9 @@ class Edn:
                     if level < 0:
                         level = 1 if value.is_list else 0
                     open_ones.append((items, around, began))
-                    items, around, began = [], value, number
+                    items = []
+                    around = value
+                    began = number
                     _expect_shallow(open_ones)
                 elif kind == "close":
                     if token != around.closer:
@@ -176,7 +185,8 @@ def _pieces(text: str) -> Iterator[list[str]]:
 
     A chunk ends at white space. It is made longer if its last token (a string, comment or tag) may continue past it.
     """
-    start, size = 0, _PIECE
+    start = 0
+    size = _PIECE
     while start < len(text):
         gap = _GAP.search(text, start + size)
         end = gap.start() if gap else len(text)
@@ -187,12 +197,14 @@ def _pieces(text: str) -> Iterator[list[str]]:
             size *= 2
             continue
         yield tokens
-        start, size = end, _PIECE
+        start = end
+        size = _PIECE
 
 
 def _skip(tokens: Iterator[tuple[int, str]], values: Tokens) -> None:
     """Skip the value that follows EDN's discard marker `#_`."""
-    depth, wanted = 0, 1
+    depth = 0
+    wanted = 1
     while wanted:
         _, token = next(tokens, (0, None))
         if token is None:

@@ -95,7 +95,8 @@ def history_of_pieces(
 
     The operations of the history are stored in a Table.
     """
-    at, width = OpMap._fields.index, len(OpMap._fields)
+    at = OpMap._fields.index
+    width = len(OpMap._fields)
     maps = joined(pieces, width, numbers=(_TIME, at("index")), optional=range(at("node"), width))
     return _history(maps, locate, "unrecorded", order)
 
@@ -262,7 +263,11 @@ class _Operations:
         numbers: dict[Any, int] = {}
         retired: set[Any] = set()
         renumbered = at = 0
-        names, process, fs, clock, ends = self._names, self.process, self.f, self._clock, self.ends
+        names = self._names
+        process = self.process
+        fs = self.f
+        clock = self._clock
+        ends = self.ends
         try:
             for at, (name, kind, f, value) in enumerate(zip(names, self.type, fs, self.value, strict=True)):
                 if kind == "invoke":
@@ -343,7 +348,10 @@ class _Operations:
 
     def _complete(self, at: int, began: int | None) -> None:
         """Fill in a completion's missing `f` or value. Raises ValueError if it does not match its invocation."""
-        name, kind, f, value = self._names[at], self.type[at], self.f[at], self.value[at]
+        name = self._names[at]
+        kind = self.type[at]
+        f = self.f[at]
+        value = self.value[at]
         if kind not in TYPES:
             raise ValueError(f"type {shown(kind)}; expected {', '.join(TYPES)}")
         if began is None:
@@ -383,10 +391,12 @@ class _Timeline:
 
     def __init__(self, operations: _Operations, nil_reads: str | None) -> None:
         self._operations = operations
-        self._nemesis, self._times = operations.nemesis, operations.time
+        self._nemesis = operations.nemesis
+        self._times = operations.time
         if not _types(self._times) <= {int, type(None)}:
             times = nanoseconds([*self._times, *(op.time for _, op in self._nemesis)])
-            self._times, others = times[: len(self._times)], times[len(self._times) :]
+            others = times[len(self._times) :]
+            self._times = times[: len(self._times)]
             self._nemesis = [
                 (at, op._replace(time=time)) for (at, op), time in zip(self._nemesis, others, strict=True)
             ]
@@ -432,7 +442,8 @@ class _Timeline:
         At equal times, invocations come before completions. Such operations then count as concurrent, which is the
         weakest assumption about their order.
         """
-        operations, times = self._operations, self._times
+        operations = self._operations
+        times = self._times
         if not self._timed:
             at = next(at for at, time in enumerate(times) if type(time) is not int or time < 0)
             raise operations.fault(
@@ -443,7 +454,8 @@ class _Timeline:
         next_times: dict[int, int] = {}
         keys = []
         for at in range(len(times) - 1, -1, -1):
-            process, time = operations.process[at], times[at]
+            process = operations.process[at]
+            time = times[at]
             following = next_times.get(process)
             if following is not None and following < time:
                 name = operations.renamed.get(process) or process
@@ -501,18 +513,23 @@ def _changes_what_came_before(types: Sequence[str], times: Sequence[int]) -> boo
 
     Only such a difference from the order of the lines can change a verdict.
     """
-    place, ended_before, ended = [0] * len(types), [0] * len(types), 0
+    place = [0] * len(types)
+    ended_before = [0] * len(types)
+    ended = 0
     for at in sorted(range(len(types)), key=times.__getitem__):
-        place[at], ended_before[at] = ended, ended
+        place[at] = ended
+        ended_before[at] = ended
         ended += types[at] in ("ok", "fail")
-    ended, last = 0, -1
+    ended = 0
+    last = -1
     for at, kind in enumerate(types):
         if kind == "invoke":
             # So many had ended above; by time these are the first of all only if the last of them is.
             if ended_before[at] != ended or last >= ended:
                 return True
         elif kind != "info":
-            ended, last = ended + 1, max(last, place[at])
+            ended = ended + 1
+            last = max(last, place[at])
     return False
 
 

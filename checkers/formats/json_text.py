@@ -19,7 +19,8 @@ from crosswind.checkers.memory import MEMORY
 _DECODER = msgspec.json.Decoder()
 _NESTING = (list, dict)
 # The memory of a parsed object, and of each item of an object or array.
-_OBJECT_BYTES, _ITEM_BYTES = 250, 35
+_OBJECT_BYTES = 250
+_ITEM_BYTES = 35
 _TOO_DEEP = f"nested more than {MAX_DEPTH} deep"
 
 
@@ -98,7 +99,8 @@ def parse_file(text: str, path: Path | str) -> Any:
     try:
         json.loads(text)  # slower, but its errors have a position
     except json.JSONDecodeError as error:
-        where, what = place(path, text, error.pos), error.msg
+        where = place(path, text, error.pos)
+        what = error.msg
         cut = "; was the file cut short?" if not text[error.pos :].strip() else ""
         raise HistoryError(f"{where}: not JSON ({what}){cut}") from None
     except (ValueError, RecursionError):

@@ -20,7 +20,8 @@ from crosswind.checkers.history import History, HistoryError, Op, OpType
 from crosswind.checkers.memory import MEMORY
 from crosswind.checkers.table import Table, grows
 
-_LEAST, _MOST = -(1 << 63), (1 << 63) - 1
+_LEAST = -(1 << 63)
+_MOST = (1 << 63) - 1
 _Number = Annotated[int, msgspec.Meta(ge=_LEAST, le=_MOST)]
 _REQUIRED = frozenset(FIELDS[:6])
 
@@ -196,7 +197,8 @@ def _op(record: Any) -> Op:
         raise ValueError(
             f"the operation has the unknown field {', '.join(unknown)}; expected only {', '.join(FIELDS)}"
         )
-    process, witness = record["process"], record.get("witness")
+    process = record["process"]
+    witness = record.get("witness")
     if not (
         _is_int(record["index"]) and _is_int(record["time_ns"]) and (_is_int(process) or process == "nemesis")
     ):

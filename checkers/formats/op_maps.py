@@ -55,7 +55,9 @@ class OpMap(NamedTuple):
             number = record.get(field)
             if type(number) is int and not -(1 << 63) <= number < 1 << 62:
                 raise ValueError(f"{field} {shown(number)} is too large a number")
-        process, f, node = record.get("process"), _name(record, "f"), record.get("node")
+        process = record.get("process")
+        f = _name(record, "f")
+        node = record.get("node")
         if type(process) is float and process.is_integer() and abs(process) < 1 << 53:
             process = int(process)
         if type(process) not in (int, str, type(None)):
@@ -64,7 +66,8 @@ class OpMap(NamedTuple):
             raise ValueError(f"f {shown(record['f'])}; expected the operation's name")
         kind = _name(record, "type")
         if kind and kind not in TYPES and kind.lower() in TYPES:
-            kind, f = kind.lower(), f and uncapitalized(f)
+            kind = kind.lower()
+            f = f and uncapitalized(f)
         if type(process) is str and process.lower() == NEMESIS:
             process = NEMESIS
         return cls(
@@ -202,7 +205,8 @@ def edn_op_maps(pieces: Iterable[str], *, share: bool) -> Iterator[Columns]:
     rest = (piece for piece in pieces if not piece.isspace())
     piece = next(rest, "").lstrip()
     closer = {"[": "]", "(": ")"}.get(piece[:1], "")
-    reader, piece = _Reader(share), piece[len(closer) :]
+    reader = _Reader(share)
+    piece = piece[len(closer) :]
     for following in rest:
         yield reader.read(piece)
         piece = following
@@ -236,7 +240,8 @@ class _Shape:
         fields:    for each field, a list with its text in each line; None for the lines that did not match
         unmatched: a list with the text of each line; None for the lines that matched
         """
-        found, width = self._split("\n" + text), len(self._fields) + 2
+        found = self._split("\n" + text)
+        width = len(self._fields) + 2
         others = found[width - 1 :: width]
         self.matched += len(others) - len([*filter(None, others)])
         return {field: found[at::width] for at, field in enumerate(self._fields, 1)}, others

@@ -128,7 +128,8 @@ def _read_in_pieces(path: Path, format: str | None, order: Order | None) -> Hist
     first = next(rest, b"")
     if not first.strip() or _TOP.match(first.decode()):
         raise ValueError("the file does not start with an operation")
-    name, pieces = _format_of(first.decode(), path, format).name, chain([first], rest)
+    name = _format_of(first.decode(), path, format).name
+    pieces = chain([first], rest)
     if name == "json-lines" and order != "lines":
         return History(read_pieces(pieces))
     if name == "jepsen-json":

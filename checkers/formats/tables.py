@@ -19,7 +19,8 @@ from crosswind.checkers.formats.spelling import fields_of, plain, uncapitalized
 from crosswind.checkers.history import History, HistoryError
 
 # The header is among so many first lines and characters.
-HEADER_LINES, _HEADER_CHARACTERS = 50, 1 << 16
+HEADER_LINES = 50
+_HEADER_CHARACTERS = 1 << 16
 _NEEDED = ({"type", "f"}, {"type", "value"}, {"call", "return"}, {"process", "f"})
 _WORDS = {"": None, "nil": None, "null": None, "none": None, "true": True, "false": False}
 _WHOLE = re.compile(r"(-?(?:0|[1-9][0-9]{0,99}))(?:\.0{1,2})?")
@@ -82,7 +83,8 @@ def _rows(text: str, path: Path, header: _Header) -> Iterator[tuple[int, list[st
     lines = islice(io.StringIO(text, newline=None), header.line - 1, None)
     rows = csv.reader(lines, delimiter=header.delimiter, skipinitialspace=True, strict=True)
     width = max(at for at, field in enumerate(header.fields, 1) if field)
-    line, names = header.line, None
+    line = header.line
+    names = None
     try:
         for row in rows:
             cells = [*map(str.strip, row)]

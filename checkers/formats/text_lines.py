@@ -57,7 +57,9 @@ def read_history_txt(text: str, path: Path, order: Order | None = None) -> Histo
 
 class _Lines:
     def __init__(self, text: str, path: Path, line: re.Pattern[str]) -> None:
-        self._text, self._path, self._line = text, path, line
+        self._text = text
+        self._path = path
+        self._line = line
         self._values: dict[str, tuple[Any, str | None]] = {}
         self.skipped = 0
 

@@ -30,7 +30,8 @@ class Kernel:
     """
 
     def __init__(self, function: Callable[..., Any], options: dict[str, Any]) -> None:
-        self.__doc__, self.__name__ = function.__doc__, function.__name__
+        self.__doc__ = function.__doc__
+        self.__name__ = function.__name__
         self._source = function
         self._options = options
         self._numbers = 0

@@ -15,7 +15,9 @@ def verify(model: Model, operations: Sequence[Operation], order: Sequence[int]) 
     """
     taken = [False] * len(operations)
     latest: Operation | None = None
-    state, step, count = model.initial, model.step, len(operations)
+    state = model.initial
+    step = model.step
+    count = len(operations)
     for position in order:
         if not 0 <= position < count:
             return f"position {position} is none of the {len(operations)} operations"

@@ -160,7 +160,9 @@ def lasts(one: Held) -> bool:
 def _cover(spans: Sequence[tuple[int, int, int]], operation: Operation) -> list[int]:
     """Return a smallest set of spans that together cover the operation's duration. `spans` is sorted by start."""
     chosen: list[int] = []
-    reached, furthest, best = operation.invoked, operation.invoked, -1
+    reached = operation.invoked
+    furthest = operation.invoked
+    best = -1
     for start, end, i in spans:
         if start > reached:
             chosen.append(best)
@@ -168,7 +170,8 @@ def _cover(spans: Sequence[tuple[int, int, int]], operation: Operation) -> list[
             if reached > operation.returned:
                 return chosen
         if end > furthest:
-            furthest, best = end, i
+            furthest = end
+            best = i
     return [*chosen, best]
 
 

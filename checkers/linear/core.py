@@ -172,7 +172,8 @@ class _Shrinking:
         Return None if no prefix is known to be invalid.
         """
         returns = sorted(operation.returned for operation in self._operations if not operation.crashed)
-        valid, invalid = -1, len(returns) - 1
+        valid = -1
+        invalid = len(returns) - 1
         guesses = self._guesses(hint, returns)
         if invalid < 0 or not self._fails_by(returns[invalid]):
             return None

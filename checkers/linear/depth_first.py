@@ -66,7 +66,9 @@ class DepthFirst:
         *self._tables, self._is_possible = tables(
             class_of, kinds, a, b, problem.invoked, problem.returned, problem.values
         )
-        self._events, self._now, self._spare = self._tables[0], self._tables[4], self._tables[5]
+        self._events = self._tables[0]
+        self._now = self._tables[4]
+        self._spare = self._tables[5]
         self._now[LIMIT] = _SOON
         self._room_bytes = min(limits.memory_bytes, MEMORY.room_bytes())
 
@@ -122,7 +124,8 @@ class DepthFirst:
     def _yes(self, rows: Any) -> Decision:
         from crosswind.checkers.linear.depth_first_layout import NONE, PARENT, POSITION, TOP, TRIED
 
-        found, row = [], self._now[TOP]
+        found = []
+        row = self._now[TOP]
         while row != NONE:
             if rows[row, TRIED] != NONE:
                 returning = int(self._events[rows[row, POSITION]]) >> 1

@@ -74,7 +74,8 @@ def _go_on(events: Any, operations: Any, classes: Any, values: Any, now: Any, he
         if event & 1:
             _absorb(values, now, here)
             op = event >> 1
-            cls, bit = operations[op, CLASS], 1 << operations[op, SLOT]
+            cls = operations[op, CLASS]
+            bit = 1 << operations[op, SLOT]
             if not here[EFFECTS] & bit:
                 a = classes[cls, A]
                 looked_for = values[a, LEFT + READ] + values[a, LEFT + CAS] + now[LEFT + MISS] > 0
@@ -149,7 +150,8 @@ def _worth(classes: Any, values: Any, now: Any, here: Any, last: int, value: int
     A pending compare-and-set that failed is consistent with every value except one. It makes the write useful only in
     two cases: the next operation to return is a failed compare-and-set, or it is a write of the current value.
     """
-    state, effects = here[STATE], here[EFFECTS]
+    state = here[STATE]
+    effects = here[EFFECTS]
     if value == state:
         return bool(now[WRITE] & ~effects & ~here[MARKS] & ~bit)
     if values[value, SWAPPERS] > 0 or (values[value, READ] | values[value, CAS]) & ~effects:
@@ -179,14 +181,17 @@ def _is_first(operations: Any, now: Any, op: int, equal: int) -> bool:
 @leaf
 def _untried(operations: Any, classes: Any, values: Any, now: Any, here: Any, returning: int) -> int:
     """Return a bit mask of the pending operations that are worth linearizing next."""
-    state, last, found = here[STATE], operations[returning, CLASS], 0
+    state = here[STATE]
+    last = operations[returning, CLASS]
+    found = 0
     left = (now[WRITE] | values[state, CAS]) & ~here[EFFECTS]
     while left:
         bit = left & -left
         left ^= bit
         op = now[OPERATION + lowest(bit)]
         cls = operations[op, CLASS]
-        kind, a = classes[cls, KIND], classes[cls, A]
+        kind = classes[cls, KIND]
+        a = classes[cls, A]
         must = kind == CAS or (op == returning and a != state)
         if (must or _worth(classes, values, now, here, last, a, bit)) and _is_first(
             operations, now, op, values[a, kind] & ~here[EFFECTS]
@@ -204,7 +209,8 @@ def _best(operations: Any, classes: Any, now: Any, untried: int, returning: int)
     """
     last = operations[returning, CLASS]
     wanted = classes[last, A] if classes[last, KIND] in (READ, CAS) else NONE
-    best, most = NONE, NONE
+    best = NONE
+    most = NONE
     while untried:
         op = now[OPERATION + lowest(untried)]
         untried &= untried - 1
@@ -213,7 +219,8 @@ def _best(operations: Any, classes: Any, now: Any, untried: int, returning: int)
         left = classes[cls, B if swaps else A]
         points = 4 * (op == returning) + 2 * (left == wanted) + swaps
         if points > most:
-            best, most = op, points
+            best = op
+            most = points
     return int(best)
 
 
@@ -228,13 +235,15 @@ def _next_crashed(
     """
     for i in range(begin, now[LISTED_COUNT]):
         cls = classes[i, LISTED]
-        kind, a = classes[cls, KIND], classes[cls, A]
+        kind = classes[cls, KIND]
+        a = classes[cls, A]
         left = a if kind == WRITE else classes[cls, B]
         if here[classes[cls, WORD]] >> classes[cls, SHIFT] & classes[cls, FIELD] >= classes[cls, INVOKED]:
             continue
         if kind == CAS and (a != here[STATE] or left == a):
             continue
-        equal, found = values[a, kind] & ~here[EFFECTS], False
+        equal = values[a, kind] & ~here[EFFECTS]
+        found = False
         while equal and not found:
             found = operations[now[OPERATION + lowest(equal)], CLASS] == cls
             equal &= equal - 1
@@ -271,7 +280,8 @@ def _try(
     event = events[here[POSITION]]
     returning = event >> 1
     if here[UNTRIED_LISTED] == NONE:
-        rows[row, UNTRIED_LISTED], rows[row, TRIED] = 0, NONE
+        rows[row, UNTRIED_LISTED] = 0
+        rows[row, TRIED] = NONE
         here[MARKS] &= ~(1 << operations[returning, SLOT])
         go_past(operations, classes, values, now, event, 1)
         here[POSITION] += 1
@@ -322,7 +332,8 @@ def run(
         now[VISITED] += 1
         now[FURTHEST] = max(now[FURTHEST], here[POSITION])
         if _remember(values, now, here, spare, rows, heads):
-            row, returning = now[TOP], events[here[POSITION]] >> 1
+            row = now[TOP]
+            returning = events[here[POSITION]] >> 1
             rows[row, UNTRIED] = _untried(operations, classes, values, now, here, returning)
             marked = here[MARKS] >> operations[returning, SLOT] & 1
             rows[row, UNTRIED_LISTED] = NONE if marked else 0

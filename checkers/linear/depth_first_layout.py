@@ -26,7 +26,8 @@ CLASS_FIELDS = 8
 # values, a row each, and one more for any that nobody will look for. By kind, from 0 on, the open operations
 # that have this value as A; from LEFT on, how many of them are still to return; and how many crashed
 # compare-and-sets that were invoked expect it.
-LEFT, SWAPPERS = 4, 8
+LEFT = 4
+SWAPPERS = 8
 VALUE_FIELDS = 9
 # now: by kind, from 0 on, all open operations; from LEFT on, how many are still to return; single numbers;
 # from OPERATION on, which operation has which slot.

@@ -89,11 +89,9 @@ def register_classes(kind: Any, a: Any, b: Any, returned: Any, values: int) -> A
         size *= 2
     table = np.full(size, NONE, np.int64)
     class_of = np.full(kind.size, NONE, np.int64)
-    kinds, first, second = (
-        np.empty(kind.size, np.int64),
-        np.empty(kind.size, np.int64),
-        np.empty(kind.size, np.int64),
-    )
+    kinds = np.empty(kind.size, np.int64)
+    first = np.empty(kind.size, np.int64)
+    second = np.empty(kind.size, np.int64)
     count = 0
     for i in range(kind.size):
         if not kept[i]:
@@ -138,7 +136,8 @@ def _enter(class_of: Any, returned: Any, events: Any) -> Any:
     operations = np.empty((class_of.size, 3), np.int64)
     for i in range(class_of.size):
         operations[i, CLASS], operations[i, RETURNED] = class_of[i], returned[i]
-    free, count = np.arange(SLOTS), SLOTS
+    free = np.arange(SLOTS)
+    count = SLOTS
     for event in events:
         op = event >> 1
         if event & 1:
@@ -167,15 +166,19 @@ def _list_crashed(classes: Any, crashed: Any, now: Any) -> Any:
 
     Each field has a spare bit above it. Return a mask of these spare bits, in the layout of a configuration.
     """
-    word, shift = COUNTS, 0
+    word = COUNTS
+    shift = 0
     spare = np.zeros(COUNTS + 1 + crashed.size, np.int64)
     for cls in np.nonzero(crashed)[0]:
         width = 2
         while crashed[cls] >> (width - 1):
             width += 1
         if shift + width > 63:
-            word, shift = word + 1, 0
-        classes[cls, WORD], classes[cls, SHIFT], classes[cls, FIELD] = word, shift, (1 << (width - 1)) - 1
+            word = word + 1
+            shift = 0
+        classes[cls, WORD] = word
+        classes[cls, SHIFT] = shift
+        classes[cls, FIELD] = (1 << (width - 1)) - 1
         classes[now[LISTED_COUNT], LISTED] = cls
         now[LISTED_COUNT] += 1
         spare[word] |= 1 << (shift + width - 1)
@@ -195,7 +198,8 @@ def tables(class_of: Any, kinds: Any, a: Any, b: Any, invoked: Any, returned: An
     classes = np.zeros((kinds.size, CLASS_FIELDS), np.int64)
     for cls in range(kinds.size):
         classes[cls, KIND], classes[cls, A], classes[cls, B] = kinds[cls], a[cls], b[cls]
-    values, now = np.zeros((count + 1, VALUE_FIELDS), np.int64), np.zeros(NOW_FIELDS, np.int64)
+    values = np.zeros((count + 1, VALUE_FIELDS), np.int64)
+    now = np.zeros(NOW_FIELDS, np.int64)
     spare = _list_crashed(classes, _crashed(operations, kinds.size), now)
     for cls in class_of:
         if cls != NONE:
@@ -210,7 +214,8 @@ def go_past(operations: Any, classes: Any, values: Any, now: Any, event: int, by
     """Update the tables of pending operations for one event: apply it if `by` is 1, and undo it if `by` is -1."""
     op = event >> 1
     cls = operations[op, CLASS]
-    kind, a = classes[cls, KIND], classes[cls, A]
+    kind = classes[cls, KIND]
+    a = classes[cls, A]
     if operations[op, RETURNED] >= NEVER:
         classes[cls, INVOKED] += by
         if kind == CAS:
@@ -272,5 +277,6 @@ def more_room(rows: Any, count: int) -> Any:
         for i in range(rows.shape[1]):
             wider[row, i] = rows[row, i]
         at = find(wider, heads, wider[row])
-        wider[row, BEFORE], heads[at] = heads[at], row
+        wider[row, BEFORE] = heads[at]
+        heads[at] = row
     return wider, heads

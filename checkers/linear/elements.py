@@ -85,7 +85,8 @@ class ElementSearch(Search):
         self._total = self._least = elements.left(elements.begin)
 
     def run(self, limits: Limits, max_configurations: int) -> Decision:
-        elements, steps = self._elements, 0
+        elements = self._elements
+        steps = 0
         while self._least:
             steps += 1
             if steps % STEPS_A_LOOK == 0 and (reason := self.exhausted(limits, max_configurations)):

@@ -32,9 +32,11 @@ class _Some(NamedTuple):
         return number < self.first or bool(self.mask >> (number - self.first) & 1)
 
     def with_(self, number: int) -> _Some:
-        first, mask = self.first, self.mask | 1 << (number - self.first)
+        first = self.first
+        mask = self.mask | 1 << (number - self.first)
         while mask & 1:
-            first, mask = first + 1, mask >> 1
+            first = first + 1
+            mask = mask >> 1
         return _Some(first, mask)
 
 
@@ -74,7 +76,8 @@ def search_fifo(operations: Sequence[Operation], limits: Limits) -> Decision | N
 
 
 class _Queue:
-    algorithm, take = "fifo-search", "dequeue"
+    algorithm = "fifo-search"
+    take = "dequeue"
     begin = _Configuration()
 
     def __init__(self, operations: Sequence[Operation]) -> None:
@@ -127,7 +130,8 @@ class _Queue:
         self, take: int, then: _Configuration, puts: Sequence[int], put_by: int, take_by: int
     ) -> Iterator[_Move]:
         """Yield a move for each enqueue whose element the dequeue `take` may have removed, crashed enqueues last."""
-        operations, wanted = self._operations, self._operations[take]
+        operations = self._operations
+        wanted = self._operations[take]
         latest = min(put_by, take_by)
         crashed = [
             number
@@ -171,7 +175,8 @@ class _Queue:
         An operation may be next if it is not in `done` and was invoked before any remaining operation returned.
         """
         operations = self._operations
-        found, first_return = [], NEVER
+        found = []
+        first_return = NEVER
         for number in range(done.first, len(positions)):
             operation = operations[positions[number]]
             if operation.invoked > first_return:

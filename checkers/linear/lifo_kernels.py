@@ -41,7 +41,8 @@ def peel(put_invoked: Any, take_returned: Any, ranks: Any, by_rank: Any) -> tupl
     order = np.empty(2 * count, np.int64)
     done = 0
     tasks = np.empty((3 * count + 2, 2), np.int64)  # parts [first, last) to do, or (-1, the take to come)
-    tasks[0, 0], tasks[0, 1] = 0, 2 * count
+    tasks[0, 0] = 0
+    tasks[0, 1] = 2 * count
     size = 1
     while size > 0:
         size -= 1
@@ -54,10 +55,13 @@ def peel(put_invoked: Any, take_returned: Any, ranks: Any, by_rank: Any) -> tupl
         if first >= last:
             continue
         end = _next(cover, first, False)
-        tasks[size, 0], tasks[size, 1] = end, last
+        tasks[size, 0] = end
+        tasks[size, 1] = last
         size += 1
-        low, high = int(begun[first]), int(begun[end])
-        earliest, latest = int(ranks[by_rank[first]]), int(ranks[by_rank[end]])
+        low = int(begun[first])
+        high = int(begun[end])
+        earliest = int(ranks[by_rank[first]])
+        latest = int(ranks[by_rank[end]])
         one = _any_below(waiting, low, high, earliest)
         while one >= 0:
             _set(waiting, one, NOTHING)
@@ -71,10 +75,12 @@ def peel(put_invoked: Any, take_returned: Any, ranks: Any, by_rank: Any) -> tupl
             _shift(cover, place[one], place[count + one], -1)
             order[done] = one
             done += 1
-            tasks[size, 0], tasks[size, 1] = -1, count + one
+            tasks[size, 0] = -1
+            tasks[size, 1] = count + one
             size += 1
             one = _any_below(ready, low, high, -latest)
-        tasks[size, 0], tasks[size, 1] = first, end
+        tasks[size, 0] = first
+        tasks[size, 1] = end
         size += 1
     return order, -1, -1
 
@@ -113,7 +119,8 @@ def _set(tree: Any, at: int, value: int) -> None:
 def _any_below(tree: Any, low: int, high: int, bound: int) -> int:
     """Return the index of a leaf in [low, high) whose value is less than `bound`, or -1 if there is none."""
     leaves = len(tree) // 2
-    left, right = low + leaves, high + leaves
+    left = low + leaves
+    right = high + leaves
     while left < right:
         node = 0
         if left & 1:
@@ -162,7 +169,8 @@ def _gather(cover: Any, node: int) -> None:
 @njit(cache=True)
 def _shift(cover: Any, first: int, last: int, by: int) -> None:
     leaves = cover.shape[1] // 2
-    left, right = first + leaves, last + leaves
+    left = first + leaves
+    right = last + leaves
     while left < right:
         if left & 1:
             _add(cover, left, by)
@@ -189,7 +197,8 @@ def _add(cover: Any, node: int, by: int) -> None:
 def _next(cover: Any, at: int, covered: bool) -> int:
     """Return the first leaf at or after `at` with a positive count, or with a zero count if `covered` is false."""
     leaves: int = cover.shape[1] // 2
-    node, above = at + leaves, 0
+    node = at + leaves
+    above = 0
     ancestor = node // 2
     while ancestor > 0:
         above += cover[2, ancestor]

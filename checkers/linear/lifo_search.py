@@ -70,7 +70,8 @@ def search_lifo(operations: Sequence[Operation], limits: Limits) -> Decision | N
 class Stack:
     """The rules of a stack: an element can be popped only after all elements above it have been popped."""
 
-    algorithm, take = "lifo-search", "pop"
+    algorithm = "lifo-search"
+    take = "pop"
     begin = _Configuration()
 
     def __init__(self, operations: Sequence[Operation], rng: random.Random | None = None) -> None:
@@ -119,7 +120,8 @@ class Stack:
         A tuple has the pop's position, a mask of the pushes that completed before the pop was invoked, and a mask of
         the operations that were invoked before the pop returned.
         """
-        found, before = [], 0
+        found = []
+        before = 0
         pushes = sorted(_positions(self._returned_pushes), key=self._last.__getitem__, reverse=True)
         for pop in sorted(_positions(self._popped[None])):
             while pushes and self._last[pushes[-1]] < pop:
@@ -151,7 +153,8 @@ class Stack:
         pops, by = self._open(self._pops & ~now.done)
         tried: list[int] = []
         for pop in pops:
-            result, moment = self._operations[pop].result, max(now.now, pop)
+            result = self._operations[pop].result
+            moment = max(now.now, pop)
             if any(
                 self._operations[other].result == result
                 and other <= moment
@@ -175,7 +178,8 @@ class Stack:
 
         These are the pops that were invoked before any pop in the mask returned.
         """
-        by, found = self.count, []
+        by = self.count
+        found = []
         while pops:
             pop = (pops & -pops).bit_length() - 1
             if pop > by:
@@ -190,7 +194,8 @@ class Stack:
 
         Pushes that leave the most moments to the remaining operations come first.
         """
-        operations, last = self._operations, self._last
+        operations = self._operations
+        last = self._last
         # The last element that is in the stack for certain: no other can be popped that was pushed before it.
         moment = max(now.now, pop)
         within = _positions(self._returned_pushes & ~now.done & (1 << moment) - 1)
@@ -200,7 +205,9 @@ class Stack:
         for push in sorted(
             _positions(pushes & near & ~now.done & (2 << by) - 1), key=self._push_order.__getitem__
         ):
-            element, popped, done = operations[push].argument, max(now.now, pop, push), now.done | 1 << push
+            element = operations[push].argument
+            popped = max(now.now, pop, push)
+            done = now.done | 1 << push
             if operations[pop].crashed and self._spare[element][popped] <= self._taken(now, element):
                 continue
             pushed = self._latest(push, popped, now.closed)

@@ -41,7 +41,8 @@ _PAIRS = frozenset({"cas", "miss"})
 _NUMBERS = frozenset({"counter", "fetch-add"})
 _LOCKS = frozenset({"mutex", "reentrant-mutex", "fenced-mutex"})
 # A refusal that tells what was seen: a compare-and-set's mismatch, and what found nothing to take.
-_MISMATCH, _EMPTY = "mismatch", "empty"
+_MISMATCH = "mismatch"
+_EMPTY = "empty"
 # Values that are their own frozen form.
 _PLAIN = frozenset({int, str})
 # Operations whose meaning is known without `_meaning`, if they are acknowledged with plain values.
@@ -74,7 +75,8 @@ class Objects:
     def __init__(
         self, model: Model, calls: Sequence[Call], *, keyed: bool | None, nil_is_unrecorded: bool
     ) -> None:
-        self._model, self._all = model, Calls.of(calls)
+        self._model = model
+        self._all = Calls.of(calls)
         self.keyed = is_keyed(model, self._all, keyed)
         if model.name in _LOCKS:
             _expect_one_name(model, calls, self.keyed)
@@ -109,7 +111,8 @@ class Objects:
         each object would take as long as all objects together.
         """
         index, time, types = calls.table.columns("index", "time_ns", "type")
-        ends, ranks = calls.ends, self._ranks
+        ends = calls.ends
+        ranks = self._ranks
         rows = [end for row in calls.rows if (end := ends[row]) != OPEN and types[end] != "info"]
         if calls.is_sorted:
             rows += calls.rows
@@ -124,7 +127,11 @@ class Objects:
         index, processes, types, fs, values, errors, witnesses = calls.table.columns(
             "index", "process", "type", "f", "value", "error", "witness"
         )
-        model, keyed, usual, ranks, ends = self._model, self.keyed, self._usual, self._ranks, calls.ends
+        model = self._model
+        keyed = self.keyed
+        usual = self._usual
+        ranks = self._ranks
+        ends = calls.ends
         found = []
         # Reads that returned one list share its tuple, too.
         lists: dict[int, Hashable] = {}
@@ -135,11 +142,13 @@ class Objects:
             f, way = usual[fs[row]]
             if kind == "fail" and way and errors[end] != _MISMATCH:
                 continue
-            argument, called = values[row], ""
+            argument = values[row]
+            called = ""
             if not keyed:
                 pass
             elif type(result) is list and len(result) == len(argument) == 2 and result[0] == argument[0]:
-                argument, result = argument[1], result[1]
+                argument = argument[1]
+                result = result[1]
             else:
                 _, argument, result = _split(calls.at(row), keyed)
             if kind != "ok":
@@ -342,7 +351,8 @@ def _meaning(
         invoked = completed = None
     if kind == "fail":
         if f == "cas" and error == _MISMATCH:
-            f, completed = "miss", invoked
+            f = "miss"
+            completed = invoked
         elif f in ("dequeue", "pop") and error == _EMPTY:
             completed = None
         else:
@@ -350,7 +360,8 @@ def _meaning(
     elif completed is False and f in ("cas", "acquire", "release") and model.functions:
         if f != "cas":
             return None  # it was refused
-        f, completed = "miss", invoked
+        f = "miss"
+        completed = invoked
     if f in ("read", "get") and invoked is not None and kind == "ok" and invoked != completed:
         # Some recorders put the answer into the invocation, too. This is another value: most likely a key.
         raise ValueError(

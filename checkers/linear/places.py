@@ -33,13 +33,15 @@ def in_places(operations: Sequence[Operation], places: Sequence[int | None]) -> 
     order = [at for at, place in enumerate(places) if place is not None]
     order.sort(key=[operation.invoked for operation in operations].__getitem__)
     order.sort(key=cast("Sequence[int]", places).__getitem__)
-    soonest, which = NEVER, -1
+    soonest = NEVER
+    which = -1
     for at in reversed(order):
         operation = operations[at]
         if operation.invoked > soonest:
             return which, at
         if operation.returned < soonest:
-            soonest, which = operation.returned, at
+            soonest = operation.returned
+            which = at
     return order
 
 

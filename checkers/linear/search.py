@@ -21,7 +21,8 @@ PLAIN_CONFIGURATIONS = 30_000
 _searched = 0
 # A search that goes nearly straight takes at most so many configurations for each operation. Compiled code saves
 # little on those, so only one in _STRAIGHT_WORTH counts.
-_STRAIGHT, _STRAIGHT_WORTH = 2, 20
+_STRAIGHT = 2
+_STRAIGHT_WORTH = 20
 _REGISTER = frozenset({"read", "write", "cas", "miss", "get", "put"})
 
 

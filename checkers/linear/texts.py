@@ -159,10 +159,12 @@ def _explain(operations: Sequence[Operation], groups: Sequence[_Group], beginnin
             return Decision(Validity.YES, ALGORITHM, order=explained)
         while gone[by_return[returned]]:
             returned += 1
-        one, soonest = by_invocation[invoked], by_return[returned]
+        one = by_invocation[invoked]
+        soonest = by_return[returned]
         if one == soonest or last_invocation[one] > first_return[soonest]:
             # Only the soonest to return may still come first, if it is not too late for the next.
-            one, following = soonest, returned + 1
+            one = soonest
+            following = returned + 1
             while following < len(groups) and gone[by_return[following]]:
                 following += 1
             if following < len(groups) and last_invocation[one] > first_return[by_return[following]]:

@@ -85,7 +85,8 @@ def take_turns(
     Each randomized search is limited to `short` configurations. `search` is closed at the end.
     """
     rng = random.Random(0)
-    turn, others = short, 0
+    turn = short
+    others = 0
     with closing(search):
         while True:
             found = search.run(limits, min(search.configurations + turn, max_configurations - others))

@@ -124,7 +124,8 @@ class WingGong(Search):
     def run(self, limits: Limits, max_configurations: int) -> Decision:
         if self._effects == self._wanted:
             return Decision(Validity.YES, self.algorithm, order=())
-        choices, steps = self._untried, 0
+        choices = self._untried
+        steps = 0
         while choices:
             steps += 1
             if steps % STEPS_A_LOOK == 0 and (reason := self.exhausted(limits, max_configurations)):
@@ -148,7 +149,8 @@ class WingGong(Search):
 
     def _choices(self) -> Iterator[tuple[int, Any]]:
         """Yield (position, resulting state) for each operation that may take effect next."""
-        operations, state = self._operations, self._state
+        operations = self._operations
+        state = self._state
         open_now, rank = self._open()
         if self._varied is not None:
             # Of equal operations, the one that returns first still has to come first.
@@ -156,7 +158,8 @@ class WingGong(Search):
             open_now = sorted(earliest.values(), key=self._varied.__getitem__)
             early = self._crashed_choices(rank, {self._call[at] for at in open_now})
             yield from (choice for choice in early if self._varied[choice[0]][1] <= rank)
-        outcomes, calls = set(), set()
+        outcomes = set()
+        calls = set()
         for at in open_now:
             if self._outcome[at] in outcomes or (after := self._step(state, at)) is IMPOSSIBLE:
                 continue
@@ -172,7 +175,8 @@ class WingGong(Search):
 
         Skip an operation if its function and argument are in `calls`: an equal completed operation is tried instead.
         """
-        operations, state = self._operations, self._state
+        operations = self._operations
+        state = self._state
         for group in self._crashed:
             if operations[group.positions[0]].invoked > rank:
                 return
@@ -195,7 +199,8 @@ class WingGong(Search):
         These are the operations not yet linearized that were invoked before that return.
         Reads come first, then the other operations in order of return.
         """
-        entries, following = self._entries, self._next
+        entries = self._entries
+        following = self._next
         entry = following[_HEAD]
         found = []
         while entries[entry][2]:
@@ -262,7 +267,8 @@ class WingGong(Search):
         """
         returned = [op for op in self._operations if not op.crashed]
         usual = sum(op.returned - op.invoked for op in returned) / len(returned)
-        found, early = [], rng.random()
+        found = []
+        early = rng.random()
         for (is_no_read, rank), op in zip(self._priority, self._operations, strict=True):
             if op.crashed:
                 late = rng.uniform(0, 2 * usual) if rng.random() < early else NEVER

@@ -13,7 +13,8 @@ NEVER = 1 << 60
 # NONE as an element's number, where that is unsigned.
 _NOTHING = np.uint32(0xFFFFFFFF)
 # In place of the log index of an append that crashed, and of one that returned without telling any.
-_CRASHED, _UNTOLD = -1, -2
+_CRASHED = -1
+_UNTOLD = -2
 
 # What came of it. In brackets the operations that `found` gets; of OUT_OF_ORDER the ranks of a return and of
 # an invocation.
@@ -124,8 +125,10 @@ def empty_lists(appends: Appends) -> Lists:
 @njit(cache=True)
 def _apart(calls: Calls) -> Any:
     """Return two arrays: the positions of all appends, and the positions of the completed reads."""
-    append, returned = calls.append, calls.returned
-    appends, reads = np.empty(append.size, np.uint32), np.empty(append.size, np.uint32)
+    append = calls.append
+    returned = calls.returned
+    appends = np.empty(append.size, np.uint32)
+    reads = np.empty(append.size, np.uint32)
     appended = read = 0
     for i in range(append.size):
         appends[appended] = reads[read] = i
@@ -142,16 +145,25 @@ def enter(calls: Calls, appends: Appends, found: Any) -> int:
 
 @njit(cache=True)
 def _enter(calls: Calls, positions: Any, appends: Appends, found: Any) -> int:
-    keys, elements, witness = calls.key, calls.element, calls.witness
-    invoked, returned, begin = calls.invoked, calls.returned, calls.begin
-    at, rows, of_list = appends.at, appends.rows, appends.of_list
+    keys = calls.key
+    elements = calls.element
+    witness = calls.witness
+    invoked = calls.invoked
+    returned = calls.returned
+    begin = calls.begin
+    at = appends.at
+    rows = appends.rows
+    of_list = appends.of_list
     for i in positions:
-        element, key = np.uint32(elements[i]), np.uint32(keys[i])
+        element = np.uint32(elements[i])
+        key = np.uint32(keys[i])
         if at[element] != NONE:
-            found[0], found[1] = at[element], begin + i
+            found[0] = at[element]
+            found[1] = begin + i
             return REPEATED
         told = witness[i] if witness[i] >= 0 else _UNTOLD
-        at[element], rows[element, _LIST] = begin + i, key
+        at[element] = begin + i
+        rows[element, _LIST] = key
         rows[element, _INDEX] = told if returned[i] < NEVER else _CRASHED
         rows[element, _RETURNED], rows[element, _INVOKED] = returned[i], invoked[i]
         of_list[key] += 1
@@ -166,18 +178,21 @@ def show(calls: Calls, lists: Lists, found: Any) -> int:
 
 @njit(cache=True)
 def _show(calls: Calls, reads: Any, lists: Lists, found: Any) -> int:
-    keys, first, contents, begin = calls.key, calls.first, calls.contents, calls.begin
-    base, shown, known, longest, before = (
-        lists.base,
-        lists.shown,
-        lists.known,
-        lists.longest,
-        lists.known.copy(),
-    )
+    keys = calls.key
+    first = calls.first
+    contents = calls.contents
+    begin = calls.begin
+    base = lists.base
+    shown = lists.shown
+    known = lists.known
+    longest = lists.longest
+    before = lists.known.copy()
     for i in reads[::-1]:  # the longest come last, so that few are longer than what was seen
-        which, length = np.uint32(keys[i]), first[i + 1] - first[i]
+        which = np.uint32(keys[i])
+        length = first[i + 1] - first[i]
         if length > known[which]:
-            known[which], longest[which] = length, begin + i
+            known[which] = length
+            longest[which] = begin + i
     for key in range(known.size):
         if known[key] > before[key]:
             if known[key] >= base[key + 1] - base[key]:
@@ -201,13 +216,19 @@ def settle(appends: Appends, lists: Lists, found: Any) -> int:
 
 @njit(cache=True)
 def _settle_shown(appends: Appends, lists: Lists, found: Any) -> int:
-    at, rows, seen = appends.at, appends.rows, lists.seen
-    base, shown, slots = lists.base, lists.shown, lists.slots
+    at = appends.at
+    rows = appends.rows
+    seen = lists.seen
+    base = lists.base
+    shown = lists.shown
+    slots = lists.slots
     for key in range(lists.known.size):
         latest: Any = _NOTHING
-        latest_index, end = NONE, base[key] + lists.known[key]
+        latest_index = NONE
+        end = base[key] + lists.known[key]
         for place in range(base[key], end):
-            slot, element = np.uint32(place), np.uint32(shown[place])
+            slot = np.uint32(place)
+            element = np.uint32(shown[place])
             if element >= at.size or at[element] == NONE or rows[element, _LIST] != key:
                 found[0] = lists.longest[key]
                 return NEVER_APPENDED
@@ -216,26 +237,36 @@ def _settle_shown(appends: Appends, lists: Lists, found: Any) -> int:
                 return SHOWN_TWICE
             seen[element] = True
             index = rows[element, _INDEX]
-            slots[slot, _BEFORE], slots[slot, _AFTER] = latest_index, index
-            slots[slot, _FIRST_RETURN], slots[slot, _LAST_INVOCATION] = NEVER, NONE
+            slots[slot, _BEFORE] = latest_index
+            slots[slot, _AFTER] = index
+            slots[slot, _FIRST_RETURN] = NEVER
+            slots[slot, _LAST_INVOCATION] = NONE
             if index >= 0:
                 if index <= latest_index:
                     found[0], found[1] = at[latest], at[element]
                     return OUT_OF_LOG_ORDER
-                latest, latest_index = element, index
-        slots[end, _BEFORE], slots[end, _AFTER] = latest_index, NEVER
-        slots[end, _FIRST_RETURN], slots[end, _LAST_INVOCATION] = NEVER, NONE
+                latest = element
+                latest_index = index
+        slots[end, _BEFORE] = latest_index
+        slots[end, _AFTER] = NEVER
+        slots[end, _FIRST_RETURN] = NEVER
+        slots[end, _LAST_INVOCATION] = NONE
     return YES
 
 
 @njit(cache=True)
 def _settle_others(appends: Appends, lists: Lists, found: Any) -> int:
-    at, rows, slots, shown = appends.at, appends.rows, lists.slots, lists.shown
+    at = appends.at
+    rows = appends.rows
+    slots = lists.slots
+    shown = lists.shown
     ends = lists.base[:-1] + lists.known
-    free, latest = ends.copy(), np.full(ends.size, NONE)
+    free = ends.copy()
+    latest = np.full(ends.size, NONE)
     others = _not_shown(appends, lists)
     for element in others[np.argsort(rows[others, _INDEX])]:
-        key, index = rows[element, _LIST], rows[element, _INDEX]
+        key = rows[element, _LIST]
+        index = rows[element, _INDEX]
         if index == _UNTOLD:
             found[0] = at[element]
             return UNTOLD
@@ -260,8 +291,11 @@ def _settle_others(appends: Appends, lists: Lists, found: Any) -> int:
 @njit(cache=True)
 def _not_shown(appends: Appends, lists: Lists) -> Any:
     """Return the elements that were appended and that no read shows."""
-    at, rows, seen = appends.at, appends.rows, lists.seen
-    elements, count = np.empty(at.size, np.int64), 0
+    at = appends.at
+    rows = appends.rows
+    seen = lists.seen
+    elements = np.empty(at.size, np.int64)
+    count = 0
     for element in range(at.size):
         if not seen[element]:  # few
             elements[count] = element
@@ -277,17 +311,19 @@ def compare(calls: Calls, appends: Appends, lists: Lists, found: Any) -> int:
 
 @njit(cache=True)
 def _compare(calls: Calls, reads: Any, appends: Appends, lists: Lists, found: Any) -> int:
-    keys, witness, first, contents = calls.key, calls.witness, calls.first, calls.contents
-    invoked, returned, base, shown, slots = (
-        calls.invoked,
-        calls.returned,
-        lists.base,
-        lists.shown,
-        lists.slots,
-    )
+    keys = calls.key
+    witness = calls.witness
+    first = calls.first
+    contents = calls.contents
+    invoked = calls.invoked
+    returned = calls.returned
+    base = lists.base
+    shown = lists.shown
+    slots = lists.slots
     for i in reads:
         key = np.uint32(keys[i])
-        begin, length = base[key], first[i + 1] - first[i]
+        begin = base[key]
+        length = first[i + 1] - first[i]
         slot = np.uint32(begin + length)
         alike = same(contents, first[i] - first[0], shown, begin, length)
         past = witness[i] >= 0 and slots[slot, _BEFORE] > witness[i]
@@ -306,7 +342,8 @@ def _compare(calls: Calls, reads: Any, appends: Appends, lists: Lists, found: An
 @njit(cache=True)
 def _appended_at(appends: Appends, key: Any, index: int) -> int:
     """Return the position of the operation that appended to the list `key` at the log index `index`."""
-    at, rows = appends.at, appends.rows
+    at = appends.at
+    rows = appends.rows
     there = (at != NONE) & (rows[:, _LIST] == key) & (rows[:, _INDEX] == index)
     return int(at[np.nonzero(there)[0][0]])
 
@@ -314,20 +351,27 @@ def _appended_at(appends: Appends, key: Any, index: int) -> int:
 @njit(cache=True)
 def in_order(appends: Appends, lists: Lists, found: Any) -> int:
     """Check that the order of each list's operations respects real time. Return YES or OUT_OF_ORDER."""
-    rows, base, shown, slots = appends.rows, lists.base, lists.shown, lists.slots
+    rows = appends.rows
+    base = lists.base
+    shown = lists.shown
+    slots = lists.slots
     for key in range(base.size - 1):
-        latest, end = NONE, base[key] + lists.known[key]
+        latest = NONE
+        end = base[key] + lists.known[key]
         for place in range(base[key], base[key + 1]):
-            slot, element = np.uint32(place), np.uint32(shown[place])
+            slot = np.uint32(place)
+            element = np.uint32(shown[place])
             if place <= end:
                 if slots[slot, _FIRST_RETURN] < latest:
-                    found[0], found[1] = slots[slot, _FIRST_RETURN], latest
+                    found[0] = slots[slot, _FIRST_RETURN]
+                    found[1] = latest
                     return OUT_OF_ORDER
                 latest = max(latest, slots[slot, _LAST_INVOCATION])
             if element == _NOTHING:
                 break
             if rows[element, _RETURNED] < latest:
-                found[0], found[1] = rows[element, _RETURNED], latest
+                found[0] = rows[element, _RETURNED]
+                found[1] = latest
                 return OUT_OF_ORDER
             latest = max(latest, rows[element, _INVOKED])
     return YES

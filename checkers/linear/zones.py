@@ -20,7 +20,9 @@ from crosswind.checkers.linear.operations import NEVER, Decision, Operation
 from crosswind.checkers.verdict import Validity
 
 ALGORITHM = "zones"
-READ, WRITE, CAS = 0, 1, 2
+READ = 0
+WRITE = 1
+CAS = 2
 _KINDS = {"read": READ, "get": READ, "write": WRITE, "put": WRITE, "cas": CAS}
 
 
@@ -63,7 +65,8 @@ class NoOrder(Exception):
     """Raised if no linearization was found. `values` has one value from each conflicting chain (see Register)."""
 
     def __init__(self, reason: Reason, *values: Hashable) -> None:
-        self.reason, self.values = reason, values
+        self.reason = reason
+        self.values = values
 
 
 class Register:
@@ -83,7 +86,8 @@ class Register:
         self._swap: dict[Hashable, int] = {}
         self._replaced_twice: list[Hashable] = []
         crashed: defaultdict[Hashable, list[int]] = defaultdict(list)
-        reads, enter = self._reads, self._enter
+        reads = self._reads
+        enter = self._enter
         for at, operation in enumerate(operations):
             f = operation.f
             if f in {"read", "get"}:
@@ -132,7 +136,9 @@ class Register:
         members, starts, earliest, latest = self._chains()
         moments = [first if first < last else last for first, last in zip(earliest, latest, strict=True)]
         order = members[: starts[1]]
-        lasting, end, behind = 0, latest[0], len(order)
+        lasting = 0
+        end = latest[0]
+        behind = len(order)
         for chain in sorted(range(1, len(moments)), key=moments.__getitem__):
             lasts = earliest[chain] < latest[chain]
             if earliest[chain] < end:
@@ -143,7 +149,9 @@ class Register:
             else:
                 order += members[starts[chain] : starts[chain + 1]]
             if lasts:
-                lasting, end, behind = chain, latest[chain], len(order)
+                lasting = chain
+                end = latest[chain]
+                behind = len(order)
         return order
 
     def _chains(self) -> tuple[list[int], Sequence[int], list[int], list[int]]:
@@ -152,9 +160,14 @@ class Register:
         Return the operations of all chains as one list. Three more sequences give each chain's offset in that list,
         its first return and its last invocation.
         """
-        operations, writer, reads, swap = self._operations, self._writer, self._reads, self._swap
+        operations = self._operations
+        writer = self._writer
+        reads = self._reads
+        swap = self._swap
         members: list[int] = []
-        starts, earliest, latest = array("I", [0]), [], []
+        starts = array("I", [0])
+        earliest = []
+        latest = []
         wrong: dict[Hashable, Reason] = {}
         for root in self._roots:
             chain = [at] if (at := writer.pop(root)) >= 0 else []
@@ -164,7 +177,8 @@ class Register:
                 value = operations[swap.pop(value)].argument[1]
                 chain.append(writer.pop(value))
                 chain += reads.pop(value, ())
-            first, last = NEVER, -1
+            first = NEVER
+            last = -1
             for at in chain:
                 operation = operations[at]
                 if operation.invoked > last:
@@ -229,7 +243,8 @@ def in_chains(operations: Sequence[Operation], values: Collection[Hashable]) -> 
     for expected, new in (operation.argument for operation in operations if operation.f == "cas"):
         joined[expected].append(new)
         joined[new].append(expected)
-    found, left = set(), [*values]
+    found = set()
+    left = [*values]
     while left:
         found.add(value := left.pop())
         left += joined.pop(value, ())
@@ -245,7 +260,9 @@ def _with_misses(
     and the register does not hold the expected value there.
     Return None if there is no such point. That does not prove a violation, since another order may work.
     """
-    latest, states = [-1], [initial]  # before each place: the last invocation, and what the register holds
+    # before each place: the last invocation, and what the register holds
+    latest = [-1]
+    states = [initial]
     for at in order:
         operation = operations[at]
         latest.append(operation.invoked if operation.invoked > latest[-1] else latest[-1])

@@ -11,7 +11,8 @@ from crosswind.checkers.linear.zones import CAS, READ, WRITE, NoOrder, Register,
 
 __all__ = ["CAS", "NEVER", "READ", "WRITE", "Calls", "decide"]
 
-NONE, SEVERAL = -1, -2
+NONE = -1
+SEVERAL = -2
 YES, REPEATED, NEVER_WRITTEN, TWO_CAS, CAS_CYCLE, IN_CHAIN, TWO_SPANS, INSIDE_A_SPAN = range(8)
 
 

@@ -128,7 +128,8 @@ def needless(operations: Sequence[Operation]) -> Collection[int]:
     for at in sorted(range(len(operations)), key=lambda at: operations[at].invoked):
         if operations[at].crashed:
             crashed[operations[at].f].append(at)
-    acquires, releases = crashed["acquire"], crashed["release"]
+    acquires = crashed["acquire"]
+    releases = crashed["release"]
     useful = max(0, returned["release"] + len(releases) + 1 - returned["acquire"])
     spare = acquires[useful:]
     useful = max(0, returned["acquire"] + min(useful, len(acquires)) - returned["release"])

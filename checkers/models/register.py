@@ -23,7 +23,8 @@ ANYTHING = Anything()
 
 def step(state: Any, operation: Operation) -> Any:
     """Apply a `read`, a `write`, a `cas` [expected, new], or a `miss`, which is a cas that found another value."""
-    f, argument = operation.f, operation.argument
+    f = operation.f
+    argument = operation.argument
     if f == "read":
         seen = operation.result == state or operation.crashed or operation.result is ANYTHING
         return state if seen else IMPOSSIBLE

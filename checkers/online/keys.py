@@ -38,7 +38,8 @@ MOST_WRONG = 50
 # Failed calls only add a hint to a message. A key with so many calls keeps no further ones.
 _CROWDED = 2_000
 # The limits for one key on the way. A key that needs more is judged again in the end.
-_BUDGET_S, _MEMORY_BYTES = 1.0, 100_000_000
+_BUDGET_S = 1.0
+_MEMORY_BYTES = 100_000_000
 
 
 class _Proof(NamedTuple):
@@ -237,7 +238,8 @@ def _is_void(call: Call) -> bool:
 
 
 def _is_on_list(call: Call) -> bool:
-    f, done = call.invoke.f, call.completion
+    f = call.invoke.f
+    done = call.completion
     return f == "append" or (f == "read" and done is not None and isinstance(done.value[1], list))
 
 
@@ -272,12 +274,16 @@ def _proven(calls: Sequence[Call]) -> _Proof | Validity:
     calls = sorted(calls, key=attrgetter("invoke.time_ns", "invoke.index"))
     model = APPEND if any(map(_is_on_list, calls)) else CAS_REGISTER
     operations = next(iter(objects(model, calls, keyed=True).values()), [])
-    state, algorithm, configurations = model.initial, None, 0
+    state = model.initial
+    algorithm = None
+    configurations = 0
     if operations:
         decision = decide(model, operations, Limits.of(_BUDGET_S, _MEMORY_BYTES))
         if decision.validity is not Validity.YES:
             return decision.validity
-        order, algorithm, configurations = decision.order or (), decision.algorithm, decision.configurations
+        order = decision.order or ()
+        algorithm = decision.algorithm
+        configurations = decision.configurations
         if verify(model, operations, order) is not None:
             return Validity.UNKNOWN
         for at in order:

@@ -35,7 +35,9 @@ class Scan:
     """
 
     def __init__(self, file: Path, folder: Path, *, keyed: bool, columns: ColumnWriter | None = None) -> None:
-        self._file, self._folder, self._columns = file, folder, columns
+        self._file = file
+        self._folder = folder
+        self._columns = columns
         self._keys = Keys(partial(calls_at, file, folder)) if keyed else None
         self.bytes = self._lines = self._calls = self._first_ns = self._last_ns = 0
         self._open: dict[Any, Op] = {}
@@ -64,9 +66,11 @@ class Scan:
         times = [op.time_ns for op in ops]
         if not self._lines:
             self._first_ns = self._last_ns = times[0]
-        self._first_ns, self._last_ns = min(self._first_ns, *times), max(self._last_ns, *times)
+        self._first_ns = min(self._first_ns, *times)
+        self._last_ns = max(self._last_ns, *times)
         self._append(LINES, ends.astype("<i8").tobytes())
-        self.bytes, self._lines = self.bytes + len(block), self._lines + len(ops)
+        self.bytes = self.bytes + len(block)
+        self._lines = self._lines + len(ops)
         if self._columns is not None:
             self._columns.add(ops)
         self._take(self._paired(ops))
@@ -81,7 +85,8 @@ class Scan:
         stamp = stamp_of(self._file)
         while self.bytes < stamp[0] and self.advance():
             pass
-        unfinished, self._open = [Call(op, None) for op in self._open.values()], {}
+        unfinished = [Call(op, None) for op in self._open.values()]
+        self._open = {}
         self._take(unfinished)
         verdict, suspects = (None, []) if self._keys is None else self._keys.conclude()
         span_ns = (self._first_ns, self._last_ns)
@@ -93,7 +98,9 @@ class Scan:
 
     def _paired(self, ops: Sequence[Op]) -> list[Call]:
         """Pair each completion in `ops` with its invocation, and return the resulting calls."""
-        calls, open_, retired = [], self._open, self._retired
+        calls = []
+        open_ = self._open
+        retired = self._retired
         for op in ops:
             process = op.process
             if process == NEMESIS:

@@ -21,7 +21,9 @@ from crosswind.checkers.online.table import OPEN, ROW, CallTable, Kind
 from crosswind.checkers.verdict import Verdict
 
 # The files of a digest's folder: a Digest, the rows of a CallTable, and the offset of each line and of the end.
-DIGEST, CALLS, LINES = "digest.json", "calls.bin", "lines.bin"
+DIGEST = "digest.json"
+CALLS = "calls.bin"
+LINES = "lines.bin"
 _LINE = struct.Struct("<2q")
 _LOADED_AT_ONCE = 10_000
 
@@ -86,7 +88,9 @@ class StoredOps(Sequence[Op]):
     """The operations of a History, loaded lazily from a file. Indexing or iterating loads all of them."""
 
     def __init__(self, file: Path, folder: Path, digest: Digest) -> None:
-        self.file, self.folder, self.digest = file, folder, digest
+        self.file = file
+        self.folder = folder
+        self.digest = digest
         self.table = CallTable(folder / CALLS, digest.kinds)
         self.of_nemesis = ops_at(file, folder, digest.nemesis)
 

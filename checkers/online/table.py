@@ -34,7 +34,8 @@ def rows_of(calls: Sequence[Call], kinds: dict[Kind, int]) -> Rows:
     """Return a table row for each call, and add each new combination of function, outcome and node to `kinds`."""
     rows = []
     for call in calls:
-        op, done = call.invoke, call.completion
+        op = call.invoke
+        done = call.completion
         if done is None:
             rows.append(
                 (op.index, OPEN, op.time_ns, OPEN, kinds.setdefault((op.f, "info", None), len(kinds)))
@@ -52,7 +53,8 @@ class CallTable:
     """
 
     def __init__(self, rows: Rows | Path, kinds: Sequence[Kind]) -> None:
-        self._rows, self.kinds = rows, kinds
+        self._rows = rows
+        self.kinds = kinds
         self._length = rows.stat().st_size // ROW.itemsize if isinstance(rows, Path) else len(rows)
         self._outcomes = np.array([OUTCOMES.index(outcome) for _, outcome, _ in kinds], np.int64)
 
@@ -148,7 +150,8 @@ class CallTable:
                 for f, ended, node in self.kinds
             ]
         )
-        number, first = 0, (math.inf, -1, -1)
+        number = 0
+        first = (math.inf, -1, -1)
         for rows in self._near(since_ns, until_ns):
             found = rows[fits[rows["kind"]] & (rows["start_ns"] > since_ns) & (rows["end_ns"] < until_ns)]
             number += len(found)

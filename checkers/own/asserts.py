@@ -33,10 +33,8 @@ def own_verdicts(name: str, check: Callable[[Operations], Any], history: History
     Each verdict has evidence["own"] set to True.
     """
     operations = Operations(history)
-    anomalies, unknown = (
-        [],
-        [] if __debug__ else ["Python skips asserts; run it without -O and PYTHONOPTIMIZE"],
-    )
+    anomalies = []
+    unknown = [] if __debug__ else ["Python skips asserts; run it without -O and PYTHONOPTIMIZE"]
     try:
         said = _called(check, operations)
         if said is False:

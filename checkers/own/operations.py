@@ -136,7 +136,8 @@ class Operations:
         """Convert a call's invocation and completion to the format of the model's operation `f`, and return them."""
         is_own = self._history.facts.get("own_workload")
         recorded = (judged.returns(f) if is_own else Recorded)(op.value, op.result)
-        invoke, done = replace(call.invoke, f=f, value=recorded.invoked), call.completion
+        invoke = replace(call.invoke, f=f, value=recorded.invoked)
+        done = call.completion
         if done is None:
             return [invoke]
         if done.type != "ok":
@@ -145,7 +146,9 @@ class Operations:
         return [invoke, replace(done, f=f, type=recorded.type, value=value, error=recorded.error)]
 
     def _operation(self, call: Call) -> Operation:
-        invoke, end, zero_ns = call.invoke, call.completion or call.invoke, self._history.ops[0].time_ns
+        invoke = call.invoke
+        end = call.completion or call.invoke
+        zero_ns = self._history.ops[0].time_ns
         result = end.value if call.type == "ok" else None
         if self._history.facts.get("own_workload") and call.type == "ok":
             result = result_of(invoke.value, result)

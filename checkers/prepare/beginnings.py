@@ -101,7 +101,8 @@ def may_suggest(model: str, history: History, wrong: Sequence[int]) -> bool:
     call = next(iter(calls.named({*wrong}).values()), None)
     if call is None:
         return True
-    key, values = call.invoke.value[0], calls.table.column("value")
+    key = call.invoke.value[0]
+    values = calls.table.column("value")
     own = calls.only([row for row in calls.rows if values[row][0] == key])
     ops = [op for call in own for op in (call.invoke, call.completion) if op is not None]
     return suggested(model, replace(history, ops=ops), keyed=True) is not None

@@ -53,11 +53,13 @@ def with_absences_read(history: History, *, keyed: bool) -> History | None:
     changed: dict[int, Op] = {}
     unrecorded: set[int] = set()
     for call in history.calls():
-        invoke, done = call.invoke, call.completion
+        invoke = call.invoke
+        done = call.completion
         if done is None:
             continue
         if done.type == "fail" and invoke.f in (*_READS, "cas") and _ABSENT.search(done.error or ""):
-            f, nil = "read" if invoke.f == "cas" else invoke.f, [invoke.value[0], None] if keyed else None
+            f = "read" if invoke.f == "cas" else invoke.f
+            nil = [invoke.value[0], None] if keyed else None
             changed[invoke.index] = replace(invoke, f=f, value=nil)
             changed[done.index] = replace(done, type="ok", f=f, value=nil, error=None)
         elif invoke.f in _READS and not is_recorded(history, done.value):
@@ -81,11 +83,13 @@ def after_writes(history: History) -> list[str]:
     if history.facts.get("nil_reads") != "unrecorded" or _READS.isdisjoint(history.distinct("f")):
         return []
     calls = Calls.of(history.paired)
-    table, ends = calls.table, calls.ends
+    table = calls.table
+    ends = calls.ends
     if not (nils := {*nil_rows(History(table), "ok", _READS)}):
         return []
     types, fs, values = table.columns("type", "f", "value")
-    reads, others = array("I"), array("I")
+    reads = array("I")
+    others = array("I")
     for row in calls.rows:
         if (end := ends[row]) != OPEN and types[end] == "ok":
             (reads if fs[row] in _READS else others).append(row)

@@ -43,7 +43,8 @@ def with_timeouts_open(history: History) -> tuple[History, list[str]] | None:
         # Old clients put the error in the value's place.
         told = op.value if op.error is None else op.error
         if kind == "fail" and type(told) is str and _UNCERTAIN.search(told):
-            kind, successor[op.process] = "info", free + len(changed)
+            kind = "info"
+            successor[op.process] = free + len(changed)
             changed.append(f"{op.f} #{invoked.get(op.process, op).index}")
         ops.append(
             op if process == op.process and kind == op.type else replace(op, process=process, type=kind)

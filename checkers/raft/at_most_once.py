@@ -50,18 +50,15 @@ def _wrong_outcomes(log: AgreedLog, replay: Replay) -> list[Anomaly]:
             which = f"command {command.seq} of {command.client} at index {index}"
             story = f"{name_event(event)} handled {which} as {outcome}"
             if outcome == "applied" and command.outcome in ("duplicate", "stale"):
-                kind, why = (
-                    "applied-twice",
-                    f"it is {command.outcome}: index {first} already holds the same command",
-                )
+                kind = "applied-twice"
+                why = f"it is {command.outcome}: index {first} already holds the same command"
                 if first == index:
-                    kind, why = (
-                        "applied-stale",
-                        "a later command of the same session comes before it in the log",
-                    )
+                    kind = "applied-stale"
+                    why = "a later command of the same session comes before it in the log"
                 concerned = (log.entries[first], event)
             else:
-                kind, why = "wrong-outcome", f"by the log it is {command.outcome}"
+                kind = "wrong-outcome"
+                why = f"by the log it is {command.outcome}"
             anomalies.append(Anomaly(kind, f"{story}, but {why}", (), concerned, event["time_ns"]))
     return anomalies
 

@@ -73,7 +73,8 @@ class _Outages:
 
     def _alone(self, fault: FaultWindow) -> Iterator[tuple[int, int]]:
         """Yield the parts (start_ns, end_ns) of the fault during which no other fault is active."""
-        start_ns, end_ns = fault.injected_ns, self._end_ns if fault.heal_ns is None else fault.heal_ns
+        start_ns = fault.injected_ns
+        end_ns = self._end_ns if fault.heal_ns is None else fault.heal_ns
         for other in self._faults:
             over_ns = self._end_ns if other.healed_ns is None else other.healed_ns
             if other.step == fault.step or over_ns <= start_ns or other.inject_ns >= end_ns:
@@ -90,7 +91,8 @@ class _Outages:
         acknowledged = sorted(at_ns for at_ns in answers if at_ns is not None and at_ns < end_ns)
         leader = self._leader_at(fault.inject_ns)
         has_leader = start_ns == fault.injected_ns and leader is not None and leader not in silenced
-        bound_ns, before = BOUND_NS if has_leader else LEADER_BOUND_NS, len(self.anomalies)
+        bound_ns = BOUND_NS if has_leader else LEADER_BOUND_NS
+        before = len(self.anomalies)
         since_ns = start_ns
         for at_ns in acknowledged:
             gap_ns = self._judge_gap(fault, silenced, since_ns, at_ns, bound_ns)
@@ -98,7 +100,8 @@ class _Outages:
                 self.slowest_ns = max(self.slowest_ns, gap_ns)
             else:
                 self.longest_gap_ns = max(self.longest_gap_ns, gap_ns)
-            since_ns, bound_ns = at_ns, BOUND_NS
+            since_ns = at_ns
+            bound_ns = BOUND_NS
         self._judge_gap(fault, silenced, since_ns, end_ns, bound_ns)
         known = bool(acknowledged) or len(self.anomalies) > before
         self.judged += known
@@ -138,7 +141,8 @@ class _Outages:
 
     def _asked(self, since_ns: int, until_ns: int) -> Sequence[Call]:
         """Return the commands invoked between the two times, in order of invocation."""
-        first, end = bisect_left(self._invoked, since_ns), bisect_left(self._invoked, until_ns)
+        first = bisect_left(self._invoked, since_ns)
+        end = bisect_left(self._invoked, until_ns)
         return self._commands[first:end]
 
     def _leader_at(self, at_ns: int) -> str | None:

@@ -49,13 +49,15 @@ def _commits(
     ledger: dict[int, tuple[int, int, Event]] = {}
     anomalies: list[Anomaly] = []
     for event in timeline:
-        node, kind = event["node"], event["event"]
+        node = event["node"]
+        kind = event["event"]
         logs[node].take(event)
         if kind == "append":
             for index, term, _, _ in event["entries"]:
                 held_by.setdefault((index, term), set()).add(node)
         elif kind == "commit" and event["role"] == "leader":
-            index, term = event["index"], event["term"]
+            index = event["index"]
+            term = event["term"]
             # A majority of followers may have it on disk before the leader does.
             entry_term = logs[node].term(index)
             entry_term = term if entry_term is None else entry_term
@@ -85,7 +87,8 @@ def _missing(timeline: list[Event], ledger: dict[int, tuple[int, int, Event]]) -
     Return the anomalies and the number of elections.
     """
     logs: dict[str, NodeLog] = {}
-    anomalies, elections = [], 0
+    anomalies = []
+    elections = 0
     for event in timeline:
         log = logs.setdefault(event["node"], NodeLog())
         log.take(event)

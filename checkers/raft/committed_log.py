@@ -268,7 +268,8 @@ class _Judge:
                 )
 
     def _lacks(self, earlier: Placed, later: Placed) -> str:
-        key, earlier_key = later.call.invoke.value[0], earlier.call.invoke.value[0]
+        key = later.call.invoke.value[0]
+        earlier_key = earlier.call.invoke.value[0]
         if earlier.is_command and key == earlier_key and earlier.call.type == "ok":
             return "does not contain it"
         return "is older"

@@ -13,7 +13,8 @@ from crosswind.checkers.raft.answers import answers
 from crosswind.checkers.verdict import Anomaly, Verdict, conclude
 from crosswind.checkers.words import count, listed, name_event
 
-SINGLE_LEADER, ONE_VOTE = "single-leader", "one-vote"
+SINGLE_LEADER = "single-leader"
+ONE_VOTE = "one-vote"
 
 
 def single_leader(history: History) -> Verdict:
@@ -45,7 +46,8 @@ def single_leader(history: History) -> Verdict:
 
 def one_vote(history: History) -> Verdict:
     """Judge that no node votes for two candidates in one term, across restarts too."""
-    anomalies, votes = [], 0
+    anomalies = []
+    votes = 0
     for node in events.nodes(history):
         given: dict[int, dict[str, Any]] = {}
         for event in events.stream(history, node):

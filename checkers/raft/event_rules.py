@@ -109,14 +109,16 @@ class EventRules:
 
     def _check_recovered(self, node: str, time_ns: int, fields: dict[str, Any]) -> None:
         """Check that a restarted node recovered the log that was on its disk when it stopped."""
-        of, base = self.nodes[node], fields["base_index"]
+        of = self.nodes[node]
+        base = fields["base_index"]
         of.before = of.disk, _after(of.disk, self.ledger, of.unsynced)
         ends = [_end(terms) for terms in of.before]
         found = fields["last_index"], fields["last_term"]
         # A leader's snapshot replaces a log that lacks the snapshot's last entry.
         is_replaced = base == found[0] >= of.snapshot_index and of.disk[base - 1 : base] != [found[1]]
         if found not in ends and not is_replaced:
-            (index, term), (last, last_term) = ends[0], found
+            (index, term) = ends[0]
+            (last, last_term) = found
             message = (
                 f"restarted with a log up to entry {last} of term {last_term}, though its disk held entries up to"
                 f" {index} of term {term}"
@@ -126,7 +128,8 @@ class EventRules:
     def _boot(self, node: str, time_ns: int, fields: dict[str, Any]) -> None:
         of = self.nodes[node]
         self._check_recovered(node, time_ns, fields)
-        term, vote = fields["term"], fields["voted_for"]
+        term = fields["term"]
+        vote = fields["voted_for"]
         # A candidate may crash when its disk holds the term, but before its event log does.
         self.begun.add(term)
         if term < of.promised:
@@ -137,8 +140,10 @@ class EventRules:
             self._report("vote-forgotten", message, time_ns, node)
         elif vote is not None:
             of.votes[term] = vote  # its disk held the vote, but its event log did not yet
-        of.disk, of.first_held = self.ledger[: fields["base_index"]], {}
-        of.disk_term, of.disk_vote = term, vote
+        of.disk = self.ledger[: fields["base_index"]]
+        of.first_held = {}
+        of.disk_term = term
+        of.disk_vote = vote
         of.commit_index = of.applied_index = of.snapshot_index = fields["base_index"]
 
     def _term(self, node: str, time_ns: int, fields: dict[str, Any]) -> None:
@@ -164,7 +169,9 @@ class EventRules:
             )
 
     def _vote(self, node: str, time_ns: int, fields: dict[str, Any]) -> None:
-        of, term, candidate = self.nodes[node], fields["term"], fields["for"]
+        of = self.nodes[node]
+        term = fields["term"]
+        candidate = fields["for"]
         known = of.votes.setdefault(term, candidate)
         if known != candidate:
             self._report("two-votes", f"voted for {known} and for {candidate} in term {term}", time_ns, node)
@@ -246,7 +253,8 @@ class EventRules:
                 self._report("log-mismatch", message, time_ns, node)
 
     def _truncate(self, node: str, time_ns: int, fields: dict[str, Any]) -> None:
-        first, committed = fields["from_index"], self.nodes[node].commit_index
+        first = fields["from_index"]
+        committed = self.nodes[node].commit_index
         if first <= committed:
             message = (
                 f"deleted its log from entry {first} on, although it had committed up to entry {committed}"
@@ -254,7 +262,9 @@ class EventRules:
             self._report("truncated-committed", message, time_ns, node)
 
     def _commit(self, node: str, time_ns: int, fields: dict[str, Any]) -> None:
-        of, index, term = self.nodes[node], fields["index"], fields["term"]
+        of = self.nodes[node]
+        index = fields["index"]
+        term = fields["term"]
         if index <= of.commit_index:
             self._report(
                 "commit-fell", f"lowered its commit index from {of.commit_index} to {index}", time_ns, node
@@ -299,7 +309,8 @@ class EventRules:
         self._committed_in.append(term)
 
     def _apply(self, node: str, time_ns: int, fields: dict[str, Any]) -> None:
-        of, index = self.nodes[node], fields["index"]
+        of = self.nodes[node]
+        index = fields["index"]
         if index != of.applied_index + 1:
             self._report(
                 "apply-order", f"applied entry {index} right after entry {of.applied_index}", time_ns, node
@@ -319,14 +330,16 @@ class EventRules:
 
         If the node restored the snapshot, also check that this did not undo any applied entries.
         """
-        of, index = self.nodes[node], fields["index"]
+        of = self.nodes[node]
+        index = fields["index"]
         self.check_state(node, time_ns, index, (fields["term"], fields["digest"]))
         if not fields["restored"]:
             return
         if index < of.applied_index:
             message = f"restored its state after entry {index}, though it had applied {of.applied_index}"
             self._report("state-went-back", message, time_ns, node)
-        of.applied_index, of.commit_index = index, max(index, of.commit_index)
+        of.applied_index = index
+        of.commit_index = max(index, of.commit_index)
         of.snapshot_index = max(index, of.snapshot_index)
 
     def check_state(self, node: str, time_ns: int, index: int, seen: tuple[int, str]) -> None:
@@ -339,7 +352,8 @@ class EventRules:
 
     def _check_outcome(self, node: str, time_ns: int, fields: dict[str, Any]) -> None:
         """Check the outcome that a node reports for an entry that no other node has applied yet."""
-        index, outcome = fields["index"], fields["outcome"]
+        index = fields["index"]
+        outcome = fields["outcome"]
         if index != self.state.index + 1:
             return  # entries were left out
         self.commands.append((fields["kind"], fields["command"]))

@@ -110,7 +110,8 @@ def gaps(history: History) -> list[str]:
     If there is a gap, checkers must not answer yes. They must also not report an anomaly that a missing event could
     explain.
     """
-    starts, counted = history.facts.get("starts"), history.facts.get("events")
+    starts = history.facts.get("starts")
+    counted = history.facts.get("events")
     if starts is None:
         return [
             (
@@ -127,7 +128,8 @@ def gaps(history: History) -> list[str]:
         ]
     found = []
     for node in nodes(history):
-        boots, lengths = history.events.get(node, []), counted.get(node, [])
+        boots = history.events.get(node, [])
+        lengths = counted.get(node, [])
         if len(boots) != starts.get(node, 0):
             found.append(f"{node} was started {starts.get(node, 0)} times, but has {len(boots)} event logs")
         if len(boots) != len(lengths):

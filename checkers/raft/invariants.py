@@ -23,7 +23,8 @@ def invariants(history: History) -> Verdict:
         )
         for said in seen.get("violations", ())
     ]
-    commits, steps = seen.get("commits", 0), seen.get("steps", 0)
+    commits = seen.get("commits", 0)
+    steps = seen.get("steps", 0)
     return conclude(
         NAME,
         f"Raft's safety rules held at each of {steps} events and {commits} commits, on every disk",
@@ -39,7 +40,8 @@ def _events(history: History, said: dict[str, Any]) -> tuple[events.Event, ...]:
     These are the events that the node wrote at the time of the violation. If there are none, return the node's latest
     earlier boot or role change. If the violation names no node, return the latest earlier commit of any node.
     """
-    time_ns, node = said["time_ns"], said.get("node")
+    time_ns = said["time_ns"]
+    node = said.get("node")
     if not node:
         commits = [event for event in events.timeline(history) if event["event"] == "commit"]
         return tuple([event for event in commits if event["time_ns"] <= time_ns][-1:])

@@ -69,7 +69,8 @@ class _Logs:
             elif kind == "snapshot":
                 self._take_snapshot(event, applied_index)
                 if event["restored"]:
-                    commit_index, applied_index = max(commit_index, event["index"]), event["index"]
+                    commit_index = max(commit_index, event["index"])
+                    applied_index = event["index"]
             elif kind == "append":
                 for index, term, _, digest in event["entries"]:
                     # A missing event may have put another entry there.
@@ -123,7 +124,9 @@ class _Logs:
 
     def _take_apply(self, event: Event) -> None:
         self.applies += 1
-        index, term, digest = event["index"], event["term"], event["digest"]
+        index = event["index"]
+        term = event["term"]
+        digest = event["digest"]
         first = self.applied.setdefault(index, event)
         if (first["term"], first["digest"]) != (term, digest):
             message = (

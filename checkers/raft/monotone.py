@@ -75,7 +75,8 @@ class _Node:
             self._add("vote-lost", message, event)
         self._voted_for = event["voted_for"]
         self._commit = None
-        last_index, lost = event["last_index"], self._log.last_index - event["last_index"]
+        last_index = event["last_index"]
+        lost = self._log.last_index - event["last_index"]
         # Shorter *and* the same at its end: nothing was written over what is gone. (A log that ends in
         # another entry may have been truncated and overwritten just before the kill, with the event
         # unwritten.) A missing event may be the truncation that took it.
@@ -95,7 +96,8 @@ class _Node:
             message = f"{name_event(event)} {how} term {term} after term {self._term}; a term never decreases"
             self._add("term-fell", message, *([self._promise] if self._promise else []), event)
         if term != self._term:
-            self._term, self._voted_for = term, None
+            self._term = term
+            self._voted_for = None
         if event["event"] == "vote" and term == self._term:
             self._voted_for = event["for"]
         self._promise = event

@@ -29,10 +29,13 @@ class NodeLog:
         elif kind == "truncate":
             self._cut(event["from_index"])
         elif kind == "snapshot" and event["restored"] and self.term(event["index"]) != event["term"]:
-            self.base_index, self.base_term = event["index"], event["term"]
-            self.entries, self.last_index = {}, event["index"]
+            self.base_index = event["index"]
+            self.base_term = event["term"]
+            self.entries = {}
+            self.last_index = event["index"]
         elif kind == "boot":
-            self.base_index, self.base_term = event["base_index"], event["base_term"]
+            self.base_index = event["base_index"]
+            self.base_term = event["base_term"]
             self.entries = {}
             self.last_index = self.base_index
 

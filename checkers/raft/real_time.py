@@ -30,7 +30,8 @@ def out_of_order(placed: Iterable[Placed]) -> Iterator[tuple[Placed, Placed]]:
     # At an info the client stopped waiting; the operation may still take effect later.
     ended = [one for one in by_invocation if one.call.type in ("ok", "fail")]
     by_completion = sorted(ended, key=lambda one: order(one.call.completion or one.call.invoke))
-    done, highest = 0, None
+    done = 0
+    highest = None
     for later in by_invocation:
         began = order(later.call.invoke)
         while done < len(by_completion):

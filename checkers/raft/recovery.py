@@ -25,7 +25,8 @@ NAME = "recovery"
 LEADER_BOUND_NS = 15 * NS_PER_S
 FOLLOWER_BOUND_NS = NS_PER_S // 2
 # Of simulated disks (clusters/orchestrator/simulation/disk.py): the usual time of a sync, and the largest slowdown.
-USUAL_SYNC_MS, SLOWEST_SYNC = 1.0, 20
+USUAL_SYNC_MS = 1.0
+SLOWEST_SYNC = 20
 # The one service that control-plane nodes do not need.
 OBJECT_STORE = "minio"
 Event = dict[str, Any]
@@ -237,7 +238,8 @@ class _Signs:
 
         Evidence is a commit by a leader, or a successful response to an operation invoked since at_ns.
         """
-        commit, call = bisect_left(self._commits, at_ns), bisect_left(self._invoked, at_ns)
+        commit = bisect_left(self._commits, at_ns)
+        call = bisect_left(self._invoked, at_ns)
         return min((*self._commits[commit : commit + 1], *self._earliest[call : call + 1]), default=None)
 
 
@@ -324,7 +326,8 @@ def _calm(history: History) -> list[tuple[int, int]]:
     """Return the fault-free periods (start, end): before the first fault, and after recovery from the last fault."""
     phases = history.facts["phases"]
     struck = [fault for fault in history.faults() if strikes_nodes(fault, history)]
-    start, end = phases.get("load"), phases["end"]
+    start = phases.get("load")
+    end = phases["end"]
     if not struck:
         return [(start, end)] if start is not None else []
     calm = []

@@ -25,7 +25,8 @@ def long_life() -> Iterator[tuple[str, str]]:
     The cases are empty values, repeated values, non-ASCII text, and a list that is too long for one line of a snapshot.
     The entries also advance the time by one day, so that the sessions of other clients expire.
     """
-    client, other = "long-lived é", "short-lived"
+    client = "long-lived é"
+    other = "short-lived"
     for name in (client, other, client):
         yield "session", _line({"client": name})
     for address in ("a:1", "a:2"):
@@ -151,7 +152,9 @@ class State:
         session[3] = self._ticks
         if said["seq"] <= session[1]:
             return "duplicate" if said["seq"] == session[1] else "stale"
-        key, value, answer = said["key"], said["value"], {"index": index}
+        key = said["key"]
+        value = said["value"]
+        answer = {"index": index}
         if said["op"] == "append":
             self._lists.setdefault(key, []).append(value)
         elif said["op"] == "put":

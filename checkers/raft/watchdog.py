@@ -174,14 +174,16 @@ class Watchdog:
 
     def _check_rewrite(self, node: str, time_ns: int, record: Any) -> None:
         """Check that a node keeps all entries when it rewrites its log, except the entries covered by a snapshot."""
-        disk, base = self._nodes[node].disk, record.base_index
+        disk = self._nodes[node].disk
+        base = record.base_index
         if self._events.ledger[base - 1 : base] != [record.base_term]:
             message = (
                 f"its new log begins after entry {base} of term {record.base_term}, which was not committed"
             )
             self.object("log-mismatch", message, time_ns, node)
         elif disk[base - 1 : base] == [record.base_term] and len(disk) - base != len(record.entries):
-            kept, held = len(record.entries), len(disk) - base
+            kept = len(record.entries)
+            held = len(disk) - base
             message = f"its new log has {kept} entries after entry {base}; the old one had {held}"
             self.object("entries-lost", message, time_ns, node)
 
@@ -197,7 +199,8 @@ class Watchdog:
                 f" for {of.disk_vote}"
             )
             self.object("vote-forgotten", message, time_ns, node)
-        of.disk_term, of.disk_vote = state.term, state.voted_for
+        of.disk_term = state.term
+        of.disk_vote = state.voted_for
 
     def saved(self, node: str, time_ns: int, index: int, data: bytes) -> None:
         """Record and check a snapshot up to entry `index`, which has become durable on the node's disk."""

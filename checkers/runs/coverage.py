@@ -59,8 +59,10 @@ _TURNS_ENDED = {
 def coverage(history: History) -> Verdict:
     from crosswind.checkers.online.stored import table_of  # with numpy
 
-    calls, faults = table_of(history), list(history.faults())
-    invoked, ok = calls.functions(), calls.functions("ok")
+    calls = table_of(history)
+    faults = list(history.faults())
+    invoked = calls.functions()
+    ok = calls.functions("ok")
     proven = sum(fault.took_effect for fault in faults)
     struck = Counter(fault.word for fault in faults)
     effect = " that all took effect" if proven == len(faults) else f", {proven} of which took effect"
@@ -117,8 +119,10 @@ def workload_coverage(history: History) -> Verdict:
     """
     from crosswind.checkers.online.stored import table_of  # with numpy
 
-    calls, faults = table_of(history), list(history.faults())
-    invoked, ok = calls.functions(), calls.functions("ok")
+    calls = table_of(history)
+    faults = list(history.faults())
+    invoked = calls.functions()
+    ok = calls.functions("ok")
     met = sum(calls.in_flight(*exposed(fault)) for fault in faults)
     during = f"; some were under way during {met} of {count(len(faults), 'fault')}" if faults else ""
     return conclude(

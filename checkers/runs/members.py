@@ -19,7 +19,8 @@ NAME = "members"
 
 def members(history: History) -> Verdict:
     changes = [fault for fault in history.faults() if "members" in fault.does.harms]
-    anomalies, unknown = [], []
+    anomalies = []
+    unknown = []
     disagreements = [
         (it, f"{it['node']} was {it['change']}, with no other fault in force")
         for fault in changes
@@ -36,7 +37,8 @@ def members(history: History) -> Verdict:
             f"{found['for_s']:g} s (catch_up_s) after {when}, the nodes still disagreed about the members:"
             f" {_tell(found['members'])}"
         )
-        until_ns, limit_ns = found["time_ns"], int(found["for_s"] * NS_PER_S)
+        until_ns = found["time_ns"]
+        limit_ns = int(found["for_s"] * NS_PER_S)
         if lag_within(history.lag, until_ns - limit_ns, until_ns) > limit_ns / 2:
             unknown.append(f"{TOO_SLOW}: {said}")
         else:

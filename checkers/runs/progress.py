@@ -101,7 +101,9 @@ def _stuck(history: History) -> tuple[list[Anomaly], list[str]]:
 
     Return a list of anomalies, and a list of reasons for an unknown verdict.
     """
-    call, phases, faults = history.facts["roll_call"], history.facts["phases"], list(history.faults())
+    call = history.facts["roll_call"]
+    phases = history.facts["phases"]
+    faults = list(history.faults())
     damaged = {node for fault in faults if _damages(fault) for node in fault.nodes}
     damaged |= {node for fault in faults for node in fault.evidence.get("excused", ())}
     # A node that was started again but never became ready is stuck. No fault is in force there.
@@ -113,7 +115,8 @@ def _stuck(history: History) -> tuple[list[Anomaly], list[str]]:
     )
     limit_ns = int(call["catch_up_s"] * NS_PER_S)
     until_ns = phases["recovered"] + limit_ns
-    anomalies, unknown = [], []
+    anomalies = []
+    unknown = []
     for node, last in sorted(call["stuck"].items()):
         if node in damaged:
             continue
@@ -175,7 +178,8 @@ def _no_takeover(history: History, faults: list[FaultWindow]) -> Iterator[str]:
     if not leaderships:
         yield "no leader was ever seen"
         return
-    hits, taken_over = [], False
+    hits = []
+    taken_over = False
     for fault in _of_few(history, faults):
         if taken_over:
             return
@@ -247,7 +251,8 @@ def _of_few(history: History, faults: list[FaultWindow]) -> list[FaultWindow]:
 
 def _hit_during(fault: FaultWindow, faults: list[FaultWindow]) -> set[str]:
     """Return the nodes affected by `fault` or by any fault that overlaps it in time."""
-    start_ns, end_ns = fault.inject_ns, fault.healed_ns or math.inf
+    start_ns = fault.inject_ns
+    end_ns = fault.healed_ns or math.inf
     return {
         node
         for other in faults
@@ -266,5 +271,6 @@ def _lengths(faults: list[FaultWindow]) -> str:
     ]
     if not lengths_s:
         return "unknown length"
-    low, high = min(lengths_s), max(lengths_s)
+    low = min(lengths_s)
+    high = max(lengths_s)
     return f"{high:.1f} s" if high - low < 0.1 else f"{low:.1f} to {high:.1f} s"

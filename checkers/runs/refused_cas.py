@@ -86,7 +86,8 @@ def with_refused_cas(verdict: Verdict, history: History) -> Verdict:
     refusals = list(_refusals(streamed(history)))
     if not refusals:
         return verdict
-    own, everything = table_of(history), table_of(whole_of(history))
+    own = table_of(history)
+    everything = table_of(whole_of(history))
     if wrong := [it for it in refusals if _is_undisturbed(it, history, own, everything)]:
         anomalies = [*map(_anomaly, wrong)]
         return conclude(
@@ -146,7 +147,9 @@ def _show(register: _Register, call: Call, done: Op) -> Iterator[_Refusal]:
     if done.f != "read" and register.doubt_ns is not None and register.doubt_ns < began_ns:
         register.doubt_ns = None
     if left != register.value or done.f == "delete":
-        register.value, register.shown_by, register.refusals = left, call, []
+        register.value = left
+        register.shown_by = call
+        register.refusals = []
 
 
 def _is_undisturbed(refusal: _Refusal, history: History, own: CallTable, everything: CallTable) -> bool:
@@ -156,7 +159,8 @@ def _is_undisturbed(refusal: _Refusal, history: History, own: CallTable, everyth
     a fault, the node must also have acknowledged a write between the end of the last fault and the cas.
     A maintenance action in the background counts as a fault.
     """
-    since_ns, until_ns = refusal.cas.invoke.time_ns, refusal.done.time_ns
+    since_ns = refusal.cas.invoke.time_ns
+    until_ns = refusal.done.time_ns
     if refusal.may_be_locked or everything.count_in_flight(since_ns, until_ns) > 1:
         return False
     spans = [*((it.inject_ns, it.healed_ns) for it in history.faults()), *background_spans(history)]
@@ -168,7 +172,9 @@ def _is_undisturbed(refusal: _Refusal, history: History, own: CallTable, everyth
 
 
 def _anomaly(refusal: _Refusal) -> Anomaly:
-    cas, before, after = refusal.cas, refusal.before, refusal.after
+    cas = refusal.cas
+    before = refusal.before
+    after = refusal.after
     assert after is not None
     showed = f"{before.invoke.f} #{before.invoke.index} showed it before, and " if before else ""
     message = (

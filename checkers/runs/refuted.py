@@ -105,7 +105,8 @@ def _served_meanwhile(
     """
     from crosswind.checkers.online.stored import table_of  # with numpy
 
-    hint, nodes = "", None
+    hint = ""
+    nodes = None
     if not set(span["nodes"]) >= set(history.facts["nodes"]):
         nodes = span["nodes"] if history.facts.get("clients_stay") else ()
         hint = "; a client that turns to another node must keep that node in self.node"

@@ -29,7 +29,8 @@ def under_faults(history: History, *, failed: bool = False) -> tuple[dict[str, A
     times = sorted(
         (moment, began) for _, *window in faults for moment, began in zip(window, (1, -1), strict=True)
     )
-    active, edges = 0, []
+    active = 0
+    edges = []
     for moment, change in times:
         active += change
         edges.append((moment, active > 0))

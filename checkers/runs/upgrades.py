@@ -17,7 +17,8 @@ if TYPE_CHECKING:
 
 UPGRADE = "upgrade"
 # The share of operations that succeed has collapsed if it fell by this much, and by so many standard errors.
-COLLAPSE, STANDARD_ERRORS = 0.25, 4.0
+COLLAPSE = 0.25
+STANDARD_ERRORS = 4.0
 # The share of the time between two faults that is left to elections and new connections.
 RECOVERY = 0.25
 
@@ -132,7 +133,8 @@ def _collapsed(seen: Counter[Kind], baseline: Counter[Kind]) -> Iterator[tuple[s
     groups |= {f"operations at {node}": (None, node) for _, _, node in seen if node}
     groups |= {f"{f} operations at {node}": (f, node) for f, _, node in seen if node}
     for what, (f, node) in groups.items():
-        now, usual = _Successes.of(seen, f, node), _Successes.of(baseline, f, node)
+        now = _Successes.of(seen, f, node)
+        usual = _Successes.of(baseline, f, node)
         # After a change of leader, other nodes gain what one has lost.
         lost_at_all_nodes = _Successes.of(seen, f).lost(_Successes.of(baseline, f))
         if now.has_collapsed(usual) and lost_at_all_nodes >= now.lost(usual) / 2:
@@ -144,7 +146,8 @@ def _calm(history: History, faults: Iterable[FaultWindow]) -> Iterator[tuple[int
     phases = history.facts.get("phases") or {}
     if "load" not in phases or "heal" not in phases:
         return
-    since_ns, end_ns = phases["load"], phases["heal"]
+    since_ns = phases["load"]
+    end_ns = phases["heal"]
     busy = sorted((it.inject_ns, it.healed_ns or end_ns) for it in faults)
     for from_ns, to_ns in [*busy, (end_ns, end_ns)]:
         if since_ns < (until_ns := min(from_ns, end_ns)):

@@ -172,7 +172,8 @@ def variant(cycle: str, time: int) -> str:
 
 def forbids(consistency: str, anomaly: str) -> bool:
     """Return whether a history with the anomaly breaks the model."""
-    model, weakest = model_of(consistency), _ANOMALIES[anomaly][0]
+    model = model_of(consistency)
+    weakest = _ANOMALIES[anomaly][0]
     return model.time >= weakest.time and model.includes(weakest.rule)
 
 
@@ -189,7 +190,8 @@ def anomaly_table() -> list[tuple[str, str, str]]:
 
 
 def _weaker(one: str, other: str) -> bool:
-    a, b = _MODELS[one], _MODELS[other]
+    a = _MODELS[one]
+    b = _MODELS[other]
     if other == "repeatable-read" and a.includes("consistent-view"):
         return False  # these forbid phantoms, and repeatable read does not
     return a != b and a.time <= b.time and b.includes(a.rule)

@@ -86,7 +86,8 @@ def observe(columns: TransactionColumns, model: Model, chosen: Mapping[int, int]
 
 class _Observer:
     def __init__(self, columns: TransactionColumns, model: Model, chosen: Mapping[int, int]) -> None:
-        self.c, self.chosen = columns, chosen
+        self.c = columns
+        self.chosen = chosen
         self.facts = Facts(columns, model)
         self.dirty = not model.includes("read-committed")
         self.status, _, self.invoked, self.returned, self.first, self.f, self.key, self.version = (
@@ -145,7 +146,8 @@ class _Observer:
 
     def unwritten(self, t: int, j: int, version: int) -> None:
         """Report a read of a value that no other transaction, committed or possibly committed, wrote."""
-        value, key = self.value(version), self.key[j]
+        value = self.value(version)
+        key = self.key[j]
         writers = self.wrote.get((key, version), [])
         by = [each for each in writers if each != t]
         if not writers:
@@ -162,7 +164,8 @@ class _Observer:
     def intermediate(self, t: int, j: int, version: int, by: int) -> None:
         if not self.dirty:
             key = self.key[j]
-            value, final = self.value(version), self.value(self.last[key, by], key)
+            value = self.value(version)
+            final = self.value(self.last[key, by], key)
             text = (
                 f"but {named(self.c, by)}, which wrote {value}, replaced it with {final} before it committed"
             )
@@ -180,7 +183,8 @@ class _Registers(_Observer):
         own: dict[int, int] = {}
         seen: dict[int, int] = {}
         for j in self.c.micro_ops(t):
-            key, version = self.key[j], self.version[j]
+            key = self.key[j]
+            version = self.version[j]
             if self.f[j] == WRITE:
                 own[key] = version
             elif key not in own:
@@ -326,7 +330,8 @@ class _Lists(_Observer):
         if not elements:
             self.note(t, j, INITIAL)
             return
-        last, key = elements[-1], self.key[j]
+        last = elements[-1]
+        key = self.key[j]
         later = [self.version[i] for i in range(j + 1, self.first[t + 1]) if self.key[i] == key]
         early = [version for version in later if version >= 0 and version in elements]
         if early:

@@ -23,14 +23,16 @@ from crosswind.checkers.transactions.words import cycle_in_words, dependencies, 
 from crosswind.checkers.verdict import Anomaly, Dependency, Validity
 
 # The most that judging needs besides the columns: that of plain Python, and that of compiled code for lists.
-_BYTES_A_TRANSACTION, _COMPILED_BYTES_A_TRANSACTION = 1500, 200
+_BYTES_A_TRANSACTION = 1500
+_COMPILED_BYTES_A_TRANSACTION = 200
 # The longest order that a verdict shows.
 _ORDER_SHOWN = 10_000
 # From this many transactions on, an order of lists is first looked for with compiled code.
 _MANY = 5_000
 # Where values repeat, there may be several ways to tell who wrote what was read. Of more than _WAYS, only the
 # likeliest are tried.
-_WAYS, _GUESSES = 10_000, 10
+_WAYS = 10_000
+_GUESSES = 10
 
 
 @dataclass
@@ -123,7 +125,8 @@ class _Judge:
 
     def _fits(self, bytes_a_transaction: int) -> bool:
         """Return whether the history fits into the memory limit. If not, record a reason for an unknown verdict."""
-        c, limit = self.columns, self.limits.memory_bytes
+        c = self.columns
+        limit = self.limits.memory_bytes
         needed = c.nbytes + c.transactions * bytes_a_transaction
         if needed > limit:
             self.outcome.unknown = [

@@ -66,14 +66,17 @@ class _Table:
     """A builder that collects transactions one by one and produces TransactionColumns."""
 
     def __init__(self, kind: Kind, initial: Any) -> None:
-        self.kind, self.write, self.initial = kind, _WRITES[kind], initial
+        self.kind = kind
+        self.write = _WRITES[kind]
+        self.initial = initial
         self.rows: dict[str, list[int]] = {
             name: [] for name in ("status", "process", "invoked", "returned", "index", "completed")
         }
         self.process_names: list[Any] = []
         self._sessions: dict[object, int] = {}
         self._interrupted: dict[str, int] = {}
-        self.first, self.element_first = [0], [0]
+        self.first = [0]
+        self.element_first = [0]
         self.f: list[int] = []
         self.key: list[int] = []
         self.version: list[int] = []
@@ -118,7 +121,8 @@ class _Table:
 
     def _compare(self, invoke: Op, completion: Op) -> None:
         """Raise HistoryError unless the completion has the same micro-operations as the invocation."""
-        asked, answered = _micro_ops(invoke, self.write), completion.value
+        asked = _micro_ops(invoke, self.write)
+        answered = completion.value
         if len(asked) != len(answered):
             raise HistoryError(
                 f"op {completion.index}: the answer has {len(answered)} micro-operations; expected"

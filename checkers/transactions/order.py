@@ -101,7 +101,8 @@ class Graph:
         """Add an edge from `a` to `b`, which must not create a cycle, and restore the topological order."""
         place = self.place
         if place[a] > place[b]:
-            low, high = place[b], place[a]
+            low = place[b]
+            high = place[a]
             ahead = _reached(b, lambda v: (w for w, _ in self.out[v] if place[w] <= high))
             behind = _reached(a, lambda v: (w for w in self.into[v] if place[w] >= low))
             moved = sorted(behind, key=place.__getitem__) + sorted(ahead, key=place.__getitem__)
@@ -137,7 +138,8 @@ class Graph:
             for after, step in links(node):
                 far = length[node] + (step is not None)
                 if far < length.get(after, most + 1):
-                    length[after], came[after] = far, (node, step)
+                    length[after] = far
+                    came[after] = (node, step)
                     (queue.appendleft if step is None else queue.append)(after)
         return None
 

@@ -24,8 +24,10 @@ from crosswind.checkers.verdict import ANOMALIES_NAMED, Anomaly, Dependency, Ver
 from crosswind.checkers.words import count, listed
 
 NAME = "phantom"
-_SEEN, _MISSED = "seen", "missed"
-_INSERT, _REMOVAL = "insert of row ", "removal of row "
+_SEEN = "seen"
+_MISSED = "missed"
+_INSERT = "insert of row "
+_REMOVAL = "removal of row "
 _ACCESS = re.compile(rf"(read|wrote) ({_INSERT}|{_REMOVAL})(-?\d+) = ({_SEEN}|{_MISSED})")
 # A row that a read did not return: (transaction, position of the read, row).
 _Absence = tuple[int, int, int]
@@ -35,7 +37,8 @@ def phantom(
     history: History, consistency: str | Sequence[str] = DEFAULT, limits: Limits | None = None
 ) -> Verdict:
     """Judge each group of transactions on overlapping ranges by the consistency models. Raises HistoryError."""
-    names, limits = split_names(consistency), limits or Limits()
+    names = split_names(consistency)
+    limits = limits or Limits()
     for name in names:
         model_of(name)
     found: dict[Anomaly, str] = {}
@@ -73,7 +76,9 @@ class _Judge:
     """Judges one group by one model."""
 
     def __init__(self, group: Group, consistency: str, limits: Limits) -> None:
-        self._group, self._consistency, self._limits = group, consistency, limits
+        self._group = group
+        self._consistency = consistency
+        self._limits = limits
         self._model = model_of(consistency)
         # Repeatable read protects only the rows that a read has returned.
         self._allows_phantoms = ALIASES.get(consistency, consistency) == "repeatable-read"
@@ -105,7 +110,8 @@ class _Judge:
         """Yield the reads that return a row which no state of the table has in their range."""
         group = self._group
         for index, _, (low, high), rows in _reads(group):
-            read, seen = f"#{index} read {low}..{high} and got row", set()
+            read = f"#{index} read {low}..{high} and got row"
+            seen = set()
             for row in rows:
                 is_within = isinstance(row, int) and low <= row <= high
                 if not is_within or not (row in group.inserts or row in group.aborted):
@@ -122,7 +128,8 @@ class _Judge:
         """Yield the transactions in which another's row appears or disappears between two reads."""
         if self._allows_phantoms or not self._model.includes("read-atomic"):
             return
-        group, before = self._group, dict[tuple[int, int], bool]()
+        group = self._group
+        before = dict[tuple[int, int], bool]()
         for index, _, (low, high), rows in _reads(group):
             for row in group.within(low, high):
                 writer = (group.inserts if row in rows else group.removes).get(row)
@@ -139,7 +146,9 @@ class _Judge:
 
     def _absences(self) -> tuple[dict[_Absence, bool], dict[_Absence, bool]]:
         """Return {absence: whether the read saw the row's removal}, for the certain ones and for the guessed ones."""
-        group, known, guesses = self._group, {}, {}
+        group = self._group
+        known = {}
+        guesses = {}
         # Below read committed, the removal by a failed transaction may explain an absent row.
         if not self._model.includes("read-committed"):
             return {}, {}
@@ -164,7 +173,9 @@ class _Judge:
 
     def _snapshot_ns(self, reader: Call, bounds: Sequence[int], rows: set[int]) -> float:
         """Guess up to when a read shows the commits. Each wrong guess about a stale read would cost a search."""
-        inserts, removes, within = self._group.inserts, self._group.removes, self._group.within(*bounds)
+        inserts = self._group.inserts
+        removes = self._group.removes
+        within = self._group.within(*bounds)
         missed = [removes[row] for row in rows if row in removes]
         missed += [inserts[row] for row in within if row not in rows and row not in removes]
         until_ns = min((_end_ns(it) for it in missed if it.type == "ok"), default=math.inf)
@@ -227,11 +238,13 @@ class _Judge:
         writer = (self._group.inserts if register == _INSERT else self._group.removes).get(int(row))
         if writer is None:
             return f"found row {row}"
-        write, outcome = _write(writer, int(row)), "saw" if value == _SEEN else "missed"
+        write = _write(writer, int(row))
+        outcome = "saw" if value == _SEEN else "missed"
         return write if verb == "wrote" else f"{outcome} that #{writer.invoke.index} {write}"
 
     def _why(self, step: Dependency) -> str:
-        relation, calls = step.relation.partition(" ")[0], self._group.calls
+        relation = step.relation.partition(" ")[0]
+        calls = self._group.calls
         if relation not in ("rw", "wr"):
             return step.why
         row = int(step.relation.rpartition(" ")[2])

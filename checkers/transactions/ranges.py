@@ -68,7 +68,8 @@ def groups(history: History) -> Iterator[Group]:
 
 def _numbers(call: Call) -> list[int]:
     """Return the rows and bounds that a transaction names. Raises HistoryError."""
-    numbers, micros = [], micros_of(call)
+    numbers = []
+    micros = micros_of(call)
     for micro in micros if is_list(micros) else [micros]:
         match micro:
             case ["r", [int(low), int(high)], None | [*_]] | ["move", int(low), int(high)]:

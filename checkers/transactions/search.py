@@ -60,7 +60,8 @@ class Search:
     """
 
     def __init__(self, facts: Facts, left_s: Callable[[], float]) -> None:
-        self.facts, self.left_s = facts, left_s
+        self.facts = facts
+        self.left_s = left_s
         self.rule = facts.model.rule
         self.width = 2 if self.rule == "snapshot-isolation" else 1
         self.decisions: list[Decision] = []
@@ -90,7 +91,8 @@ class Search:
         return self.commit(step.source), self.start(step.target)
 
     def _link_all(self) -> None:
-        graph, facts = self.graph, self.facts
+        graph = self.graph
+        facts = self.facts
         if self.width == 2:
             for t in facts.committed:
                 graph.link(self.start(t), self.commit(t), None)
@@ -147,7 +149,8 @@ class Search:
         """
         hints = [0] * len(self.graph.out)
         for t in self.facts.committed:
-            began, ended = self._began(t), self.returned[t]
+            began = self._began(t)
+            ended = self.returned[t]
             hints[self.start(t)] = hints[self.commit(t)] = began + (ended if ended != NEVER else began + 1)
         for number, (returned, _) in enumerate(self.times):
             hints[self.graph.moment + number] = 2 * max(self.returned[t] for t in returned)
@@ -225,7 +228,8 @@ class Search:
             since = tuple((clash.alternatives[other], cycle) for other, cycle in refuted.items())
         else:
             self.decisions.append(Decision(clash, refuted, number, len(self.graph.trail)))
-            since, levels = (), frozenset([len(self.decisions)])
+            since = ()
+            levels = frozenset([len(self.decisions)])
         self.graph.add(*self.ends(step), step._replace(since=since, levels=levels))
         return None
 
@@ -304,7 +308,8 @@ class Search:
                     return Clash((Step(b, a, WW, key), Step(a, b, WW, key)))
         after = dict(pairwise([INITIAL, *writers]))
         for read in self.facts.reads[key]:
-            later, reader = after.get(read.writer), read.transaction
+            later = after.get(read.writer)
+            reader = read.transaction
             if later is None or later == reader:
                 continue
             if self.rule == "cursor-stability":
@@ -329,7 +334,8 @@ class Search:
         for key, writers in orders.items():
             after = dict(pairwise([INITIAL, *writers]))
             for read in self.facts.reads[key]:
-                later, reader = after.get(read.writer), read.transaction
+                later = after.get(read.writer)
+                reader = read.transaction
                 if later is None or later == reader or place[later] > place[reader]:
                     continue
                 high = place[reader]

@@ -63,7 +63,8 @@ def strongest(columns: TransactionColumns, known: Iterable[str], limits: Limits)
 
 
 def _implies(one: str, other: str) -> bool:
-    a, b = model_of(one), model_of(other)
+    a = model_of(one)
+    b = model_of(other)
     return a.time >= b.time and a.includes(b.rule)
 
 

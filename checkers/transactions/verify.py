@@ -45,7 +45,9 @@ def _check_time(c: TransactionColumns, time: int, order: Sequence[tuple[int, boo
     """
     latest: dict[int | None, int] = defaultdict(lambda: -1)
     for t, committed in order:
-        process, invoked, returned = c.plain.process[t], c.plain.invoked[t], c.plain.returned[t]
+        process = c.plain.process[t]
+        invoked = c.plain.invoked[t]
+        returned = c.plain.returned[t]
         if not committed:
             latest[process] = max(latest[process], invoked if invoked >= 0 else returned)
             latest[None] = max(latest[None], invoked)
@@ -116,7 +118,9 @@ class _Versions:
     def __init__(
         self, c: TransactionColumns, model: Model, commits: Sequence[int], writer_of: Mapping[int, int]
     ) -> None:
-        self.c, self.model, self.writer_of = c, model, writer_of
+        self.c = c
+        self.model = model
+        self.writer_of = writer_of
         self.place = {t: place for place, t in enumerate(commits)}
         # Of each key: its writers, the place of each among them, the last value of each, all they wrote,
         # and how much of it there was after each.
@@ -212,7 +216,8 @@ class _Versions:
 
     def _seen(self, j: int, key: int, own: list[int]) -> int | None:
         """Return how many of the key's writers the read `j` saw; None if the version order cannot explain it."""
-        c, dirty = self.c, not self.model.includes("read-committed")
+        c = self.c
+        dirty = not self.model.includes("read-committed")
         if c.kind == "list-append":
             elements = c.read(j)
             if dirty:
@@ -231,7 +236,9 @@ class _Versions:
 
     def _check_view(self, t: int, read: _Read, reads: Collection[_Read]) -> None:
         """Raise WrongOrderError if `read` missed a write that the model requires transaction `t` to see."""
-        c, model, writers = self.c, self.model, self.writers[read.key]
+        c = self.c
+        model = self.model
+        writers = self.writers[read.key]
         missed = next(iter(writers[read.seen : read.seen + 1]), t)
         following = (
             c.plain.f[i] for i in range(read.op + 1, c.plain.first[t + 1]) if c.plain.key[i] == read.key
@@ -256,7 +263,8 @@ class _Versions:
     def _follows(self, t: int, missed: int) -> bool:
         """Return whether a path of ww and wr dependencies leads from the transaction `missed` to transaction `t`."""
         first = self.place[missed]
-        reached, waiting = {t}, [t]
+        reached = {t}
+        waiting = [t]
         while waiting and missed not in reached:
             for before in self.before[waiting.pop()]:
                 if before not in reached and self.place[before] >= first:

@@ -40,7 +40,8 @@ def listed_values(c: TransactionColumns, versions: Sequence[int]) -> str:
     """Format a list's elements, such as "[1 2]". For a long list, show only the first and last elements."""
     if len(versions) <= 2 * _ENDS + 1:
         return f"[{_elements(c, versions)}]"
-    start, end = _elements(c, versions[:_ENDS]), _elements(c, versions[-_ENDS:])
+    start = _elements(c, versions[:_ENDS])
+    end = _elements(c, versions[-_ENDS:])
     return f"[{start} … {len(versions) - 2 * _ENDS} more … {end}]"
 
 
@@ -65,14 +66,16 @@ def _write(c: TransactionColumns, transaction: int, key: int) -> str:
     version = next(
         int(c.version[j]) for j in reversed(c.micro_ops(transaction)) if c.key[j] == key and c.f[j] == WRITE
     )
-    name, value = _key(c, key), literal(c.value_name(version, key))
+    name = _key(c, key)
+    value = literal(c.value_name(version, key))
     return f"appended {value} to {name}" if c.kind == "list-append" else f"wrote {name} = {value}"
 
 
 def step_in_words(c: TransactionColumns, step: Step, a: str = "", b: str = "") -> str:
     """Explain why a dependency's source comes before its target. The text calls the source `a` and the target `b`."""
     source, target, relation, key, read, *_ = step
-    a, b = a or named(c, source), b or named(c, target)
+    a = a or named(c, source)
+    b = b or named(c, target)
     if relation == PROCESS:
         return f"process {c.process_name(source)} ran {a} before {b}"
     if relation == REALTIME:

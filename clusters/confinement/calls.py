@@ -15,10 +15,16 @@ from typing import NamedTuple
 from crosswind.clusters.confinement.enter import libc
 from crosswind.clusters.machine.syscalls import pidfd_open
 
-_RECEIVE, _SEND, _ADD_FD = 0xC0502100, 0xC0182101, 0x40182103
+_RECEIVE = 0xC0502100
+_SEND = 0xC0182101
+_ADD_FD = 0x40182103
 _NOTIFICATION = struct.Struct("QIIiIQ6Q")
-_OPENAT2, _PIDFD_GETFD, _RESOLVE_IN_ROOT, _PATH_MAX = 437, 438, 0x10, 4096
-AT_FDCWD, AT_SYMLINK_NOFOLLOW = -100, 0x100
+_OPENAT2 = 437
+_PIDFD_GETFD = 438
+_RESOLVE_IN_ROOT = 0x10
+_PATH_MAX = 4096
+AT_FDCWD = -100
+AT_SYMLINK_NOFOLLOW = 0x100
 
 
 class Places(NamedTuple):
@@ -29,7 +35,8 @@ class Places(NamedTuple):
     flags: int | None = None
 
 
-_PATH, _FD = Places(None, 0), Places(0, None)
+_PATH = Places(None, 0)
+_FD = Places(0, None)
 # WRITES give a file its content or its name, or remove it: the kinds of open, rename, link, symlink and unlink.
 # CHANGES are what Landlock lets pass: the kinds of chmod, chown, utime and setxattr, and before Linux 6.2 truncate.
 if os.uname().machine == "x86_64":
@@ -61,7 +68,10 @@ class Call:
         fields: tuple[int, ...] = _NOTIFICATION.unpack(
             fcntl.ioctl(reports, _RECEIVE, bytes(_NOTIFICATION.size))
         )
-        self._reports, self._id, self.number, self.arguments = reports, fields[0], fields[3], fields[6:]
+        self._reports = reports
+        self._id = fields[0]
+        self.number = fields[3]
+        self.arguments = fields[6:]
         self.caller = f"/proc/{fields[1]}"
 
     def answer(self, error: int | None) -> None:
@@ -78,11 +88,13 @@ class Call:
 
     def file(self, places: Places, *, follows: bool) -> Path:
         """Return the real path of the file that the call names. follows: whether a final link is followed"""
-        base, name = AT_FDCWD if places.base is None else self.integer(places.base), ""
+        base = AT_FDCWD if places.base is None else self.integer(places.base)
+        name = ""
         if places.path is not None and self.arguments[places.path]:
             name = os.fsdecode(self.read(places.path, _PATH_MAX).partition(b"\0")[0])
         if name.startswith("/proc/self/fd/") and Path(name).name.isdigit():  # as in the C library's lchmod
-            base, name = int(Path(name).name), ""
+            base = int(Path(name).name)
+            name = ""
         path = self.absolute(name, base)
         if not name:
             return path
@@ -110,7 +122,8 @@ class Call:
         The socket stays the caller's, so a proxy can tell who calls.
         """
         host, _, port = server.rpartition(":")
-        fd, theirs = self.integer(0), None
+        fd = self.integer(0)
+        theirs = None
         if family != socket.AF_UNIX:
             with (
                 contextlib.suppress(OSError),

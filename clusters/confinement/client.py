@@ -66,7 +66,8 @@ class Sandbox:
                 f"no private view of {projects[0]} can be made ({self.close()}); set TMPDIR to a folder"
                 " with room for a copy of it"
             )
-        self._written, self._read_bytes = set[Path](), 0
+        self._written = set[Path]()
+        self._read_bytes = 0
         self.lacks: dict[str, str]
         self._directory, root, self.users, self.lacks = json.loads(line)
         self.view = View(Path(self._directory, TREE), Path(root), [str(it) for it in projects if it.name])

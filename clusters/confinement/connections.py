@@ -20,7 +20,8 @@ from crosswind.clusters.proxies.socket_watch import sockets
 from crosswind.clusters.proxies.socket_watch.bypasses import WILDCARDS, address_text
 from crosswind.clusters.proxies.socket_watch.owners import Owners
 
-_DNS_PORT, _WEB_PORTS = 53, (80, 443)
+_DNS_PORT = 53
+_WEB_PORTS = (80, 443)
 # The machine's own services, which the C library, loggers and browsers call.
 OF_THE_MACHINE = re.compile(
     r"(/var)?/(run|lib)/(systemd|nscd|dbus|sss|samba|avahi-daemon)/|/run/user/\d+/(bus|wayland-\d+)$|/dev/log$"
@@ -72,9 +73,11 @@ class Connections:
     def __init__(
         self, members: Callable[[], Collection[int]], note: Callable[[str, str, bool], None]
     ) -> None:
-        self._owners, self._note = Owners(lambda: dict.fromkeys(members(), "")), note
+        self._owners = Owners(lambda: dict.fromkeys(members(), ""))
+        self._note = note
         self._own: set[int] = set()
-        self._consent, self._began_s = Consent(), time.time()
+        self._consent = Consent()
+        self._began_s = time.time()
 
     def decide(self, call: Call, policy: Policy) -> int | None:
         """Return the answer to a `connect`. Raises OSError, which is the answer too."""
@@ -124,7 +127,8 @@ class Connections:
     def _unix(self, call: Call, policy: Policy, name: str) -> int | None:
         lead = None
         if name.startswith("\0"):
-            name, is_new = name.rstrip("\0").replace("\0", "@"), True
+            name = name.rstrip("\0").replace("\0", "@")
+            is_new = True
             listeners = {it.inode for it in _unix_servers() if it.name == name}
         else:
             path = call.absolute(name.partition("\0")[0])
@@ -135,7 +139,8 @@ class Connections:
                 if not lead:
                     raise
                 return call.connect_to(lead, socket.AF_UNIX)
-            name, is_new = str(path), status.st_ctime >= self._began_s
+            name = str(path)
+            is_new = status.st_ctime >= self._began_s
             listeners = {it.inode for it in _unix_servers() if it.file == status.st_ino % 2**32}
         # The kernel does not list the sockets of other network namespaces, so an old file counts as foreign.
         if (is_new and self._are_own(listeners)) or OF_THE_MACHINE.match(name):

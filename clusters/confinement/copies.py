@@ -20,10 +20,15 @@ from crosswind.clusters.confinement.folders import Folders, below, entries, is_w
 from crosswind.clusters.confinement.view import View
 
 # From <linux/landlock.h>: the rights to write, remove and make, which ABI 2 and 3 have extended, and those of a file.
-_CREATE_RULESET, _ADD_RULE = 444, 445
-_RIGHTS, _OF_A_FILE = {1: 0x1FF2, 2: 0x3FF2, 3: 0x7FF2}, 0x4002
+_CREATE_RULESET = 444
+_ADD_RULE = 445
+_RIGHTS = {1: 0x1FF2, 2: 0x3FF2, 3: 0x7FF2}
+_OF_A_FILE = 0x4002
 # What counts as small, and how much is copied besides the projects.
-_SMALL_ENTRIES, _MOST_ENTRIES, _SMALL_BYTES, _MOST_BYTES = 200, 5000, 2**24, 2**27
+_SMALL_ENTRIES = 200
+_MOST_ENTRIES = 5000
+_SMALL_BYTES = 2**24
+_MOST_BYTES = 2**27
 _KEPT_FREE_BYTES = 2**28
 # In the home folder: where programs make folders of their own, caches that tools must write, and keys.
 _OPENED = (".cache", ".config", ".local/share", ".local/state")
@@ -37,8 +42,10 @@ class Copier:
     """Fills a tree that stands for the root folder."""
 
     def __init__(self, folders: Folders, tree: Path) -> None:
-        self._folders, self._tree = folders, tree
-        self._entries_left, self._bytes_left = _MOST_ENTRIES, _MOST_BYTES
+        self._folders = folders
+        self._tree = tree
+        self._entries_left = _MOST_ENTRIES
+        self._bytes_left = _MOST_BYTES
         self._view = View(tree, tree, [*map(str, folders.projects)])
         home = real("~")
         self._emptied = {home / it for it in _EMPTIED}
@@ -51,7 +58,8 @@ class Copier:
         below(self._tree, folder).mkdir()
         is_private = whole or is_within(folder, self._folders.private)
         for entry in () if folder in self._emptied else entries(folder):
-            path, copy = Path(entry), below(self._tree, entry.path)
+            path = Path(entry)
+            copy = below(self._tree, entry.path)
             with contextlib.suppress(FileNotFoundError, PermissionError):
                 if entry.is_symlink():
                     target = path.readlink()

@@ -15,16 +15,29 @@ import socket
 import struct
 import sys
 
-SOCKET, MESSAGE_BYTES = "warden.sock", 2**18
+SOCKET = "warden.sock"
+MESSAGE_BYTES = 2**18
 # {machine: its AUDIT_ARCH, and the numbers of seccomp, connect, sendto and sendmsg}
 _MACHINES = {"x86_64": (0xC000003E, 317, 42, 44, 46), "aarch64": (0xC00000B7, 277, 203, 206, 211)}
 _ARCHITECTURE, _SECCOMP, CONNECT, _SENDTO, _SENDMSG = _MACHINES.get(os.uname().machine, (-1,) * 5)
-_IO_URING_SETUP, _LANDLOCK_RESTRICT_SELF, _MSG_FASTOPEN = 425, 446, 0x20000000
+_IO_URING_SETUP = 425
+_LANDLOCK_RESTRICT_SELF = 446
+_MSG_FASTOPEN = 0x20000000
 # From <linux/filter.h>, <linux/seccomp.h> and <linux/prctl.h>.
-_LOAD, _IF_EQUAL, _IF_ANY_BIT, _RETURN = 0x20, 0x15, 0x45, 0x06
-_ALLOW, _NOTIFY, _FAIL = 0x7FFF0000, 0x7FC00000, 0x50000
-_SET_FILTER, _SPEC_ALLOW, _NEW_LISTENER, _WAIT_KILLABLE = 1, 4, 8, 32
-_NO_NEW_PRIVS, _SET_PTRACER, _ANY_PTRACER = 38, 0x59616D61, -1
+_LOAD = 0x20
+_IF_EQUAL = 0x15
+_IF_ANY_BIT = 0x45
+_RETURN = 0x06
+_ALLOW = 0x7FFF0000
+_NOTIFY = 0x7FC00000
+_FAIL = 0x50000
+_SET_FILTER = 1
+_SPEC_ALLOW = 4
+_NEW_LISTENER = 8
+_WAIT_KILLABLE = 32
+_NO_NEW_PRIVS = 38
+_SET_PTRACER = 0x59616D61
+_ANY_PTRACER = -1
 _LIBC = ctypes.CDLL(None, use_errno=True)
 
 
@@ -41,7 +54,8 @@ def install_filter(held: "list[tuple[int, int | None]]") -> int:
 
     held: each call's number, and the place of its flags if it waits only when they ask for writing
     """
-    allow, missing = (_RETURN, 0, 0, _ALLOW), _FAIL | errno.ENOSYS
+    allow = (_RETURN, 0, 0, _ALLOW)
+    missing = _FAIL | errno.ENOSYS
     rules = [(call, flags, os.O_WRONLY | os.O_RDWR | os.O_CREAT, _NOTIFY) for call, flags in held]
     # io_uring and TCP Fast Open connect without `connect`. They fail as on a kernel that has them turned off.
     rules.append((_IO_URING_SETUP, None, 0, missing))
@@ -63,7 +77,8 @@ def install_filter(held: "list[tuple[int, int | None]]") -> int:
 
 def dial(directory: str) -> socket.socket:
     """Connect to the warden. Its directory may have a longer path than a socket's address can hold."""
-    warden, folder = socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET), os.open(directory, os.O_PATH)
+    warden = socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+    folder = os.open(directory, os.O_PATH)
     try:
         warden.connect(f"/proc/self/fd/{folder}/{SOCKET}")
     finally:

@@ -14,7 +14,9 @@ from crosswind.clusters.confinement.enter import libc
 from crosswind.clusters.machine import namespaces
 
 # From <linux/prctl.h> and <linux/securebits.h>.
-_GET_SECUREBITS, _SET_SECUREBITS, _NO_SETUID_FIXUP = 27, 28, 4
+_GET_SECUREBITS = 27
+_SET_SECUREBITS = 28
+_NO_SETUID_FIXUP = 4
 
 
 @contextlib.contextmanager

@@ -35,9 +35,15 @@ from crosswind.clusters.machine import namespaces
 from crosswind.clusters.proxies.socket_watch import sockets
 
 # From <linux/mount.h>. The calls exist since Linux 5.12.
-_OPEN_TREE, _MOVE_MOUNT, _MOUNT_SETATTR = 428, 429, 442
-_CLONE, _FROM_DESCRIPTOR, _RECURSIVE, _READ_ONLY = 1, 4, 0x8000, 1
-_NO_AUTOMOUNT, _EMPTY_PATH = 0x800, 0x1000
+_OPEN_TREE = 428
+_MOVE_MOUNT = 429
+_MOUNT_SETATTR = 442
+_CLONE = 1
+_FROM_DESCRIPTOR = 4
+_RECURSIVE = 0x8000
+_READ_ONLY = 1
+_NO_AUTOMOUNT = 0x800
+_EMPTY_PATH = 0x1000
 _MAKE_READ_ONLY = struct.pack("4Q", _READ_ONLY, 0, 0, 0)
 _MOST_COPIED_BYTES = 2**20
 

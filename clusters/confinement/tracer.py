@@ -16,11 +16,21 @@ from collections.abc import Collection, Iterator
 from crosswind.clusters.confinement.enter import libc
 
 # From <linux/ptrace.h>, <linux/wait.h> and <linux/errno.h>.
-_POKEUSER, _CONT, _GETREGS, _SEIZE, _LISTEN = 6, 7, 12, 0x4206, 0x4208
-_DESCENDANTS, _EXITKILL, _EVENT_STOP, _ALL_THREADS = 0xE, 0x100000, 128, 0x40000000
-_ERESTARTSYS, _ERESTARTNOINTR = -512, -513
+_POKEUSER = 6
+_CONT = 7
+_GETREGS = 12
+_SEIZE = 0x4206
+_LISTEN = 0x4208
+_DESCENDANTS = 0xE
+_EXITKILL = 0x100000
+_EVENT_STOP = 128
+_ALL_THREADS = 0x40000000
+_ERESTARTSYS = -512
+_ERESTARTNOINTR = -513
 # The registers of x86-64: how many there are, and the places of a system call's result and number.
-_REGISTERS, _RESULT, _NUMBER = 27, 10, 15
+_REGISTERS = 27
+_RESULT = 10
+_NUMBER = 15
 
 
 def trace(pid: int) -> None:
@@ -42,7 +52,8 @@ def resume_all(held: Collection[int]) -> Iterator[tuple[int, int]]:
         if not os.WIFSTOPPED(status):
             yield pid, os.waitstatus_to_exitcode(status)
             continue
-        number, reason = os.WSTOPSIG(status), status >> 16
+        number = os.WSTOPSIG(status)
+        reason = status >> 16
         with contextlib.suppress(ProcessLookupError):  # it was killed meanwhile
             if not reason:
                 _repeat_interrupted(pid, held)

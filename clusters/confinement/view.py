@@ -28,7 +28,9 @@ class View:
     """
 
     def __init__(self, tree: Path, root: Path, projects: Sequence[str]) -> None:
-        self.tree, self.root, self.is_copy = tree, root, root == tree
+        self.tree = tree
+        self.root = root
+        self.is_copy = root == tree
         self._project = re.compile(
             rf"(?<![\w.-])(?:{'|'.join(map(re.escape, projects)) or '(?!)'})(?![\w.-])"
         )
@@ -54,7 +56,8 @@ class View:
 
     def changes(self) -> dict[Path, bool]:
         """Return {file: whether it is new} for what was made, changed or deleted since the last call."""
-        before, start = self._versions, len(str(self.tree))
+        before = self._versions
+        start = len(str(self.tree))
         now = self._versions = {
             it.path[start:]: found for it in walk(self.tree) if (found := _version(it.path))
         }

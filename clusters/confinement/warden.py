@@ -47,12 +47,18 @@ class Warden:
         self, directory: Path, folders: Folders, log: str, strangers: Sequence[int], write_log: str
     ) -> None:
         self._refused_writes = RefusedWrites(folders, Path(write_log))
-        self._directory, self._folders, self._log, self._strangers = directory, folders, Path(log), strangers
-        self._connections, self._noted = Connections(self._members, self._note), set[str]()
-        self._poll, self._handlers = select.poll(), dict[int, Callable[[int], object]]()
+        self._directory = directory
+        self._folders = folders
+        self._log = Path(log)
+        self._strangers = strangers
+        self._connections = Connections(self._members, self._note)
+        self._noted = set[str]()
+        self._poll = select.poll()
+        self._handlers = dict[int, Callable[[int], object]]()
         self._commands: dict[int, socket.socket] = {}
         self._held: set[int] = set()
-        self._owner, self.lacks = os.getppid(), dict[str, str]()
+        self._owner = os.getppid()
+        self.lacks = dict[str, str]()
         self._try("seccomp", _probe)
         self.root = tree = directory / TREE
         self.users = ""
@@ -122,7 +128,8 @@ class Warden:
 
     def _answer(self, peer: socket.socket, request: Facts, handles: list[int]) -> None:
         """Start a command, adopt a process that has installed its filter, or tell one how to enter."""
-        policy, is_copy = Policy(**json.loads(request["policy"])), "overlay" in self.lacks
+        policy = Policy(**json.loads(request["policy"]))
+        is_copy = "overlay" in self.lacks
         if "command" in request:
             if (pid := os.fork()) == 0:
                 self._execute(request, handles)

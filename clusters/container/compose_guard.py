@@ -53,7 +53,8 @@ def service_of(container: str, users: Facts) -> str | None:
 
 def _mounts(service: Facts, users: Facts) -> Iterator[str]:
     for mount in service.get("volumes", ()):
-        source, is_bind = mount.get("source", ""), mount["type"] == "bind"
+        source = mount.get("source", "")
+        is_bind = mount["type"] == "bind"
         volume = users.get("volumes", {}).get(source, {}) if mount["type"] == "volume" else {}
         path = source if is_bind else volume.get("driver_opts", {}).get("device", "tmpfs")
         if volume.get("driver", "local") != "local":
@@ -80,7 +81,8 @@ def _devices(service: Facts, users: Facts) -> Iterator[str]:
             source, *rest = device.split(":")
             access = rest[-1] if rest and not rest[-1].startswith("/") else "rwm"
         else:
-            source, access = device["source"], device.get("permissions") or "rwm"
+            source = device["source"]
+            access = device.get("permissions") or "rwm"
         if "w" in access and not _DEVICES_WITHOUT_DATA.fullmatch(source):
             yield f"may write to the device {source}: give it the permission `r` only, or leave it out"
     for setting, opened in _OPENS.items():

@@ -155,7 +155,9 @@ def stack_of(
         Settings(name, users, images(it if "build" in it else of_builds.get(it.get("image"), it)))
         for name, it in users["services"].items()
     ]
-    services, gaps, data = {}, [], set()
+    services = {}
+    gaps = []
+    data = set()
     for it in settings:
         service = _service(it, said.get(it.name, {}))
         is_shared = service.login and (service.count > 1 or compose_stores.is_replica(it))
@@ -280,7 +282,8 @@ def _data_folders(store: Settings) -> Iterator[Path]:
     """Yield the local folders in which a store keeps its data. The user's own server may be writing to them."""
     words = [word for command in store.commands for word in command]
     for mount in store.said.get("volumes", ()):
-        target, source = mount["target"], Path(mount.get("source", ""))
+        target = mount["target"]
+        source = Path(mount.get("source", ""))
         is_data = _DATA.match(target) or PurePosixPath(store.get("PGDATA")).is_relative_to(target)
         has_settings = any(word.startswith(target) and word.endswith(".conf") for word in words)
         if (

@@ -29,7 +29,9 @@ class Settings:
     """
 
     def __init__(self, name: str, users: Facts, image: Facts) -> None:
-        self.name, self.users, self.image = name, users, image
+        self.name = name
+        self.users = users
+        self.image = image
         self.said: Facts = users["services"][name]
 
     @cached_property
@@ -55,7 +57,8 @@ class Settings:
     @cached_property
     def commands(self) -> list[list[str]]:
         """The words of each command that the service runs. A script after `sh -c` is split into its commands."""
-        entrypoint, command = self.said.get("entrypoint"), self.said.get("command")
+        entrypoint = self.said.get("entrypoint")
+        command = self.said.get("command")
         words = [_unescaped(it) for it in (*(entrypoint or ()), *(command or ()))]
         if entrypoint is None and command is None:
             words = self.image.get("Cmd") or []
@@ -103,7 +106,9 @@ class Settings:
             r"\$(?:\{<(?P<path>[^}]+)\}|\{(?P<braced>\w+)(?::?-(?P<default>[^}]*)|[^}]*)\}|(?P<bare>\w+))"
         )
         tokens = shlex.shlex(script, posix=True, punctuation_chars=";&|\n")
-        tokens.whitespace, tokens.whitespace_split, tokens.commenters = " \t\r", True, ""
+        tokens.whitespace = " \t\r"
+        tokens.whitespace_split = True
+        tokens.commenters = ""
         words: list[str] = []
         with contextlib.suppress(ValueError):  # a quote is not closed, and the shell will say so
             for token in tokens:

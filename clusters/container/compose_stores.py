@@ -184,13 +184,15 @@ def login_of(service: Settings, protocol: Protocol) -> Login:
         if admin := get(
             "POSTGRESQL_POSTGRES_PASSWORD", "POSTGRES_POSTGRES_PASSWORD", "POSTGRESQL_ADMIN_PASSWORD"
         ):
-            user, password = "postgres", admin
+            user = "postgres"
+            password = admin
         port = _option(words, "-p", "--port", "port") or get(
             "PGPORT", "POSTGRESQL_PORT_NUMBER", "POSTGRES_PORT_NUMBER"
         )
         database = database or ("postgres" if is_bitnami else user)
     elif protocol == "mysql":
-        user, password = "root", get("MARIADB_ROOT_PASSWORD", "MYSQL_ROOT_PASSWORD")
+        user = "root"
+        password = get("MARIADB_ROOT_PASSWORD", "MYSQL_ROOT_PASSWORD")
         is_open = get(
             "MARIADB_ALLOW_EMPTY_ROOT_PASSWORD", "MYSQL_ALLOW_EMPTY_PASSWORD", "ALLOW_EMPTY_PASSWORD"
         )
@@ -198,7 +200,8 @@ def login_of(service: Settings, protocol: Protocol) -> Login:
             password or is_open
         )
         if is_closed and (plain := get("MARIADB_USER", "MYSQL_USER")):
-            user, password = plain, get("MARIADB_PASSWORD", "MYSQL_PASSWORD")
+            user = plain
+            password = get("MARIADB_PASSWORD", "MYSQL_PASSWORD")
         port = _option(words, "-P", "--port") or get(
             "MYSQL_TCP_PORT", "MYSQL_PORT_NUMBER", "MARIADB_PORT_NUMBER"
         )
@@ -206,7 +209,8 @@ def login_of(service: Settings, protocol: Protocol) -> Login:
     elif protocol == "mongodb":
         password = get("MONGO_INITDB_ROOT_PASSWORD", "MONGODB_INITDB_ROOT_PASSWORD", "MONGODB_ROOT_PASSWORD")
         user = get("MONGO_INITDB_ROOT_USERNAME", "MONGODB_INITDB_ROOT_USERNAME", "MONGODB_ROOT_USER")
-        user, database = password and (user or "root"), ""
+        user = password and (user or "root")
+        database = ""
         port = _option(words, "--port") or get("MONGODB_PORT_NUMBER")
     elif protocol == "rabbitmq":  # the census adds a user
         user = password = database = ""
@@ -220,7 +224,8 @@ def login_of(service: Settings, protocol: Protocol) -> Login:
             "miniosecret" if is_bitnami else "minioadmin"
         )
         address = _option(words, "--address") or get("MINIO_ADDRESS", "MINIO_API_PORT_NUMBER")
-        port, database = address.rpartition(":")[2], ""
+        port = address.rpartition(":")[2]
+        database = ""
     else:
         # Later options win, and those of a configuration file come first.
         lines = [
@@ -233,7 +238,9 @@ def login_of(service: Settings, protocol: Protocol) -> Login:
             for word in _split(f"--{it}")
         ]
         words = [*of_file, *words, *_split(get("REDIS_ARGS", "REDIS_EXTRA_FLAGS", "VALKEY_EXTRA_FLAGS"))]
-        user, database, password = "", "", _option(words, "--requirepass")
+        user = ""
+        database = ""
+        password = _option(words, "--requirepass")
         # The official image ignores REDIS_PASSWORD, but a script of the user's may pass it on.
         if not password and (is_bitnami or any(it.endswith(".sh") for it in service.programs)):
             password = get("REDIS_PASSWORD", "VALKEY_PASSWORD")

@@ -14,14 +14,16 @@ from crosswind.clusters.machine.consent import split
 from crosswind.system.description import lacks
 from crosswind.system.servers import stub
 
-STUB, CALLS_FOLDER = "stub", "/calls"
+STUB = "stub"
+CALLS_FOLDER = "/calls"
 _ROOTS = "/crosswind-roots"
 _TRUSTING = ("SSL_CERT_FILE", "REQUESTS_CA_BUNDLE", "CURL_CA_BUNDLE", "NODE_EXTRA_CA_CERTS", "AWS_CA_BUNDLE")
 
 
 def with_stubs(stack: Stack, stubs: Mapping[str, Path]) -> Stack:
     """Return the stack with a stub for each {"host" or "host:port": the folder of its replies}. Raises ClusterError."""
-    file, services = stack.file, dict(stack.services)
+    file = stack.file
+    services = dict(stack.services)
     if lacks("trustme"):
         stack = replace(
             stack, notes=[*stack.notes, "the stubs serve no HTTPS; for that, install crosswind[tls]"]
@@ -36,7 +38,8 @@ def with_stubs(stack: Stack, stubs: Mapping[str, Path]) -> Stack:
     callers = [*file["services"].values()]
     for entry, replies in stubs.items():
         host, port = split(entry)
-        name, port = host.replace(".", "-"), port if port and port != 443 else 80
+        name = host.replace(".", "-")
+        port = port if port and port != 443 else 80
         if name in services:
             raise ClusterError(
                 f"stubs has {host}, but there is a service or a stub {name} already; remove one"
@@ -61,10 +64,8 @@ def _certificates(hosts: list[str]) -> tuple[bytes, str]:
 
     import trustme
 
-    authority, usual = (
-        trustme.CA(organization_name="Crosswind, for one test"),
-        ssl.get_default_verify_paths().cafile,
-    )
+    authority = trustme.CA(organization_name="Crosswind, for one test")
+    usual = ssl.get_default_verify_paths().cafile
     roots = authority.cert_pem.bytes() + (Path(usual).read_bytes() if usual else b"")
     return roots, authority.issue_cert(*hosts).private_key_and_cert_chain_pem.bytes().decode()
 

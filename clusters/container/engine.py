@@ -116,7 +116,8 @@ class Engine:
         def run(container: Container) -> str:
             may = "NET_ADMIN" in (container.attrs["HostConfig"]["CapAdd"] or ())
             result = container.exec_run(list(argv), privileged=not may, user="root")
-            code, output = result.exit_code, result.output
+            code = result.exit_code
+            output = result.output
             text = (output if isinstance(output, bytes) else b"".join(output)).decode("utf-8", "replace")
             if code != 0:
                 raise ClusterError(

@@ -54,7 +54,8 @@ def containers_of(stack: Stack) -> dict[str, Service]:
     """Return {container name: service} for all containers of a stack. Raises ClusterError."""
     found: dict[str, Service] = {}
     for service in stack.services.values():
-        role, mode = role_of(service.name), stack.file["services"][service.name].get("network_mode", "")
+        role = role_of(service.name)
+        mode = stack.file["services"][service.name].get("network_mode", "")
         if mode.startswith(("service:", "container:")) and not service.once:
             raise ClusterError(
                 f"{service.name} has `network_mode: {mode}`, so its calls cannot be distinguished from those"
@@ -77,7 +78,8 @@ def with_holders(stack: Stack, image: str) -> Facts:
     side["cap_add"] += ["SYS_CHROOT", "CHOWN", "FOWNER", "LEASE"]  # to reset their files
     side["cap_add"].append("NET_BIND_SERVICE")  # for the HTTPS of stubs
     made = compose_copy.make(stack.file, {}, (), keep_ports=False, side=side)
-    originals, containers = made["services"], containers_of(stack)
+    originals = made["services"]
+    containers = containers_of(stack)
     services = made["services"] = {SIDE: originals.pop(SIDE)}
     aliases = {name: [name] for name in originals}
     for original in originals.values():
@@ -128,7 +130,8 @@ class Holders:
     """
 
     def __init__(self, stack: Stack) -> None:
-        self.stack, self._containers = stack, containers_of(stack)
+        self.stack = stack
+        self._containers = containers_of(stack)
         self.running: Facts = {}
         with contextlib.ExitStack() as undo:
             self.engine = undo.enter_context(contextlib.closing(Engine()))
@@ -239,7 +242,8 @@ def keeping() -> Iterator[None]:
 
 def stack_of(system: Any, *, is_dry: bool = False) -> Stack:
     """Return the result of `read_stack` for a system. Within a `keeping` block, the result is cached."""
-    said, stacks = Description.of(system), _BLOCKS[0].stacks if _BLOCKS else {}
+    said = Description.of(system)
+    stacks = _BLOCKS[0].stacks if _BLOCKS else {}
     key = said.kind, repr((said.compose, said.services, said.may_reach, is_dry))
     if key not in stacks:
         stacks[key] = read_stack(said, is_dry=is_dry)

@@ -31,7 +31,8 @@ class NamedContainers(HasNetwork):
     nodes: tuple[str, ...] = ()
 
     def __init__(self, words: Sequence[str], *, links: bool, seed: int = 0) -> None:
-        self._words, self._needs_links = words, links
+        self._words = words
+        self._needs_links = links
         self._engine = Engine()
         self._found: dict[str, Facts] = {}  # as `docker inspect` shows them
         self._containers = Containers(self._engine, lambda node: str(self._found[node]["Id"]), _note, _note)

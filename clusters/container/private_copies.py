@@ -44,7 +44,8 @@ class Copy:
 
     def entries(self) -> Iterator[tuple[Path, os.stat_result]]:
         """Yield the folders, files and links. Links are not followed. Raises ClusterError."""
-        queue, size = [self.source], 0
+        queue = [self.source]
+        size = 0
         try:
             for path in queue:
                 facts = path.lstat()
@@ -82,7 +83,8 @@ def replace_mounts(users: Facts, empty: Collection[Path]) -> dict[str, list[Copy
     copies: dict[str, list[Copy]] = {name: [] for name in users["services"]}
     filled = {*empty}
     for name, service, mount, source in binds:
-        is_locked, target = bool(service.get("read_only")), mount["target"]
+        is_locked = bool(service.get("read_only"))
+        target = mount["target"]
         if source.suffix == ".sock" or (source.exists() and not source.is_dir() and not source.is_file()):
             continue  # the guard judges sockets and devices
         if source.is_file():
@@ -121,10 +123,8 @@ def replace_contents(users: Facts) -> dict[str, list[Copy]]:
         for name, service in users["services"].items():
             for use in [it for it in service.get(kind, ()) if it["source"] in contents]:
                 service[kind].remove(use)
-                target, mode = (
-                    str(PurePosixPath(folder, use.get("target") or use["source"])),
-                    use.get("mode", 0o444),
-                )
+                target = str(PurePosixPath(folder, use.get("target") or use["source"]))
+                mode = use.get("mode", 0o444)
                 access = (
                     int(mode, 8) if isinstance(mode, str) else mode,
                     int(use.get("uid", 0)),
@@ -146,7 +146,8 @@ def fill(api: APIClient, container: str, copies: Sequence[Copy]) -> None:
             with tarfile.open(fileobj=archive, mode="w") as tar:
                 if copy.content is not None:
                     entry = tarfile.TarInfo(str(top))
-                    entry.size, (entry.mode, entry.uid, entry.gid) = len(copy.content), copy.access
+                    entry.size = len(copy.content)
+                    (entry.mode, entry.uid, entry.gid) = copy.access
                     tar.addfile(entry, io.BytesIO(copy.content))
                 for path, _ in copy.entries() if copy.content is None else ():
                     try:

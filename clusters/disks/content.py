@@ -103,10 +103,12 @@ class Content:
             reached = draw.randint(self.solid_bytes, self.size_bytes)
             if reached < self.size_bytes:
                 reached = max(self.solid_bytes, reached // SECTOR_BYTES * SECTOR_BYTES)
-            self.solid_bytes, self.safe_bytes = reached, max(self.safe_bytes, reached)
+            self.solid_bytes = reached
+            self.safe_bytes = max(self.safe_bytes, reached)
         lost_bytes += self._written_bytes(self.solid_bytes, self.size_bytes)
         for page, before in self.undo.items():
-            old, new = before, os.pread(self.fd, PAGE_BYTES, page * PAGE_BYTES)
+            old = before
+            new = os.pread(self.fd, PAGE_BYTES, page * PAGE_BYTES)
             if draw is not None:
                 reached = min(len(new), SECTOR_BYTES * draw.randint(0, PAGE_BYTES // SECTOR_BYTES))
                 old = new[:reached] + old[reached:]

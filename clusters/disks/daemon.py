@@ -39,7 +39,8 @@ class Daemon:
     """One disk. Its public methods are the commands; arguments and results are JSON."""
 
     def __init__(self, directory: Path, way: Way, *, strict: bool) -> None:
-        self._directory, self._way = directory, way
+        self._directory = directory
+        self._way = way
         # What is in the directory now lies below the mount from now on, and the disk's own files beside it.
         self._handle = os.open(directory, os.O_PATH | os.O_DIRECTORY)
         self._below = Path(f"/proc/self/fd/{self._handle}")
@@ -100,8 +101,10 @@ class Daemon:
         """Turn the power on again; return what was lost (tree.Lost)."""
         self._detach()
         if self._server.tree.unsynced:
-            self._crashed, self._entered = Crashed(self._server.tree), NOTHING
-            lost, self._server.tree = self._crashed.lost, self._crashed.build(NOTHING)
+            self._crashed = Crashed(self._server.tree)
+            self._entered = NOTHING
+            lost = self._crashed.lost
+            self._server.tree = self._crashed.build(NOTHING)
         else:
             lost = self._server.tree.lose_power(torn)
         self._attach()
@@ -145,7 +148,8 @@ class Daemon:
     def lacked(self) -> list[str]:
         """Return the unsupported features that programs have asked for since the last call."""
         with self._server.lock:
-            lacked, self._server.lacked = self._server.lacked, set()
+            lacked = self._server.lacked
+            self._server.lacked = set()
         return sorted(lacked)
 
     def harm(self, how: Any, delay_s: float = 0.0) -> dict[str, int]:
@@ -211,7 +215,8 @@ class Daemon:
 
     def restore(self) -> dict[str, bool]:
         """Undo the last damage, unless a program has overwritten it. Return {"was_read", "was_written"}."""
-        flipped, self._server.watched = self._server.watched, None
+        flipped = self._server.watched
+        self._server.watched = None
         if flipped is None:
             return {}
         self._detach()

@@ -22,9 +22,11 @@ class Cut:
 
     def __init__(self, node: Node, size_bytes: int) -> None:
         assert node.content is not None
-        self._node, self._content = node, node.content
+        self._node = node
+        self._content = node.content
         self.was_read = self.was_written = False
-        self._before_bytes, self._after_bytes = node.size_bytes, size_bytes
+        self._before_bytes = node.size_bytes
+        self._after_bytes = size_bytes
         self._end = {
             start: os.pread(self._content.fd, end - start, start)
             for start, end in self._content.written(size_bytes)

@@ -15,7 +15,9 @@ class Flipped:
 
     def __init__(self, node: Node, offset: int, bit: int) -> None:
         assert node.content is not None
-        self._node, self._fd, self._offset = node, node.content.fd, offset
+        self._node = node
+        self._fd = node.content.fd
+        self._offset = offset
         self.was_read = self.was_written = False
         (self._before,) = os.pread(self._fd, 1, offset)
         if self._before == 1 << bit:

@@ -47,7 +47,8 @@ class Node:
         """Return the path of an entry of this directory."""
         folder = self
         while folder.parent is not None:
-            folder, name = folder.parent, folder.name + b"/" + name
+            name = folder.name + b"/" + name
+            folder = folder.parent
         return name
 
 
@@ -82,4 +83,5 @@ def apply(step: Step) -> None:
         if node is not None:
             folder.entries[name] = node
             node.links += 1
-            node.parent, node.name = folder, name
+            node.parent = folder
+            node.name = name

@@ -20,7 +20,8 @@ from pathlib import Path
 from crosswind.clusters.machine import scratch
 from crosswind.clusters.machine.process_tree import Tree, descendants, send
 
-KILL, LEAVE = "kill", "leave"
+KILL = "kill"
+LEAVE = "leave"
 STREAMS = ("stdin", "stdout", "stderr")
 _PR_SET_CHILD_SUBREAPER = 36
 # As a shell's for a command that it cannot execute.

@@ -85,7 +85,8 @@ class Points:
             self._held.append(hold())
             self._count += 1
             if self._first is None:
-                self._armed, self._first = None, self._held[0]
+                self._armed = None
+                self._first = self._held[0]
                 threading.Thread(target=self._watch, args=[self._first], daemon=True).start()
                 self._changed.notify_all()
             return True
@@ -97,7 +98,8 @@ class Points:
     def record(self) -> list[str]:
         """Return the calls since the last `record`, in order, and start a new recording."""
         with self._changed:
-            recorded, self._recorded = self._recorded, []
+            recorded = self._recorded
+            self._recorded = []
             return recorded or []
 
     def arm(self, points: Collection[str] | None, but: Collection[str], nth: int) -> None:
@@ -129,7 +131,10 @@ class Points:
             for held in self._held:
                 held.refuse() if fail and held is self._first else held.carry_out()
             said = {"point": self.disarm(), "held": self._count}
-            self.at, self._first, self._held, self._count = None, None, [], 0
+            self.at = None
+            self._first = None
+            self._held = []
+            self._count = 0
             return said
 
     def crash(self, turn_off: Callable[[], None]) -> None:

@@ -144,8 +144,10 @@ class Crashed:
 
     def __init__(self, tree: Tree) -> None:
         assert tree.unsynced is not None
-        changes, tree.unsynced = tree.unsynced.changes, None
-        self._tree, self.lost = tree, tree.lose_power(None)
+        changes = tree.unsynced.changes
+        tree.unsynced = None
+        self._tree = tree
+        self.lost = tree.lose_power(None)
         self._nodes = {tree.root, *tree.nodes()}
         for change in changes:
             if isinstance(change, Journaled):
@@ -167,7 +169,8 @@ class Crashed:
             CROSSWIND_TRIAL value from an older release still reproduces its failure
         """
         count = len(self.changes)
-        everything, only_journal = State(0, count, count), State(0, 0, count)
+        everything = State(0, count, count)
+        only_journal = State(0, 0, count)
         states = list(dict.fromkeys([NOTHING, everything, *self._states(), only_journal]))
         order = list(range(len(states)))
         Random(seed).shuffle(order)
@@ -213,7 +216,8 @@ class Crashed:
 
     def build(self, state: State) -> Tree:
         """Return a new file tree with the content of a crash state. All of its data is durable."""
-        tree, outcome = self._tree.successor(), self._outcome(state)
+        tree = self._tree.successor()
+        outcome = self._outcome(state)
         copies = {
             node: replace(node, times_ns=[*node.times_ns], xattrs={**node.xattrs}) for node in self._nodes
         }
@@ -350,7 +354,8 @@ class Crashed:
                 xattrs[step.node.number, step.name] = step.value
             else:
                 entries |= {(folder, name): node for folder, name, node in step}
-        names, links = [], {node: node.links for node in map(self._owners.__getitem__, outcome.files)}
+        names = []
+        links = {node: node.links for node in map(self._owners.__getitem__, outcome.files)}
         for (folder, name), node in entries.items():
             if (before := folder.entries.get(name)) is not node:
                 names.append((folder.number, name, node.number if node else 0))
@@ -383,7 +388,8 @@ def _resize(file: _File, size_bytes: int, *, journaled: bool) -> None:
         file.sectors = cut_off(file.sectors, size_bytes)
         file.held = {number for number in file.held if number * SECTOR_BYTES < size_bytes}
         file.unplaced = {page for page in file.unplaced if page * PAGE_BYTES < size_bytes}
-        file.size_bytes, file.solid_bytes = size_bytes, min(file.solid_bytes, size_bytes)
+        file.size_bytes = size_bytes
+        file.solid_bytes = min(file.solid_bytes, size_bytes)
     elif file.freed is None or size_bytes // SECTOR_BYTES < file.freed:
         file.freed = size_bytes // SECTOR_BYTES
 
@@ -395,7 +401,8 @@ def _write(file: _File, write: Write, state: State, at: int) -> tuple[bool, bool
     """
     file.lacks_appends |= state.zeros and at == state.without
     is_left_out = at == state.without or (file.lacks_appends and _appends(write))
-    journaled, is_kept = at < state.journal, state.start <= at < state.end and not is_left_out
+    journaled = at < state.journal
+    is_kept = state.start <= at < state.end and not is_left_out
     if journaled:
         file.size_bytes = max(file.size_bytes, write.size_follows)
     if is_left_out:

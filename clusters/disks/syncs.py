@@ -21,7 +21,8 @@ import struct
 import sys
 
 # Setting these extended attributes tells the disk to sync everything, and that it will be told so.
-SYNC, LISTENING = b"user.crosswind.sync", b"user.crosswind.listening"
+SYNC = b"user.crosswind.sync"
+LISTENING = b"user.crosswind.listening"
 
 # {machine: its AUDIT_ARCH, and the numbers of seccomp, sync and syncfs}
 _CALLS = {"x86_64": (0xC000003E, 317, 162, 306), "aarch64": (0xC00000B7, 277, 81, 267)}
@@ -32,12 +33,21 @@ _WRITES: "dict[str, dict[int, tuple[int | None, int, int | None]]]" = {
     | {2: (None, 0, 1), 85: (None, 0, None), 82: (None, 1, None)},
     "aarch64": {56: (0, 1, 2), 38: (2, 3, None), 276: (2, 3, None)},
 }
-_AT_FDCWD, _PATH_MAX = -100, 4096
+_AT_FDCWD = -100
+_PATH_MAX = 4096
 # From <linux/filter.h> and <linux/seccomp.h>.
-_LOAD, _IF_EQUAL, _IF_ANY_BIT, _RETURN = 0x20, 0x15, 0x45, 0x06
-_ALLOW, _NOTIFY = 0x7FFF0000, 0x7FC00000
-_SET_FILTER, _NEW_LISTENER, _WAIT_KILLABLE, _CONTINUE = 1, 8, 32, 1
-_RECEIVE, _SEND = 0xC0502100, 0xC0182101
+_LOAD = 0x20
+_IF_EQUAL = 0x15
+_IF_ANY_BIT = 0x45
+_RETURN = 0x06
+_ALLOW = 0x7FFF0000
+_NOTIFY = 0x7FC00000
+_SET_FILTER = 1
+_NEW_LISTENER = 8
+_WAIT_KILLABLE = 32
+_CONTINUE = 1
+_RECEIVE = 0xC0502100
+_SEND = 0xC0182101
 _PR_SET_NO_NEW_PRIVS = 38
 # id, thread, flags, call, architecture, address, arguments
 _NOTIFICATION = struct.Struct("QIIiIQ6Q")
@@ -71,7 +81,8 @@ def _install(libc: ctypes.CDLL) -> int:
     if system.machine not in _CALLS or version < _OLDEST_LINUX:
         return -1
     architecture, seccomp, sync, syncfs = _CALLS[system.machine]
-    allow, notify = (_RETURN, 0, 0, _ALLOW), (_RETURN, 0, 0, _NOTIFY)
+    allow = (_RETURN, 0, 0, _ALLOW)
+    notify = (_RETURN, 0, 0, _NOTIFY)
     steps = [(_LOAD, 0, 0, 4), (_IF_EQUAL, 1, 0, architecture), allow, (_LOAD, 0, 0, 0)]
     held = {call: flags for call, (_, _, flags) in _WRITES[system.machine].items()} | {
         sync: None,
@@ -102,18 +113,21 @@ def _listen(libc: ctypes.CDLL, calls: int, directory: str) -> None:
     # A server that is asked to end still opens files, and those calls would fail without this process.
     for ending in (signal.SIGTERM, signal.SIGINT):
         signal.signal(ending, signal.SIG_IGN)
-    poll, machine = select.poll(), os.uname().machine
+    poll = select.poll()
+    machine = os.uname().machine
     poll.register(calls, select.POLLIN)
     while not poll.poll()[0][1] & select.POLLHUP:
         with contextlib.suppress(FileNotFoundError):  # the caller was killed
             notification = fcntl.ioctl(calls, _RECEIVE, bytes(_NOTIFICATION.size))
             number, thread, _, call, _, _, *arguments = _NOTIFICATION.unpack(notification)
-            error, flags = 0, _CONTINUE
+            error = 0
+            flags = _CONTINUE
             if call in _WRITES[machine]:
                 base, path, _ = _WRITES[machine][call]
                 _log(directory, thread, _AT_FDCWD if base is None else arguments[base], arguments[path])
             elif call == _CALLS[machine][2] or _is_on(directory, f"/proc/{thread}/fd/{arguments[0]}"):
-                error, flags = _sync(libc, directory), 0
+                error = _sync(libc, directory)
+                flags = 0
             fcntl.ioctl(calls, _SEND, _RESPONSE.pack(number, 0, -error, flags))
 
 

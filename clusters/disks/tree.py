@@ -70,7 +70,8 @@ class Tree:
 
     def __init__(self, store: Path, uid: int, gid: int, *, strict: bool = False) -> None:
         self.root = Node(ROOT, stat.S_IFDIR | 0o755, uid, gid, links=1)
-        self.store, self._strict = store, strict
+        self.store = store
+        self._strict = strict
         self._numbers = itertools.count(ROOT + 1)
         # What undoes the steps that no sync has made durable, oldest first.
         self._journal: list[Step] = []
@@ -140,7 +141,8 @@ class Tree:
         self.changed.add(node)
 
     def write(self, content: Content, offset: int, data: memoryview) -> int:
-        end, size_follows = offset + len(data), 0
+        end = offset + len(data)
+        size_follows = 0
         if not self._strict and content.fills_a_block(offset, end):
             size_follows = min(end, -(-content.size_bytes // 4096) * 4096)
             content.size_follows(size_follows)
@@ -210,7 +212,8 @@ class Tree:
 
     def lose_power(self, seed: Torn) -> Lost:
         """Undo the unsynced changes, and return what was lost. With a `seed`, some of the changes may survive."""
-        draw, zeros = Random(seed) if isinstance(seed, int) else None, seed == "zeros"
+        draw = Random(seed) if isinstance(seed, int) else None
+        zeros = seed == "zeros"
         before = self._contents()
         kept = draw.randint(0, len(self._journal)) if draw else len(self._journal) if zeros else 0
         undone = self._journal[kept:]

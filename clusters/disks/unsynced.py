@@ -74,7 +74,8 @@ class Unsynced:
         numbers = range(offset // SECTOR_BYTES, -(-end // SECTOR_BYTES))
         pages = range(offset // PAGE_BYTES, -(-end // PAGE_BYTES))
         new_pages = {page for page in pages if content.is_hole(page * PAGE_BYTES)}
-        size_before, before = content.size_bytes, read_sectors(content, numbers)
+        size_before = content.size_bytes
+        before = read_sectors(content, numbers)
         yield
         after = read_sectors(content, numbers)
         sectors = {number: new for number, old, new in zip(numbers, before, after) if new != old}

@@ -11,7 +11,8 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import quote
 
-HEADER, JOURNALS = b"SQLite format 3\0", ("-wal", "-shm", "-journal")
+HEADER = b"SQLite format 3\0"
+JOURNALS = ("-wal", "-shm", "-journal")
 _PATIENCE_S = 2.0
 # The table under which changes of the schema are reported.
 _SCHEMA = "sqlite_schema"
@@ -77,9 +78,11 @@ def differences(old: bytes, new: bytes) -> Iterator[tuple[str, list[str], _Rows,
         if changed := _schema_changes(link):
             yield _SCHEMA, ["type", "name"], changed, None
         for name, sides in tables.items():
-            rows, key = Counter[tuple[tuple[str, Any], ...]](), []
+            rows = Counter[tuple[tuple[str, Any], ...]]()
+            key = []
             for side, of_side in sides.items():
-                names, key = [it for it, _ in of_side], [it for it, place in of_side if place]
+                names = [it for it, _ in of_side]
+                key = [it for it, place in of_side if place]
                 listed = ", ".join(f"{_quoted(it)} COLLATE BINARY" for it in names)
                 other = "new" if side == "old" else "old"
                 compared = (side, other) if sides.get(other) == of_side else (side,)

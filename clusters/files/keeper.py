@@ -26,7 +26,8 @@ _MOST_TEXT_BYTES = 2**23
 
 class Keeper:
     def __init__(self) -> None:
-        self._contents, self._trees = Contents(), dict[str, Tree]()
+        self._contents = Contents()
+        self._trees = dict[str, Tree]()
         self._engine = ""
 
     def open_view(self, name: str, tree: str, root: str, users: str) -> bool:
@@ -70,7 +71,8 @@ class Keeper:
 
     def look(self, thoroughly: bool) -> tuple[list[object], list[object]]:
         """Return (tree, path, first version, version now) of the changed files, and (tree, path, why) of gaps."""
-        changed, gaps = list[object](), list[object]()
+        changed = list[object]()
+        gaps = list[object]()
         for name, tree in self._trees.items():
             tree.look(thoroughly=thoroughly)
             versions = ((path, tree.original(path), now) for path, now in tree.changed.items())

@@ -23,7 +23,8 @@ from crosswind.clusters.files.watching import Watcher
 
 # A file that has changed within the last tick of the kernel's clock may change again with the same time.
 _TICK_NS = 20_000_000
-_FOLDER, _REPLACED_FOLDER = "folder", "replaced folder"
+_FOLDER = "folder"
+_REPLACED_FOLDER = "replaced folder"
 
 
 class Version(NamedTuple):
@@ -58,7 +59,9 @@ class Tree:
     """
 
     def __init__(self, place: Place, contents: Contents) -> None:
-        self.place, self._contents, self._watcher = place, contents, Watcher(place.upper)
+        self.place = place
+        self._contents = contents
+        self._watcher = Watcher(place.upper)
         self._own_root = os.open("/", os.O_RDONLY)
         self._stamps: dict[str, object] = {}
         self._originals: dict[str, Version | None] = {}
@@ -140,7 +143,8 @@ class Tree:
         paths, is_all = self._watcher.changed(thoroughly=thoroughly)
         found = set()
         for path in paths | self.changed.keys() | (self._stamps.keys() if is_all else set()):
-            before, stamp = self._stamps.get(path), _stamp(self.place.upper + path)
+            before = self._stamps.get(path)
+            stamp = _stamp(self.place.upper + path)
             if {before, stamp} & {_FOLDER, _REPLACED_FOLDER}:
                 self._folder_modes.look(path, self.place.upper, self.place.lowers)
             if stamp == before:
@@ -200,7 +204,8 @@ class Tree:
             self.unreadable[path] = str(error)
 
     def _read_all(self, paths: Sequence[str] | set[str]) -> dict[str, Version | None]:
-        versions, is_real = {}, dict[Path, bool]()
+        versions = {}
+        is_real = dict[Path, bool]()
         with self._inside():
             for path in (it for it in paths if it not in self.unreadable):
                 file = self._path(path)
@@ -229,7 +234,8 @@ class Tree:
         """Give a file a version, in place if it exists. Return False if a program holds on to the old one."""
         if not _has_no_link(file.parent):
             raise OSError(f"a link has replaced a folder of {file}")
-        kinds, is_free = (now and now.kind, wanted and wanted.kind), True
+        kinds = (now and now.kind, wanted and wanted.kind)
+        is_free = True
         if wanted and kinds == ("sqlite", "sqlite") and not file.is_symlink():
             try:
                 databases.restore(file, self._contents.read(wanted.digest))

@@ -12,7 +12,8 @@ from crosswind.clusters.confinement.enter import libc
 from crosswind.clusters.confinement.folders import entries
 
 # Modified, changed in its attributes, closed after writing, moved, created or deleted; and lost events.
-_EVENTS, _OVERFLOW = 0x3CE, 0x4000
+_EVENTS = 0x3CE
+_OVERFLOW = 0x4000
 _EVENT = struct.Struct("iIII")
 # A folder with so few entries is searched each time, which also finds writes through mmap.
 _FEW = 200
@@ -22,8 +23,11 @@ class Watcher:
     """Watches one folder. Paths are relative to it, and begin with a slash."""
 
     def __init__(self, folder: str) -> None:
-        self._folder, self._watched, self._size = folder, dict[int, str](), 0
-        self._events, self._is_blind = -1, False
+        self._folder = folder
+        self._watched = dict[int, str]()
+        self._size = 0
+        self._events = -1
+        self._is_blind = False
         with contextlib.suppress(OSError):
             self._events = libc("inotify_init1", os.O_NONBLOCK)
 

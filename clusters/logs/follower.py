@@ -21,9 +21,11 @@ from crosswind.clusters.logs.tail import Tail
 FOLDER = "logs"
 LOOK_S = 0.2
 # Where a look is slow, as in containers, the pause after it is so many times as long, up to SLOWEST_S.
-PAUSE_TIMES, SLOWEST_S = 10, 5.0
+PAUSE_TIMES = 10
+SLOWEST_S = 5.0
 # Of a line that matches, so much is kept in all, and before the match.
-LINE_CHARACTERS, EARLY_CHARACTERS = 2000, 120
+LINE_CHARACTERS = 2000
+EARLY_CHARACTERS = 120
 _COLOUR = re.compile(r"\x1b\[[0-9;]*m")
 
 # Returns {name: source} of a node's output and of its log files. Raises ClusterError or OSError.
@@ -100,7 +102,9 @@ class _NodeLogs:
     """The logs of one node. `trouble` says why the last attempt to read them failed, or is ""."""
 
     def __init__(self, node: str, settings: LogSettings, copies: Path) -> None:
-        self._node, self._settings, self.copies = node, settings, copies
+        self._node = node
+        self._settings = settings
+        self.copies = copies
         self._tail = Tail(lambda file: log_of(file, settings.files) or file)
         self._seen: set[str] = set()  # of settings.files
         self._lines: Counter[str] = Counter()

@@ -38,9 +38,11 @@ class _Read:
 
     def shared_with(self, file: BinaryIO) -> list[tuple[int, int]]:
         """Return the longest prefix of `marks` whose checksums match the content of `file`."""
-        at, checksum = file.seek(0), 0
+        at = file.seek(0)
+        checksum = 0
         for number, mark in enumerate(self.marks):
-            checksum, at = zlib.crc32(file.read(mark[0] - at), checksum), mark[0]
+            checksum = zlib.crc32(file.read(mark[0] - at), checksum)
+            at = mark[0]
             if checksum != mark[1]:
                 return self.marks[:number]
         return [*self.marks]
@@ -91,7 +93,8 @@ class Tail:
 
     def _recognized(self, name: str, file: BinaryIO) -> _Read:
         """Return how far a seemingly new file has already been read. It may be a renamed or truncated old file."""
-        marks, log = [(0, 0)], self._log_of(name)
+        marks = [(0, 0)]
+        log = self._log_of(name)
         copied = [(other, read) for other, read in self._reads.items() if self._log_of(other) == log]
         for _, read in [*self._gone, *copied]:
             shared = read.shared_with(file)

@@ -45,5 +45,6 @@ def tail(log: bytes) -> list[str]:
 def excerpt(log: bytes, count: int) -> list[str]:
     """Return the last `count` lines of a log. If a crash message comes earlier in the log, put it in front of them."""
     lines = tail(log)
-    last, said = lines[-count:], message(lines)
+    last = lines[-count:]
+    said = message(lines)
     return last if said in " ".join(map(str.strip, last)) else [said, "…", *last]

@@ -122,7 +122,8 @@ class VirtualLoop:
                 continue
             stands_still = passed_ns < 1_000_000
             if stands_still or was_slow:
-                at_s, passed_s = self.now_ns / 1e9, passed_ns / 1e9
+                at_s = self.now_ns / 1e9
+                passed_s = passed_ns / 1e9
                 found = f"{self.most_events:,} events within {passed_s:.3f} s, at {at_s:.3f} s"
                 if stands_still:
                     raise RestlessError(f"{found}: the simulation is stuck in a loop")
@@ -131,12 +132,14 @@ class VirtualLoop:
 
     def _advance(self, task: asyncio.Task[Any]) -> None:
         """Run events until the task is done, or until `most_events` events have run."""
-        ready, pending = self._ready, self._events
+        ready = self._ready
+        pending = self._events
         for _ in range(self.most_events):
             if ready:
                 self._drain()
             if self._trouble is not None and not task.done():
-                trouble, self._trouble = self._trouble, None
+                trouble = self._trouble
+                self._trouble = None
                 raise trouble
             if task.done():
                 return

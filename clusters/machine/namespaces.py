@@ -8,12 +8,25 @@ import signal
 from pathlib import Path
 
 # From <linux/sched.h>, <linux/mount.h>, <linux/capability.h> and <linux/prctl.h>.
-MOUNTS, NAMES, IPC, USERS, PIDS, NETWORK = 0x20000, 0x4000000, 0x8000000, 0x10000000, 0x20000000, 0x40000000
-NOSUID, NODEV, NOEXEC = 2, 4, 8
-_BIND, _RECURSIVE, _SLAVE, _DETACH = 0x1000, 0x4000, 0x80000, 2
+MOUNTS = 0x20000
+NAMES = 0x4000000
+IPC = 0x8000000
+USERS = 0x10000000
+PIDS = 0x20000000
+NETWORK = 0x40000000
+NOSUID = 2
+NODEV = 4
+NOEXEC = 8
+_BIND = 0x1000
+_RECURSIVE = 0x4000
+_SLAVE = 0x80000
+_DETACH = 2
 _CAPABILITIES = {"net_admin": 12, "net_raw": 13, "sys_chroot": 18, "sys_ptrace": 19, "sys_admin": 21}
 _CAPABILITY_VERSION = 0x20080522
-_PR_SET_PDEATHSIG, _PR_CAP_AMBIENT, _AMBIENT_RAISE, _AMBIENT_CLEAR = 1, 47, 2, 4
+_PR_SET_PDEATHSIG = 1
+_PR_CAP_AMBIENT = 47
+_AMBIENT_RAISE = 2
+_AMBIENT_CLEAR = 4
 
 _LIBC = ctypes.CDLL(None, use_errno=True)
 
@@ -23,7 +36,8 @@ def unshare(kinds: int) -> None:
 
     In a new mount namespace, the thread's mounts are invisible outside, but outside unmounts still take effect inside.
     """
-    uid, gid = os.geteuid(), os.getegid()
+    uid = os.geteuid()
+    gid = os.getegid()
     _call("unshare", kinds)
     if kinds & USERS:
         for file, text in {
@@ -88,7 +102,8 @@ def end_with(parent: int) -> None:
 
 
 def _capability_sets() -> tuple[ctypes.Array[ctypes.c_uint32], ctypes.Array[ctypes.c_uint32]]:
-    header, sets = (ctypes.c_uint32 * 2)(_CAPABILITY_VERSION, 0), (ctypes.c_uint32 * 6)()
+    header = (ctypes.c_uint32 * 2)(_CAPABILITY_VERSION, 0)
+    sets = (ctypes.c_uint32 * 6)()
     _call("capget", header, sets)
     return header, sets
 

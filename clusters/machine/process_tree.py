@@ -64,7 +64,8 @@ def family(roots: Iterable[int]) -> Tree:
     below = defaultdict(list)
     for pid, entry in entries.items():
         below[entry.parent].append(pid)
-        parent, leader = entries.get(entry.parent), entries.get(entry.group)
+        parent = entries.get(entry.parent)
+        leader = entries.get(entry.group)
         if parent is None or parent.session != entry.session:
             below[entry.session].append(pid)
         in_pipeline = leader is not None and leader.parent == entry.parent

@@ -13,7 +13,8 @@ import platform
 import sys
 
 # Since Linux 5.1, a new call has the same number on all usual processors.
-_PIDFD_SEND_SIGNAL, _PIDFD_OPEN = 424, 434
+_PIDFD_SEND_SIGNAL = 424
+_PIDFD_OPEN = 434
 _MEMFD_CREATE = {"x86_64": 319, "aarch64": 279, "riscv64": 279, "ppc64le": 360, "s390x": 350}
 _MFD_CLOEXEC = 1
 _IS_LINUX = sys.platform == "linux"

@@ -38,12 +38,14 @@ def main(path: Path) -> None:
     now_ns = time.monotonic_ns()
     with path.open("a", buffering=1) as file, path.with_suffix(".probe").open("wb", buffering=0) as probe:
         threading.Thread(target=_time_syncs, args=(probe.fileno(), file), daemon=True).start()
-        waited, looked_ns = _waited_ns(), now_ns
+        waited = _waited_ns()
+        looked_ns = now_ns
         while True:
             time.sleep(PERIOD_NS / 1e9)
             now_ns = _report(file, now_ns + PERIOD_NS)
             if now_ns - looked_ns >= LOOK_NS:
-                before, waited = waited, _waited_ns()
+                before = waited
+                waited = _waited_ns()
                 most_ns = max((ns - before.get(pid, 0) for pid, ns in waited.items()), default=0)
                 if most_ns > NORMAL_WAIT_NS:
                     file.write(f"[{now_ns}, {min(most_ns, now_ns - looked_ns)}]\n")

@@ -34,7 +34,8 @@ def read_machine(cgroup: Path = CGROUP) -> Reading:
     cpus = [cpu._asdict() for number, cpu in enumerate(times) if number in ours] or [times[0]._asdict()]
     unused = ("idle", "iowait", "guest", "guest_nice")  # a guest's time is also in `user` and `nice`
     busy_s = sum(spent for cpu in cpus for state, spent in cpu.items() if state not in unused)
-    cores, free_bytes = float(len(cpus)), float(psutil.virtual_memory().available)
+    cores = float(len(cpus))
+    free_bytes = float(psutil.virtual_memory().available)
     with contextlib.suppress(OSError, ValueError):  # without a limit, the file says "max"
         quota, period = map(int, (cgroup / "cpu.max").read_text().split())
         if quota / period < cores:

@@ -196,7 +196,8 @@ class Network(Links):
 
     async def close(self) -> None:
         """End the shaper, and with it all faults."""
-        watching, self._watching = self._watching, None
+        watching = self._watching
+        self._watching = None
         if watching:
             watching.cancel()
         await self._pipe.close(STANDS_STILL_S)

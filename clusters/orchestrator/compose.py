@@ -20,7 +20,8 @@ FILE = Path(__file__).resolve().parents[2] / "compose" / "docker-compose.yml"
 REALTIME_US = 400_000
 GATEWAY_IMAGE = "crosswind/gateway"
 REALTIME = FILE.with_name("docker-compose.realtime.yml")
-GATEWAY, STORE = "gateway", "minio"
+GATEWAY = "gateway"
+STORE = "minio"
 SERVICES = (GATEWAY, STORE)
 CLIENTS = "clients"
 # User ids in the clients' container: traffic of each is routed as from that cloud. The observer has its own.

@@ -79,7 +79,8 @@ class DockerCluster(Observed, HasDisks):
         self.nodes = sites.control_plane(nodes)
         self.workers = sites.WORKERS
         self.services = compose.SERVICES
-        self.roles, self.zones = sites.ROLES, sites.ZONES
+        self.roles = sites.ROLES
+        self.zones = sites.ZONES
         self.client_sites = sites.CLIENT_SITES
         self.cluster_id = f"docker-{seed}"
         self._data_dir = data_dir.absolute()
@@ -123,8 +124,10 @@ class DockerCluster(Observed, HasDisks):
         slot = slots.attach() if self._attach else await asyncio.to_thread(free_slot, engine)
         self._up = up = Deployment(engine, slot, self._data_dir, self.nodes, self.workers)
         if self._disks:
-            up.containers.disks, self._disks.look = self._disks, up.containers.note_crash
-        self.starts, self.exits = up.containers.starts, up.containers.exits
+            up.containers.disks = self._disks
+            self._disks.look = up.containers.note_crash
+        self.starts = up.containers.starts
+        self.exits = up.containers.exits
         try:
             await up.watch_host(own=not self._attach)
             await (self._take_over(up) if self._attach else self._create(up))
@@ -141,7 +144,8 @@ class DockerCluster(Observed, HasDisks):
     async def stop(self) -> None:
         """Remove every container, network and volume. If attached, only heal the cluster and remove the
         clients' container. Idempotent."""
-        up, self._up = self._up, None
+        up = self._up
+        self._up = None
         if up is None:
             return
         try:

@@ -116,7 +116,8 @@ class Firewall:
         found: dict[str, tuple[int, int]] = {}
         for line in listed.splitlines()[2:]:
             words = line.split()
-            drops, source = "DROP" in words, words[-2].removesuffix("/32")
+            drops = "DROP" in words
+            source = words[-2].removesuffix("/32")
             dropped, passed = found.get(source, (0, 0))
             amount = int(words[1])
             found[source] = (dropped + amount, passed) if drops else (dropped, passed + amount)

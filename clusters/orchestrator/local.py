@@ -53,7 +53,8 @@ class LocalCluster(Observed, Supervised):
     node_counts = (1, 3, 5)
     # Of one with a store.
     capabilities = Supervised.capabilities | {"cut-messages", "elections", object_store.NAME}
-    roles, zones = sites.ROLES, sites.ZONES
+    roles = sites.ROLES
+    zones = sites.ZONES
 
     def __init__(
         self,
@@ -123,8 +124,10 @@ class LocalCluster(Observed, Supervised):
 
     async def stop(self) -> None:
         """End every process and close every link. Idempotent."""
-        observer, self._observer = self._observer, None
-        supervision, self._supervision = self._supervision, None
+        observer = self._observer
+        self._observer = None
+        supervision = self._supervision
+        self._supervision = None
         if observer is not None:
             await observer.close()
         if supervision is not None:
@@ -231,7 +234,9 @@ class LocalCluster(Observed, Supervised):
             delays_s=[[a, b, delay_ms / 1e3] for (a, b), delay_ms in self._delays_ms.items()],
             seed=self._seed,
         )
-        self._block, self._grpc, self._http = book["block"], book["grpc"], book["http"]
+        self._block = book["block"]
+        self._grpc = book["grpc"]
+        self._http = book["http"]
         self._links = {(a, b): address for a, b, address in book["links"]}
         self._observer = Observer(self.cluster_id, self._grpc, self._http, self._tls)
         if self._disks:
@@ -291,7 +296,8 @@ class LocalCluster(Observed, Supervised):
 
         Raises ClusterError if one of the started processes ends before that.
         """
-        ended, deadline_s = len(self.exits), time.monotonic() + START_TIMEOUT_S
+        ended = len(self.exits)
+        deadline_s = time.monotonic() + START_TIMEOUT_S
         started = await asyncio.gather(*map(self._start_node, names))
         await asyncio.gather(
             *(self._until_one_serves(name, names, ended, deadline_s) for name in until_serving)
@@ -309,7 +315,8 @@ class LocalCluster(Observed, Supervised):
             self._expect_no_failure()
             for facts in self.exits[ended:]:
                 if facts["node"] in started:
-                    code, node = facts["code"], facts["node"]
+                    code = facts["code"]
+                    node = facts["node"]
                     raise ClusterError(
                         f"{node} ended with code {code} while starting{self._last_words(node)}"
                     )

@@ -25,9 +25,11 @@ if TYPE_CHECKING:
 NAME = "minio"
 # Timeout of one request that checks whether it serves.
 TIMEOUT_S = 2
-_USER, _PASSWORD = "crosswind", "crosswind-local"
+_USER = "crosswind"
+_PASSWORD = "crosswind-local"
 _CREDENTIALS = {"AWS_ACCESS_KEY_ID": _USER, "AWS_SECRET_ACCESS_KEY": _PASSWORD}
-_MINIO, _WEED = "minio", "weed"
+_MINIO = "minio"
+_WEED = "weed"
 # MinIO takes each directory in its own for a bucket, so it gets one apart from the logs.
 _OBJECTS = "objects"
 # {program: what it leaves in the store's directory}, in order of preference

@@ -123,7 +123,8 @@ class Observed:
 
     async def worker_states(self) -> dict[str, Any] | None:
         """Return {"node": the leader, "workers": {id: status}} from the leader's /cluster-state."""
-        look, leads = self._look(), await self.leader()
+        look = self._look()
+        leads = await self.leader()
         answer = await look.get(leads, "/cluster-state") if look and leads else None
         if answer is None or answer[0] != 200:
             return None

@@ -42,7 +42,8 @@ SEEN_WITHIN_S = 2.0
 PROGRESS_NS = 6_000 * MS
 LOOK_NS = 250 * MS
 # How often workers send heartbeats, and how soon they try again after a failed call, its time included.
-HEARTBEAT_S, RETRY_S = 5.0, 3.0
+HEARTBEAT_S = 5.0
+RETRY_S = 3.0
 # After one in so many runs, a node's state machine gets entries for which a run is too short.
 LONG_LIFE_EVERY = 16
 WIDE_MS = 200
@@ -69,7 +70,8 @@ class SimCluster(Harms):
         | {"hold", "trigger", "disk", "disk-log", "clock", "elections"}
     )
     services: tuple[str, ...] = ()
-    roles, zones = sites.ROLES, sites.ZONES
+    roles = sites.ROLES
+    zones = sites.ZONES
     client_sites = sites.CLIENT_SITES
 
     def __init__(
@@ -154,7 +156,8 @@ class SimCluster(Harms):
 
     async def stop(self) -> None:
         """Stop all workers and nodes, and run their final checks. Idempotent."""
-        was_stopped, self._stopped = self._stopped, True
+        was_stopped = self._stopped
+        self._stopped = True
         for agent in self._agents.values():
             agent.cancel()
         self._agents.clear()
@@ -225,7 +228,8 @@ class SimCluster(Harms):
 
     def _changed(self) -> None:
         """Note that a fault begins or ends, and check that a healthy majority has made progress until now."""
-        watching, now_ns = self.watching, self.loop.now_ns
+        watching = self.watching
+        now_ns = self.loop.now_ns
         if watching is not None:
             bound_ns = self._progress_bound_ns()
             watching.calm(self._calm_ns, now_ns, self._healthy, bound_ns)
@@ -426,7 +430,8 @@ class SimCluster(Harms):
         return {name: {"pid": self._pid(name), **facts[name]} for name in nodes}
 
     def _end(self, name: str, more: Facts, *, lose_unsynced: bool) -> Facts:
-        pid, lost_bytes = self._pid(name), 0
+        pid = self._pid(name)
+        lost_bytes = 0
         if name in self._nodes:
             self._asked_to_end.add(name)
             lost_bytes = self._nodes[name].crash(lose_unsynced=lose_unsynced)

@@ -20,7 +20,8 @@ from crosswind.clusters.machine.supervisor_client import last_lines
 from crosswind.clusters.netns.hosts.boot import Host
 from crosswind.clusters.process import reaper
 
-_PR_SET_PDEATHSIG, _PR_SET_CHILD_SUBREAPER = 1, 36
+_PR_SET_PDEATHSIG = 1
+_PR_SET_CHILD_SUBREAPER = 36
 _PID_BYTES = 4
 
 
@@ -50,7 +51,9 @@ class Child:
         daemons: bool = True,
     ) -> None:
         self._daemons = daemons and host is not None
-        self._directory, self._on_exit, self._host = directory, on_exit, host
+        self._directory = directory
+        self._on_exit = on_exit
+        self._host = host
         self._loop = asyncio.get_running_loop()
         self.code: int | None = None
         self.gone: asyncio.Future[None] = self._loop.create_future()
@@ -89,7 +92,8 @@ class Child:
 
     def kill(self) -> None:
         """Kill all processes. The reaper kills those that are forked meanwhile."""
-        self.expected, self.paused = True, False
+        self.expected = True
+        self.paused = False
         if tree := self.tree():
             send(tree, signal.SIGSTOP)  # so that none reacts to the end of another
             send(tree, signal.SIGKILL)

@@ -121,7 +121,8 @@ class Processes:
         """
         await self._after_pauses(names)
         for child in map(self._child, names):
-            child.expected, child.paused = True, False
+            child.expected = True
+            child.paused = False
         return await self._each(names, _terminate)
 
     def groups(self) -> dict[int, str]:

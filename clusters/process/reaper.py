@@ -23,7 +23,8 @@ def reap(supervisor: int, command: int) -> int:
     os.set_blocking(wake, False)
     signal.set_wakeup_fd(wake, warn_on_full_buffer=False)
     signal.signal(signal.SIGCHLD, lambda *_: None)
-    command_runs, code = True, 0
+    command_runs = True
+    code = 0
     while True:
         try:
             pid, status = os.waitpid(-1, os.WNOHANG)

@@ -12,9 +12,11 @@ from crosswind.clusters.machine.process_tree import POLL_S, STILL, Tree, process
 from crosswind.clusters.process.processes import Processes
 
 # A node runs for so long at a time. Where this host lets it run longer, the next stop is longer, up to a limit.
-SLICE_S, LONGEST_STOP_S = 0.005, 0.5
+SLICE_S = 0.005
+LONGEST_STOP_S = 0.5
 # `slow_down` returns after so many slices, or after so long.
-FIRST_SLICES, FIRST_S = 2, 2.0
+FIRST_SLICES = 2
+FIRST_S = 2.0
 
 
 @dataclass
@@ -80,11 +82,9 @@ class Throttles:
             stood_s = time.monotonic() - stopped_s
             # Another fault may have continued it, and a process of another user takes no signal.
             if all(process_state(pid) in STILL for pid in tree):
-                slow.slices, slow.ran_s, slow.stood_s = (
-                    slow.slices + 1,
-                    slow.ran_s + ran_s,
-                    slow.stood_s + stood_s,
-                )
+                slow.slices = slow.slices + 1
+                slow.ran_s = slow.ran_s + ran_s
+                slow.stood_s = slow.stood_s + stood_s
             else:
                 slow.ran_s += ran_s + stood_s
             send(reversed(tree), signal.SIGCONT)

@@ -159,7 +159,8 @@ shift:
 """
 
 _JUMP = struct.Struct("<Bi")  # the instruction `jmp`
-_AT_SYSINFO_EHDR, _DYNSYM = 33, 11
+_AT_SYSINFO_EHDR = 33
+_DYNSYM = 11
 
 
 @dataclass(frozen=True)
@@ -268,7 +269,8 @@ def words(jump_ns: int, since_ns: int, share: float, mapping: int, size: int, pe
 @cache
 def code() -> tuple[bytes, dict[str, int]]:
     """Return the machine code to inject, and {label: its offset in the code}."""
-    made, labels = b"", {}
+    made = b""
+    labels = {}
     for line in LISTING.strip().splitlines():
         if line.startswith(" "):
             made += bytes.fromhex(line[:40])
@@ -318,7 +320,8 @@ def parse(elf: bytes) -> Image:
 
 def _symbols(elf: bytes) -> dict[str, int]:
     """Return {function name: address} from the dynamic symbol table."""
-    (sections,), (count,) = struct.unpack_from("<Q", elf, 40), struct.unpack_from("<H", elf, 60)
+    (sections,) = struct.unpack_from("<Q", elf, 40)
+    (count,) = struct.unpack_from("<H", elf, 60)
     headers = [struct.unpack_from("<IIQQQQII", elf, sections + 64 * n) for n in range(count)]
     symbols = {}
     for _, kind, _, _, offset, size, link, _ in headers:

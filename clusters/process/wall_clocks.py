@@ -22,7 +22,8 @@ from crosswind.clusters.process.vdso import Read, WallClock, image
 # How often we look for new processes.
 FOLLOW_S = 0.2
 # A node may recover within that time. So we look more often while it is down, and for so long afterwards.
-EAGER_S, STARTS_S = 0.005, 0.5
+EAGER_S = 0.005
+STARTS_S = 0.5
 REMEDIES = {
     errno.EIO: "start Linux with proc_mem.force_override=always",
     errno.EACCES: "run the node as the user who runs Crosswind, and set `sysctl kernel.yama.ptrace_scope=1`",

@@ -24,10 +24,12 @@ from crosswind.clusters.proxies.taps import Tap, Taps
 # After this time without a reply, a database is asked whether the statement waits for a lock.
 ASK_AFTER_S = 0.002
 # After this time it is guessed to wait: if the database denies it, and if it cannot be asked.
-SLOW_S, UNASKED_S = 3.0, 0.5
+SLOW_S = 3.0
+UNASKED_S = 0.5
 GAVE_UP = "its caller closed the connection while it was held"
 # The least and the most time between two looks at the threads.
-_LOOK_S, _SLOWEST_LOOK_S = 0.001, 0.03
+_LOOK_S = 0.001
+_SLOWEST_LOOK_S = 0.03
 _REDIS_KEY = re.compile(rb"\*\d+\r\n\$\d+\r\n\w+\r\n\$\d+\r\n([^\r]*)")
 _SCRIPT = re.compile(rb"\*\d+\r\n\$\d+\r\n(?:EVAL|FCALL)\w*\r\n\$(\d+)\r\n", re.IGNORECASE)
 _READS_ROWS = re.compile(rb"\b(SELECT|JOIN|USING)\b|\bSET\b.*\bFROM\b", re.IGNORECASE | re.DOTALL)
@@ -68,10 +70,14 @@ class Gate:
         servers: Mapping[str, LockWaits],
         activity: Callable[[Collection[str]], object],
     ) -> None:
-        self._taps, self._workers, self._servers, self._activity = taps, workers, servers, activity
+        self._taps = taps
+        self._workers = workers
+        self._servers = servers
+        self._activity = activity
         self._requests: dict[Exchange, _Request] = {}
         self._in_transaction: set[Tap] = set()
-        self._events, self._stirred = 0, asyncio.Event()
+        self._events = 0
+        self._stirred = asyncio.Event()
         self.pushes = Pushes()
         for tap in taps.open:
             if (asked := tap.asked) and not asked.outcome and may_block(asked):
@@ -86,7 +92,8 @@ class Gate:
             if piece.side == "request":
                 is_step = self._is_step(tap, exchange)
                 if is_step or (exchange.protocol in PROTOCOLS and not exchange.one_way):
-                    state, content = "held" if is_step else "sent", hash((tap.link[1], exchange.request))
+                    state = "held" if is_step else "sent"
+                    content = hash((tap.link[1], exchange.request))
                     self._requests[exchange] = _Request(tap, exchange, is_step, state, content)
             elif self._is_push(tap, exchange) and self.pushes.arrive(tap, exchange, pieces):
                 continue
@@ -147,7 +154,8 @@ class Gate:
         for request in [it for it in self._requests.values() if it.exchange.number == number]:
             if request.state == "held":
                 request.state = "done" if request.exchange.one_way else "sent"
-                request.keeps_reply, request.since_s = keep_reply, time.monotonic()
+                request.keeps_reply = keep_reply
+                request.since_s = time.monotonic()
             elif request.state == "answered":
                 request.state = "done"
             request.tap.go_on()
@@ -239,7 +247,8 @@ class Gate:
 
         Requests that were already known to be blocked are checked last.
         """
-        databases, behind = self._databases(), {*self.pushes.held}
+        databases = self._databases()
+        behind = {*self.pushes.held}
         due = []
         for request in self._requests.values():
             if request.state != "done" and request.tap not in behind:
@@ -256,7 +265,9 @@ class Gate:
         return True
 
     async def _waits(self, request: _Request) -> bool:
-        tap, exchange, limit_s = request.tap, request.exchange, SLOW_S
+        tap = request.tap
+        exchange = request.exchange
+        limit_s = SLOW_S
         if (
             request.state == "sent"
             and time.monotonic() - request.since_s < ASK_AFTER_S
@@ -268,14 +279,18 @@ class Gate:
         try:
             waits = await self._servers[tap.link[1]].waits(exchange, tap.opening, peers)
         except CannotAsk:
-            waits, limit_s = False, UNASKED_S
+            waits = False
+            limit_s = UNASKED_S
             doubt = f"{tap.link[1]} could not be asked about locks; let its user log in without a password"
         if request.state not in ("sent", "waits"):
             return False
         if waits:
-            request.state, request.since_s = "waits", time.monotonic()
+            request.state = "waits"
+            request.since_s = time.monotonic()
         elif time.monotonic() - request.since_s > limit_s:
-            request.state, request.doubt, waits = "waits", doubt, True
+            request.state = "waits"
+            request.doubt = doubt
+            waits = True
         return waits
 
 
@@ -312,7 +327,8 @@ def script_keys(request: bytes) -> list[bytes]:
 
 
 def _facts(request: _Request) -> Facts:
-    exchange, name = request.exchange, request.exchange.name or ""
+    exchange = request.exchange
+    name = request.exchange.name or ""
     if exchange.protocol == "redis":
         touches = [] if name.startswith(("EVAL", "FCALL")) else _REDIS_KEY.findall(exchange.request)
         writes = not exchange.harmless and name != "WATCH"

@@ -8,9 +8,16 @@ from typing import NamedTuple
 CLIENT_PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 HEADER_BYTES = 9
 
-DATA, HEADERS, SETTINGS, PING, GOAWAY, WINDOW_UPDATE, CONTINUATION = 0x0, 0x1, 0x4, 0x6, 0x7, 0x8, 0x9
+DATA = 0x0
+HEADERS = 0x1
+SETTINGS = 0x4
+PING = 0x6
+GOAWAY = 0x7
+WINDOW_UPDATE = 0x8
+CONTINUATION = 0x9
 # Not frames, but treated like frames: the client's preface, and bytes that are not HTTP/2.
-PREFACE, OPAQUE = -1, -2
+PREFACE = -1
+OPAQUE = -2
 END_HEADERS = 0x4
 # Passed whole or not at all, so that other frames may come before or after them. All are small.
 _WHOLE = (PREFACE, SETTINGS, PING, GOAWAY, WINDOW_UPDATE)
@@ -87,7 +94,8 @@ class Frames:
 
     def rest(self) -> bytes:
         """Return the buffered bytes of a frame that was still incomplete when the connection ended."""
-        rest, self._pending = self._pending, b""
+        rest = self._pending
+        self._pending = b""
         return rest
 
     def _note(self, frame: Frame) -> None:

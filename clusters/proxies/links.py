@@ -63,7 +63,8 @@ class Link:
     ) -> None:
         self.http2 = http2
         self.name = f"{source}->{destination}"
-        self._delay_s, self.skips_delay = delay_s, False
+        self._delay_s = delay_s
+        self.skips_delay = False
         self.extra_s = 0.0
         self.jitter_s = 0.0
         self.rate_bytes_s: float | None = None
@@ -213,7 +214,8 @@ class Flow:
 
     def connect(self, sink: socket.socket, opposite: Flow, not_before_s: float) -> None:
         """Set the receiver. Nothing arrives there before `not_before_s`."""
-        self._sink, self._opposite = sink, opposite
+        self._sink = sink
+        self._opposite = opposite
         self._queue = deque((max(due_s, not_before_s), what, count) for due_s, what, count in self._queue)
         self._last_due_s = max(self._last_due_s, not_before_s)
         self._pump()
@@ -258,11 +260,14 @@ class Flow:
 
     def release(self) -> None:
         """Release the held bytes, in order."""
-        self.hold, self.stalled_s = None, None
+        self.hold = None
+        self.stalled_s = None
         if self._held:
             self._frames.admit_rest()
             self._enqueue(b"".join(self._held), self._held_messages)
-            self._held, self._held_bytes, self._held_messages = [], 0, 0
+            self._held = []
+            self._held_bytes = 0
+            self._held_messages = 0
         self._read_on()
         self._pump()
 

@@ -60,7 +60,9 @@ class Routes(Network):
     def __init__(
         self, ends: Sequence[str], *, delay_s: float, stall_limit_s: float, seed: int, taps: Taps | None
     ) -> None:
-        self._ends, self._taps, self._stall_limit_s = ends, taps, stall_limit_s
+        self._ends = ends
+        self._taps = taps
+        self._stall_limit_s = stall_limit_s
         pairs = [(a, b) for a in ends for b in ends if a != b]
         self._links = {
             (a, b): Link(a, b, delay_s, Random(f"{seed}/links/{a}->{b}"), http2=False) for a, b in pairs
@@ -72,7 +74,8 @@ class Routes(Network):
     def carry(self, caller: socket.socket, source: str, node: str, server: Address, **how: Any) -> None:
         """Connect a caller to a node's server, over their link if they have one. `how` is passed to Connection."""
         if is_linked := (source, node) in self._links:
-            there, back = self._links[source, node], self._links[node, source]
+            there = self._links[source, node]
+            back = self._links[node, source]
         else:
             there = back = Link(source, node, 0.0, Random(0), http2=False)
         route = self._routes.get((source, node), self._unlinked)
@@ -123,8 +126,10 @@ class Doors(Routes):
         anonymous: Collection[Pair] = (),
         binds_all: Collection[str] = (),
     ) -> None:
-        self._anonymous, external = anonymous, dict(external or {})
-        real_hosts, self._hosts = _hosts(block, 0, ports), _hosts(block, PUBLIC, ports)
+        self._anonymous = anonymous
+        external = dict(external or {})
+        real_hosts = _hosts(block, 0, ports)
+        self._hosts = _hosts(block, PUBLIC, ports)
         real, public = self.real, self.public = _book(real_hosts | external, ports), _book(self._hosts, ports)
         self._node_at = {host: node for hosts in (real_hosts, self._hosts) for node, host in hosts.items()}
         ends = [CLIENT, *real] if taps else [*real]
@@ -133,7 +138,8 @@ class Doors(Routes):
         def of_nodes() -> dict[int, str]:
             return {pid: name for pid, name in members().items() if name in real}
 
-        self._owners, known = Owners(of_nodes), set[Address]()
+        self._owners = Owners(of_nodes)
+        known = set[Address]()
         self.strangers = Strangers(of_nodes, harmless, known)
         self._bypasses = Bypasses(
             self._owners, harmless, {at: node for node in external for at in real[node].values()}
@@ -222,7 +228,8 @@ class Doors(Routes):
         """
 
         def harm(peer: str) -> tuple[bool, bool, float]:
-            there, back = self._links[peer, node], self._links[node, peer]
+            there = self._links[peer, node]
+            back = self._links[node, peer]
             return "packets" in (there.cut, back.cut), there.cut is not None, there.extra_s
 
         return max((peer for peer in self._ends if peer != node), key=harm, default=CLIENT)

@@ -60,8 +60,11 @@ class LockWaits:
         password: str = "",
         new_socket: Callable[[], socket.socket] = socket.socket,
     ) -> None:
-        self._address, self._is_refused, self._new_socket = address, False, new_socket
-        self._user, self._password = user.encode(), password.encode()
+        self._address = address
+        self._is_refused = False
+        self._new_socket = new_socket
+        self._user = user.encode()
+        self._password = password.encode()
         self._streams: tuple[asyncio.StreamReader, asyncio.StreamWriter] | None = None
         self._watcher = Watcher()
 
@@ -181,7 +184,8 @@ class LockWaits:
         reader, writer = self._streams
         self._watcher.sent(request)
         writer.write(request)
-        reply, is_named = b"", False
+        reply = b""
+        is_named = False
         while data := await reader.read(2**16):
             reply += data
             pieces = self._watcher.replied(data)
@@ -200,7 +204,8 @@ def _named(opening: Sequence[Exchange], name: str) -> Exchange:
 
 def _backend(opening: Sequence[Exchange]) -> int:
     """Return the pid in PostgreSQL's BackendKeyData, or 0."""
-    reply, at = _named(opening, "startup").reply, 0
+    reply = _named(opening, "startup").reply
+    at = 0
     while at < len(reply) and reply[at] != ord("K"):
         at += 1 + int.from_bytes(reply[at + 1 : at + 5])
     return int.from_bytes(reply[at + 5 : at + 9])

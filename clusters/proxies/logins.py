@@ -13,7 +13,10 @@ from collections.abc import Awaitable, Callable
 Ask = Callable[[bytes, bytes], Awaitable[bytes]]
 
 # The codes of PostgreSQL's authentication requests.
-_CLEARTEXT, _MD5, _SASL, _SASL_CONTINUE = 3, 5, 10, 11
+_CLEARTEXT = 3
+_MD5 = 5
+_SASL = 10
+_SASL_CONTINUE = 11
 _ASKS_FOR_MORE = rb"(?s)^R.{4}\0{3}[\3\5\12\13]"
 # The capabilities LONG_PASSWORD, PROTOCOL_41, SECURE_CONNECTION and PLUGIN_AUTH; the largest packet; utf8.
 _MYSQL_LOGIN = (0x88201).to_bytes(4, "little") + (2**24).to_bytes(4, "little") + b"\x21" + bytes(23)
@@ -43,7 +46,9 @@ def postgres_answer(request: bytes, user: bytes, password: bytes, nonce: bytes) 
     request: the body of the server's message
     nonce:   random bytes, which must stay the same during one login
     """
-    method, data, first = int.from_bytes(request[:4]), request[4:], b"n=,r=" + base64.b64encode(nonce)
+    method = int.from_bytes(request[:4])
+    data = request[4:]
+    first = b"n=,r=" + base64.b64encode(nonce)
     if method == _CLEARTEXT:
         return password + b"\0"
     if method == _MD5:
@@ -58,7 +63,8 @@ def _scram_proof(password: bytes, first: bytes, challenge: bytes) -> bytes:
     """Return the client's final message (RFC 5802)."""
     said = {it[:1]: it[2:] for it in challenge.split(b",")}
     salted = hashlib.pbkdf2_hmac("sha256", password, base64.b64decode(said[b"s"]), int(said[b"i"]))
-    key, final = hmac.digest(salted, b"Client Key", "sha256"), b"c=biws,r=" + said[b"r"]
+    key = hmac.digest(salted, b"Client Key", "sha256")
+    final = b"c=biws,r=" + said[b"r"]
     signature = hmac.digest(hashlib.sha256(key).digest(), b",".join([first, challenge, final]), "sha256")
     return final + b",p=" + base64.b64encode(_xor(key, signature))
 

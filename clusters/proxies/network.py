@@ -88,7 +88,8 @@ class Network:
     def facts(self, pairs: Iterable[Pair]) -> dict[str, Any]:
         """Return {"a->b": facts} of these links and their reverses."""
         both = dict.fromkeys(p for a, b in pairs for p in ((a, b), (b, a)))
-        links, doubts = [self._link(pair) for pair in both], self.doubts(list(both))
+        links = [self._link(pair) for pair in both]
+        doubts = self.doubts(list(both))
         return {link.name: link.facts() | doubts for link in links}
 
     def bypasses(self) -> list[str]:
@@ -109,7 +110,8 @@ class Network:
         """Set an extra delay and jitter on these links, in addition to their base delay. Return {}."""
         for pair in pairs:
             link = self._link(pair)
-            link.extra_s, link.jitter_s = extra_s, jitter_s
+            link.extra_s = extra_s
+            link.jitter_s = jitter_s
             if extra_s:
                 link.delayed_bytes = 0
         return {}
@@ -163,7 +165,8 @@ class Network:
         return list(await asyncio.gather(*(self._round_trip_ms(pair, address) for pair in pairs)))
 
     async def _round_trip_ms(self, pair: Pair, echo: Address) -> float | None:
-        there, back = self._link(pair), self._link((pair[1], pair[0]))
+        there = self._link(pair)
+        back = self._link((pair[1], pair[0]))
         connections = (self._proxies.get(pair) or self._proxies[pair[1], pair[0]]).connections
         near, far = socket.socketpair()
         far.setblocking(False)

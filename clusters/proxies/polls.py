@@ -33,7 +33,8 @@ class Polls:
 
     def is_repeat(self, entry: Mapping[str, Any]) -> bool:
         """Process the next log entry, and return whether it is a repeated poll."""
-        seen, content = self._seen[entry["source"]], entry["content"]
+        seen = self._seen[entry["source"]]
+        content = entry["content"]
         is_repeat = seen[content] > 1
         if entry["side"] != "reply" and entry.get("one_way"):
             if not entry["routine"]:
@@ -65,7 +66,8 @@ class Changes(Polls):
         self._last: dict[tuple[str, int, str], list[int]] = defaultdict(list)
 
     def is_repeat(self, entry: Mapping[str, Any]) -> bool:
-        answers, content = self._answers[entry["source"]], entry["content"]
+        answers = self._answers[entry["source"]]
+        content = entry["content"]
         if entry["side"] == "request" and not entry.get("one_way"):
             self._asked[entry["number"]] = content
             return answers.get(content, (0, 0))[1] <= 0
@@ -74,7 +76,8 @@ class Changes(Polls):
             if entry["routine"]:
                 return True
             answers.clear()
-            earlier, answer = self._last[entry["source"], asked, entry["label"]], entry["answer"]
+            earlier = self._last[entry["source"], asked, entry["label"]]
+            answer = entry["answer"]
             is_new = len(earlier) == 2 and earlier[0] == earlier[1] != answer and not entry["one_way"]
             earlier[:] = *earlier[-1:], answer
             return not is_new

@@ -70,7 +70,8 @@ class Connection:
         self._client = client
         self._server: socket.socket | None = None
         self._destination = destination
-        self._there, self._back = there, back
+        self._there = there
+        self._back = back
         self._round_trip_s = there.delay_s + back.delay_s
         self._on_close = on_close
         self._opened_s = self._loop.time()
@@ -241,7 +242,8 @@ class Connection:
 
     def _give_up_in_time(self) -> None:
         """Reset the connection once a cut of packets has stalled it for too long."""
-        now_s, stalled_s = self._loop.time(), self._stalled_s()
+        now_s = self._loop.time()
+        stalled_s = self._stalled_s()
         due_s = (now_s if stalled_s is None else stalled_s) + self._stall_limit_s
         if due_s <= now_s:
             self.reset()
@@ -255,7 +257,8 @@ class Connection:
         or one round trip after new bytes have shown the receiver what is missing. benchmarks/link_recovery.py compares
         this model with a real network.
         """
-        now_s, stalled_s = self._loop.time(), self._stalled_s()
+        now_s = self._loop.time()
+        stalled_s = self._stalled_s()
         if stalled_s is None:
             self._release(flows)
         elif now_s - stalled_s > self._stall_limit_s:
@@ -347,7 +350,8 @@ class Proxy:
         self.connections: dict[Connection, None] = {}
         self._listener = listener
         self._destination = destination
-        self._there, self._back = there, back
+        self._there = there
+        self._back = back
         self._loop = asyncio.get_running_loop()
         self._loop.add_reader(listener, self._accept)
 

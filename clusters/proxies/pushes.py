@@ -15,7 +15,8 @@ from crosswind.clusters.proxies.exchanges.exchange import TEXT_BYTES, Exchange, 
 from crosswind.clusters.proxies.lock_waits import LockWaits, may_block
 from crosswind.clusters.proxies.taps import Tap
 
-_ANSWER_S, _LOOK_S = 3.0, 0.001
+_ANSWER_S = 3.0
+_LOOK_S = 0.001
 
 
 class Pushes:
@@ -25,7 +26,8 @@ class Pushes:
     """
 
     def __init__(self) -> None:
-        self.catches, self.held = False, dict[Tap, Exchange]()
+        self.catches = False
+        self.held = dict[Tap, Exchange]()
         self._pushed = self._jobs = 0
 
     def arrive(self, tap: Tap, exchange: Exchange, chunk: Sequence[Piece]) -> bool:

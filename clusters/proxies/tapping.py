@@ -39,7 +39,8 @@ class Tapping:
         return self._lost(links, fate)
 
     async def keep_messages(self, links: list[list[str]], fate: Fate) -> Facts:
-        facts, losing = self._lost(links, fate), self._taps.losing
+        facts = self._lost(links, fate)
+        losing = self._taps.losing
         for link in losing.keys() & {(a, b, fate) for a, b in links}:
             losing[link].faults -= 1
             if not losing[link].faults:
@@ -53,7 +54,8 @@ class Tapping:
         return await self.keep_messages(links, "reset")
 
     def _lost(self, links: list[list[str]], fate: Fate) -> Facts:
-        losing, what = self._taps.losing, "lost_replies" if fate == "reset" else "closed_connections"
+        losing = self._taps.losing
+        what = "lost_replies" if fate == "reset" else "closed_connections"
         return {f"{a}->{b}": {what: losing[a, b, fate].lost} for a, b in links if (a, b, fate) in losing}
 
     async def use_parsers(self, packed: dict[str, str]) -> None:

@@ -57,7 +57,8 @@ SENT = " -> sent"
 # How long a late reply waits for its caller to give up, unless the test says otherwise.
 LATE_S = 15.0
 # How many requests and replies the log keeps, and how many of them one answer holds.
-KEPT, PAGE = 10_000, 1_000
+KEPT = 10_000
+PAGE = 1_000
 # A page ends early after so much text, since it must fit into one line of the supervisor's pipe.
 _PAGE_CHARACTERS = 200_000
 # What the faults of a run can do in place of a message: `close` hits both sides, and `lose-reply` gives a reset.
@@ -202,7 +203,8 @@ class Taps:
     """
 
     def __init__(self, kill: Callable[[str], None], *, naming: bool) -> None:
-        self.naming, self._kill = naming, kill
+        self.naming = naming
+        self._kill = kill
         self.losing: dict[tuple[str, str, Fate], Losing] = {}
         self.armed: dict[int, Trap] = {}
         self.parsers: dict[str, type[Parser]] = {}
@@ -236,7 +238,8 @@ class Taps:
     def page(self, since: int) -> list[Facts]:
         """Return one page of the log's entries, from this index on."""
         first = max(0, since - (self.logged - len(self._log)))
-        page, size = [], 0
+        page = []
+        size = 0
         for entry in islice(self._log, first, first + PAGE):
             page.append(entry)
             size += sum(len(entry.get(it, "")) for it in ("statement", "stack", "mail"))
@@ -346,7 +349,10 @@ class Tap:
     """
 
     def __init__(self, taps: Taps, link: Pair, reset: Callable[[], None], wire: Wire | None = None) -> None:
-        self._taps, self._link, self._reset, self._wire = taps, link, reset, wire
+        self._taps = taps
+        self._link = link
+        self._reset = reset
+        self._wire = wire
         self._asked = self._is_hit = self._has_ended = False
         self._waiting: dict[Side, deque[Piece]] = {"request": deque(), "reply": deque()}
         # The bytes at the head of each direction that is held.
@@ -390,10 +396,12 @@ class Tap:
         if side == "request":
             self.ask_again()
         elif self.is_withdrawing:
-            self.is_withdrawing, self.is_withdrawn = False, data in _NO_JOB
+            self.is_withdrawing = False
+            self.is_withdrawn = data in _NO_JOB
             if self.is_withdrawn:
                 return b"", None
-        begins, self._asked = self._asked != (side == "request"), side == "request"
+        begins = self._asked != (side == "request")
+        self._asked = side == "request"
         for fate in _IN_PLACE_OF[side] if begins and self._taps.losing else ():
             if (losing := self._taps.losing.get((*self._link, fate))) and losing.loses():
                 self._is_hit = True
@@ -423,7 +431,8 @@ class Tap:
         Those bytes are returned later, joined into one piece with the bytes that determine the request's name.
         """
         if pieces and (start := self._buffered):
-            first, self._buffered = pieces[0], None
+            first = pieces[0]
+            self._buffered = None
             is_same = first.exchange is start.exchange
             pieces[:1] = [replace(first, data=start.data + first.data)] if is_same else [start, first]
         if pieces and pieces[-1].exchange.is_buffered and not pieces[-1].label:
@@ -463,7 +472,8 @@ class Tap:
 
     def end(self) -> None:
         """Note that the caller has closed the connection, or that it was reset."""
-        gate, self._has_ended = self._gate, True
+        gate = self._gate
+        self._has_ended = True
         self._taps.open.pop(self, None)
         if gate:
             gate.leave(self)
@@ -474,7 +484,9 @@ class Tap:
             self._late.deliver(gave_up=True)
 
     def _drain(self, side: Side) -> tuple[bytes, Fate | None]:
-        waiting, passed, fate = self._waiting[side], [], None
+        waiting = self._waiting[side]
+        passed = []
+        fate = None
         gate = self._gate
         while waiting and not fate and not self._is_hit and not (gate and gate.holds(waiting[0])):
             data, fate = self._pass(waiting.popleft())
@@ -515,7 +527,8 @@ class Tap:
             return b"", "hold"
         trap.release = self._reset
         if trap.kind == "hang":
-            self._silencer, trap.is_silent = trap, not self._has_ended
+            self._silencer = trap
+            trap.is_silent = not self._has_ended
             return b"", "hang"
         if trap.kind in ("close", *KILLS):  # the kernel closes the sockets of a killed process
             return b"", "close"
@@ -540,10 +553,14 @@ class _LateReply:
     """
 
     def __init__(self, taps: Taps, trap: Trap, link: Pair, reply: Piece, let_go: Callable[[], None]) -> None:
-        self._taps, self._trap, self._link, self._let_go = taps, trap, link, let_go
+        self._taps = taps
+        self._trap = trap
+        self._link = link
+        self._let_go = let_go
         self._name = reply.exchange.title
         self._timer = asyncio.get_running_loop().call_later(trap.late_s, self.deliver)
-        trap.is_silent, trap.release = True, self.deliver
+        trap.is_silent = True
+        trap.release = self.deliver
         taps.listeners.append(self._hear)
 
     def deliver(self, *, gave_up: bool = False) -> None:

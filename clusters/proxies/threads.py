@@ -23,7 +23,9 @@ class Threads:
         Two equal results mean that all threads slept between the calls.
         skipped: the processes to leave out, together with their descendants
         """
-        activity, queue, caller = {}, [it for it in self._roots if it not in skipped], os.getpid()
+        activity = {}
+        queue = [it for it in self._roots if it not in skipped]
+        caller = os.getpid()
         for pid in queue:
             try:
                 threads = os.listdir(f"/proc/{pid}/task")  # noqa: PTH208

@@ -42,7 +42,8 @@ class _End(asyncio.Protocol):
     """One socket of a tunnelled connection. It mirrors the other side's socket, including half-closes and resets."""
 
     def __init__(self, send: Callable[[Event, str], None], forget: Callable[[], object]) -> None:
-        self._send, self._forget = send, forget
+        self._send = send
+        self._forget = forget
         self._transport: asyncio.Transport | None = None
         self._early: list[tuple[Event, str]] = []
         self._open_directions = 2

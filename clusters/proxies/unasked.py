@@ -11,7 +11,8 @@ from crosswind.clusters.proxies.exchanges.exchange import Exchange, Piece
 from crosswind.clusters.proxies.lock_waits import may_block
 
 # How many requests of a node are kept, and how many bytes tell two apart. In Redis these include the key.
-_KEPT, _HEAD_BYTES = 30, 48
+_KEPT = 30
+_HEAD_BYTES = 48
 # A pushed message has no end, as a job has. After this time, it no longer explains a request that came before it too.
 _PUSH_S = 0.5
 
@@ -51,7 +52,8 @@ class Unasked(Generic[T]):
 
     def see(self, tap: T, piece: Piece, taps: Iterable[T]) -> None:
         """Note a request or a reply. taps: all open connections"""
-        exchange, (node, server) = piece.exchange, tap.link
+        exchange = piece.exchange
+        (node, server) = tap.link
         if exchange.routine:
             return
         if exchange.outcome == "pushed":
@@ -70,11 +72,9 @@ class Unasked(Generic[T]):
         if any(it.link[1] == node and it.asked and not it.asked.outcome for it in taps):
             return
         head = exchange.request[:_HEAD_BYTES] if exchange.protocol == "redis" else b""
-        sent, key, now_s = (
-            self._sent[node],
-            (server, exchange.title, exchange.statement, head),
-            time.monotonic(),
-        )
+        sent = self._sent[node]
+        key = (server, exchange.title, exchange.statement, head)
+        now_s = time.monotonic()
         if node in self.pushed_s and (key not in sent or now_s < self.pushed_s[node] + _PUSH_S):
             return
         earlier = sent.pop(key, None)

@@ -51,7 +51,10 @@ class Agent(ProcessVerbs):
     """
 
     def __init__(self, tell: pipe.Tell, token: str, path: str, connection: str, no_host: str) -> None:
-        self._tell, self._token, self._work, self._no_host = tell, token, scratch.link_of(token), no_host
+        self._tell = tell
+        self._token = token
+        self._work = scratch.link_of(token)
+        self._no_host = no_host
         self._ssh = connection.split() if len(connection.split()) == 4 else ["", "0", "", "0"]
         self._path = _with_servers(path)
         self._processes = Processes(self._note_exit, [])
@@ -76,7 +79,9 @@ class Agent(ProcessVerbs):
     async def beat(self, lease_s: float) -> Facts:
         """Renew the lease, and return new output and exits. An exit is reported only after all earlier output."""
         signal.setitimer(signal.ITIMER_REAL, lease_s)
-        now_ns, files, has_more = time.monotonic_ns(), {}, False
+        now_ns = time.monotonic_ns()
+        files = {}
+        has_more = False
         for name, at in self._followed.items():
             with contextlib.suppress(FileNotFoundError):
                 if data := _read(self._work / name, at):

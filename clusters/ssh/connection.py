@@ -67,7 +67,9 @@ class Connection:
     """
 
     def __init__(self, machine: Machine, token: str) -> None:
-        self.machine, self.name, self._token = machine, machine.name, token
+        self.machine = machine
+        self.name = machine.name
+        self._token = token
         self.on_exit: Callable[[Facts], None] = lambda facts: None
         self.on_lost: Callable[[ClusterError], None] = lambda error: None
         self.on_moved: Callable[[], None] = lambda: None
@@ -75,11 +77,13 @@ class Connection:
         self.addresses: list[str] = []
         self.disk_code: int | None = None
         self.trouble: str | None = None  # why the machine is to blame for the last exit
-        self.lost, self.worst_lag_ns = "", 0
+        self.lost = ""
+        self.worst_lag_ns = 0
         self._directory = scratch.link_of(token)
         self._pipe: Pipe | None = None
         self._beating: asyncio.Task[None] | None = None
-        self._one_beat, self._is_listening = asyncio.Lock(), asyncio.Event()
+        self._one_beat = asyncio.Lock()
+        self._is_listening = asyncio.Event()
         self._untold_exits = 0
         self._trips: deque[tuple[int, int]] = deque(maxlen=50)  # (round trip, how far its clock is ahead)
         self._lags = b""  # an incomplete line
@@ -117,7 +121,8 @@ class Connection:
 
     async def close(self) -> None:
         """Wait until the machine has cleaned up. Idempotent."""
-        pipe, self._pipe = self._pipe, None
+        pipe = self._pipe
+        self._pipe = None
         if self._beating:
             self._beating.cancel()
         if pipe:

@@ -18,7 +18,9 @@ class _MachineDisk(Disk):
     """A disk on another machine. The agent there mounts the disk, and unmounts it when the agent exits."""
 
     def __init__(self, path: Path, machine: Connection) -> None:
-        self.path, self._machine, self._loop = path, machine, asyncio.get_running_loop()
+        self.path = path
+        self._machine = machine
+        self._loop = asyncio.get_running_loop()
 
     def ask(self, do: str, **arguments: Any) -> Any:
         return asyncio.run_coroutine_threadsafe(self.wait_for(do, **arguments), self._loop).result()

@@ -83,9 +83,11 @@ class Fleet:
         )
 
         async def call(caller: str, node: str) -> None:
-            address, it = self.dialled[node], self.of[node]
+            address = self.dialled[node]
+            it = self.of[node]
             if caller == CLIENTS:
-                who, why = "the harness", await agent.call(self.token, caller, address, bound[node])
+                who = "the harness"
+                why = await agent.call(self.token, caller, address, bound[node])
             else:
                 who = self.of[caller].name
                 why = await self.of[caller].ask(

@@ -30,7 +30,8 @@ def hold(name: str, within_s: float, otherwise: str) -> socket.socket:
 
     Such a lock needs no file, ends with this process, and applies to all users.
     """
-    lock, deadline_s = socket.socket(socket.AF_UNIX), time.monotonic() + within_s
+    lock = socket.socket(socket.AF_UNIX)
+    deadline_s = time.monotonic() + within_s
     while True:
         with contextlib.suppress(OSError):
             lock.bind(f"\0crosswind-{name}")

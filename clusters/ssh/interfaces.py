@@ -25,7 +25,8 @@ class _Entry(ctypes.Structure):
 
 def addresses() -> list[str]:
     """Return the addresses of all interfaces, except loopback addresses. Raises OSError."""
-    first, found = ctypes.c_void_p(), set()
+    first = ctypes.c_void_p()
+    found = set()
     if _LIBC.getifaddrs(ctypes.byref(first)):
         raise OSError(ctypes.get_errno(), "cannot list the machine's addresses")
     at = first.value
@@ -43,7 +44,8 @@ def usual(reached_at: str) -> str:
 
     The first choice is the address at which SSH arrived, then the address of the default route, and then any other.
     """
-    own, routed = [address for address in addresses() if ":" not in address], ""
+    own = [address for address in addresses() if ":" not in address]
+    routed = ""
     with contextlib.suppress(OSError), socket.socket(type=socket.SOCK_DGRAM) as probe:
         probe.connect(("192.0.2.1", 9))  # only looks the route up
         routed = probe.getsockname()[0]

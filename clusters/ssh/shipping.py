@@ -20,7 +20,8 @@ SYSTEM = re.compile(r"/(s?bin|lib|lib64|usr|opt|etc|var|srv|run|dev|proc|sys|nix
 # What a script needs to import the file of a system's class.
 OURS = ("*.py", "system/*.py", "system/servers/*.py")
 # Where a path may begin and end within a word of a command.
-_BEGIN, _END = r"(?<![\w./-])", r"(?![\w.@+~/-])"
+_BEGIN = r"(?<![\w./-])"
+_END = r"(?![\w.@+~/-])"
 _LONGEST_NAME = 255
 
 
@@ -32,7 +33,9 @@ class Shipping:
     """
 
     def __init__(self, machine: Connection, directory: Path, required: Collection[str]) -> None:
-        self._machine, self._directory, self._required = machine, directory, required
+        self._machine = machine
+        self._directory = directory
+        self._required = required
         self._sent: dict[Path, tuple[int, int]] = {}  # {a path there: time and size of the file}
         self._found: dict[str, str | None] = {}
         self._sending = asyncio.Lock()
@@ -104,7 +107,10 @@ class Shipping:
 
     def _pack(self, files: Mapping[Path, Path]) -> bytes:
         def owned_there(entry: tarfile.TarInfo) -> tarfile.TarInfo:
-            entry.uid, entry.gid, entry.uname, entry.gname = 0, 0, "", ""
+            entry.uid = 0
+            entry.gid = 0
+            entry.uname = ""
+            entry.gname = ""
             return entry
 
         data = io.BytesIO()

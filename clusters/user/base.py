@@ -158,7 +158,8 @@ class Described(ABC):
 
     def _shell(self, name: str) -> Shell:
         """Return a blocking wrapper of `run_on` for the user's code, which runs in threads."""
-        loop, thread = asyncio.get_running_loop(), threading.current_thread()
+        loop = asyncio.get_running_loop()
+        thread = threading.current_thread()
 
         def execute(
             argv: Sequence[str], stdin: bytes, timeout_s: float
@@ -228,7 +229,8 @@ class Described(ABC):
                 return True
             if not prepared and time.monotonic() >= unled_s:
                 try:
-                    prepared, refused = await self._prepare(), ""
+                    prepared = await self._prepare()
+                    refused = ""
                 except Exception as error:  # it may rely on a leader, and fail in any way without one
                     refused = f"; `prepare`: {describe(error)}"
             return False
@@ -278,7 +280,8 @@ class Described(ABC):
         """
         if (settled := self.description.settled) is None:
             return ""
-        within_s, last = 4 * self.options.catch_up_s, ""
+        within_s = 4 * self.options.catch_up_s
+        last = ""
         with waiting_for("`settled` to be true"), contextlib.suppress(TimeoutError):
             async with asyncio.timeout(within_s):
                 while True:
@@ -313,7 +316,8 @@ class Described(ABC):
 
     def _turn(self, refused: str) -> str:
         """Return the node to try after node `refused` has refused a request: the leader, or else the next node."""
-        served, leader = self.layout.served, self._serving_leader()
+        served = self.layout.served
+        leader = self._serving_leader()
         return leader if leader and leader != refused else served[(served.index(refused) + 1) % len(served)]
 
     def _serving_leader(self) -> str | None:
@@ -413,7 +417,8 @@ class Described(ABC):
         method raises ClusterError. The message contains the text that `otherwise()` returns, and the last exception.
         """
         began_s = since_s = time.monotonic()
-        deadline_s, last = began_s + (self.options.start_s or START_TIMEOUT_S), ""
+        deadline_s = began_s + (self.options.start_s or START_TIMEOUT_S)
+        last = ""
         while time.monotonic() < deadline_s:
             try:
                 async with asyncio.timeout(deadline_s - time.monotonic()):
@@ -426,7 +431,8 @@ class Described(ABC):
                 if (said := f"; last: {describe(error)}") != last and (
                     time.monotonic() < deadline_s or not last
                 ):
-                    last, since_s = said, time.monotonic()
+                    last = said
+                    since_s = time.monotonic()
                 # Every SQL driver has a class of this name (PEP 249).
                 is_wrong_sql = any(kind.__name__ == "ProgrammingError" for kind in type(error).__mro__)
                 if is_wrong_sql and time.monotonic() - since_s > WRONG_SQL_S:

@@ -73,7 +73,9 @@ class Decryption:
             self.links |= dict.fromkeys(pairs, f"{caller} -> {server}")
         if named and not find_spec("trustme"):
             raise ClusterError("decrypt needs trustme: pip install 'trustme>=1.2.1'")
-        self._directory, self._ask, self._certificate = directory, ask, ""
+        self._directory = directory
+        self._ask = ask
+        self._certificate = ""
 
     @contextlib.asynccontextmanager
     async def starting(self, nodes: Mapping[str, Node], external: Mapping[str, str]) -> AsyncIterator[None]:
@@ -126,7 +128,8 @@ class Decryption:
         """Return the environment variables that make a node trust the cluster's CA in addition to its usual CAs."""
         if all(caller != node for caller, _ in self.links):
             return {}
-        before, directory = {**inherited_environment(), **given}, self._directory / node
+        before = {**inherited_environment(), **given}
+        directory = self._directory / node
         # A file that the node has yet to make cannot be copied, so its variable stays.
         unmade = {name for name in VARIABLES if name in given and not (directory / given[name]).exists()}
         return {name: self._bundle(_roots(name, before, directory)) for name in VARIABLES.keys() - unmade}

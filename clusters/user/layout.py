@@ -14,7 +14,8 @@ from crosswind.system.servers import External
 
 # The role of all nodes of a system that names no roles.
 NODE = "node"
-MOST_OF_A_ROLE, MOST_NODES = 9, 32
+MOST_OF_A_ROLE = 9
+MOST_NODES = 32
 # Placeholders of commands, and the test's own end of a link.
 RESERVED = ("client", "listen", "address", "name", "directory", "python", "here")
 
@@ -41,7 +42,8 @@ class Layout:
         if not system.parts:
             raise ClusterError(f"roles is {system.roles!r}; expected {{name: crosswind.Program(…), …}}")
         expect_arguments(system)
-        roles, ports = {}, {}
+        roles = {}
+        ports = {}
         for role, part in system.parts.items():
             for node in _names(role, part):
                 if node in roles or (node != role and node in system.roles):
@@ -69,7 +71,8 @@ class Layout:
                     f"roles[{role!r}] is {members!r}; expected a tuple of node names, chosen from {', '.join(nodes)}"
                 )
             roles |= dict.fromkeys(members, role)
-        given, places = system.ports, system.nodes
+        given = system.ports
+        places = system.nodes
         if isinstance(places, dict) and places and all(isinstance(at, dict) for at in places.values()):
             ports = {node: dict.fromkeys(places[node], 0) for node in nodes}  # each node has its own numbers
         elif isinstance(given, dict) and given and all(isinstance(of, dict) for of in given.values()):

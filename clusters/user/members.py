@@ -70,7 +70,8 @@ class Members(Roles):
 
     async def ask_to_remove(self, name: str, asked: Sequence[str]) -> str:
         self._removed.add(name)
-        said, refused = await self.statuses(), ""
+        said = await self.statuses()
+        refused = ""
         leaders = [node for node in asked if said.get(node, {}).get("role") == "leader"]
         others = [node for node in asked if node != name]
         # In some systems any member takes the request, and in others only the leader, even for its own removal.
@@ -163,7 +164,8 @@ class Members(Roles):
         """
         if not self._listing or self._removed:
             return {}
-        asked, within_s = sorted(self._listing - self.damaged_nodes()), self.options.catch_up_s
+        asked = sorted(self._listing - self.damaged_nodes())
+        within_s = self.options.catch_up_s
 
         def agree(lists: Mapping[str, list[str]]) -> bool:
             return all(it in lists and lists[it] == lists[asked[0]] for it in asked)
@@ -218,7 +220,8 @@ class _Agreement:
     """
 
     def __init__(self, within_s: float, disturbed: Callable[[], bool]) -> None:
-        self._within_s, self._disturbed = within_s, disturbed
+        self._within_s = within_s
+        self._disturbed = disturbed
         self._since_s = time.monotonic()
         self._lists: Mapping[str, list[str]] = {}
         self._accepted_s: float | None = None  # since when the request has stood, without another fault
@@ -246,7 +249,8 @@ class _Agreement:
         """
         if self._disturbed() or not (has_begun and self.has_begun):
             self._since_s = time.monotonic()
-        self._lists, self.has_begun = lists, has_begun
+        self._lists = lists
+        self.has_begun = has_begun
         is_agreed = has_begun and is_complete and not self._differ()
         return is_agreed or time.monotonic() - self._since_s > self._within_s
 

@@ -46,7 +46,8 @@ class Options:
                 "failover_s is None; a system with `leads` needs the seconds from a leader's failure to the next"
                 " leader, such as failover_s = 2.0"
             )
-        delivery, consistency = said.delivery, said.consistency
+        delivery = said.delivery
+        consistency = said.consistency
         if delivery not in (None, *DELIVERIES):
             raise ClusterError(f"delivery is {delivery!r}; expected {' or '.join(map(repr, DELIVERIES))}")
         if not isinstance(said.competing_consumers, bool):

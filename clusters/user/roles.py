@@ -146,7 +146,8 @@ class Roles(Described, Supervised):
         }
 
     async def _log_sources(self, name: str) -> Mapping[str, Source]:
-        directory, wanted = self._data_dir / name, self._log_settings[name].files
+        directory = self._data_dir / name
+        wanted = self._log_settings[name].files
         sources = {log: Source(str(directory / log)) for log in OUTPUT}
         if not (wanted and self._disks):
             return sources | await asyncio.to_thread(find, directory, wanted)
@@ -189,7 +190,8 @@ class Roles(Described, Supervised):
 
         Earlier starts are left out, since a crash there would be mistaken for the reason of this exit.
         """
-        logs, earlier = host.output(self._data_dir / node), self._earlier.get(node, {})
+        logs = host.output(self._data_dir / node)
+        earlier = self._earlier.get(node, {})
         return host.last_line([text[earlier.get(log, 0) :] for log, text in zip(LOGS, logs, strict=True)])
 
     async def _restart(self, name: str) -> None:
@@ -284,7 +286,8 @@ class Roles(Described, Supervised):
         self._was_ready.add(name)
 
     async def _spawn(self, name: str, argv: Sequence[str], env: dict[str, str]) -> Facts:
-        directory, placed = str(self._data_dir / name), await self._placed(name, argv)
+        directory = str(self._data_dir / name)
+        placed = await self._placed(name, argv)
         return await self._ask(
             "spawn", name=name, env={**inherited_environment(), **env}, directory=directory, **placed
         )

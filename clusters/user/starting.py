@@ -72,7 +72,8 @@ class Output:
 
     def begin(self, sizes: Mapping[str, int]) -> None:
         """Skip the old output. `sizes` gives the size of each log file just before the node last started."""
-        self._read, self._shown = dict(sizes), False
+        self._read = dict(sizes)
+        self._shown = False
 
     def sizes(self) -> dict[str, int]:
         return {log: path.stat().st_size for log in LOGS if (path := self._directory / log).exists()}

@@ -166,7 +166,8 @@ def take_addresses(legs: Mapping[str, Leg], subnet: int) -> None:
 
 
 def _announce(leg: Leg, address: IPv4Address) -> None:
-    broadcast, nobody = b"\xff" * 6, b"\0" * 6
+    broadcast = b"\xff" * 6
+    nobody = b"\0" * 6
     ethernet = broadcast + leg.mac + bytes.fromhex("0806")
     request = bytes.fromhex("0001 0800 06 04 0001") + leg.mac + address.packed + nobody + address.packed
     try:

@@ -155,7 +155,8 @@ def checked(how: Mapping[str, object]) -> dict[str, float]:
 
 
 def _checked(harm: str, value: object) -> float:
-    least, most = SLOWEST_BYTES_S if harm == "rate_bytes_s" else 0.0, HARMS[harm]
+    least = SLOWEST_BYTES_S if harm == "rate_bytes_s" else 0.0
+    most = HARMS[harm]
     if isinstance(value, int | float) and not isinstance(value, bool) and least <= value <= most:
         return float(value)
     raise ValueError(f"{harm} is {value!r}; expected a number from {least:g} to {most:g}")

@@ -70,7 +70,8 @@ class Verbs:
         return {}
 
     def _unshape(self, request: Request) -> Mapping[str, object]:
-        links, which = self._named(request), _list(request, "which")
+        links = self._named(request)
+        which = _list(request, "which")
         shape.check_names(which)
         for link in links.values():
             link.shape.unshape(which)

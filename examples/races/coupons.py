@@ -11,7 +11,8 @@ pool: asyncio.Queue[AsyncConnection] = asyncio.Queue()
 
 
 async def redeem(request: web.Request) -> web.Response:
-    code, db = request.match_info["code"], await pool.get()
+    code = request.match_info["code"]
+    db = await pool.get()
     try:
         async with db.transaction():
             found = await db.execute("SELECT 1 FROM coupons WHERE code = %s AND NOT used" + LOCK, [code])

@@ -8,7 +8,8 @@ import redis
 from celery import Celery
 
 IS_FIXED = os.environ.get("FIXED") == "True"
-cache, jobs = redis.from_url(os.environ["REDIS_URL"]), Celery(broker=os.environ["REDIS_URL"])
+cache = redis.from_url(os.environ["REDIS_URL"])
+jobs = Celery(broker=os.environ["REDIS_URL"])
 
 
 def price(db: psycopg.Connection, item: str) -> object:

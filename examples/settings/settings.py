@@ -6,7 +6,8 @@ import sys
 from contextlib import closing
 from pathlib import Path
 
-FILE, NEW = Path("setting"), Path("setting.tmp")
+FILE = Path("setting")
+NEW = Path("setting.tmp")
 
 
 def in_file(value: str | None, *, syncs: bool) -> str:
@@ -32,5 +33,6 @@ def in_sqlite(value: str | None) -> str:
 
 
 if __name__ == "__main__":
-    way, new = sys.argv[1], next(iter(sys.argv[2:]), None)
+    way = sys.argv[1]
+    new = next(iter(sys.argv[2:]), None)
     print(in_sqlite(new) if way == "sqlite" else in_file(new, syncs=way == "careful"))

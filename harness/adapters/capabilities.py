@@ -35,7 +35,8 @@ class Claim(Generic[P]):
     """
 
     def __init__(self, capabilities: str, *classes: type[P]) -> None:
-        self.capabilities, self.classes = capabilities.split(), classes
+        self.capabilities = capabilities.split()
+        self.classes = classes
 
 
 class _CutsSilently(nemesis.Cluster, Protocol):

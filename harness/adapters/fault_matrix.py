@@ -36,7 +36,8 @@ class _HasAll(type):
 class Most(Led, metaclass=_HasAll):
     """A user's class with all optional methods."""
 
-    versions, upgrade_requires = ("1", "2"), None
+    versions = ("1", "2")
+    upgrade_requires = None
 
 
 def faults(way: str, system: type[Any] = Most) -> list[str]:

@@ -195,7 +195,9 @@ class _Phases:
     """
 
     def __init__(self, cluster: Clouds, load: Load, watch: Watch) -> None:
-        self._cluster, self._load, self._watch = cluster, load, watch
+        self._cluster = cluster
+        self._load = load
+        self._watch = watch
 
     async def begin(self) -> None:
         await until(lambda: self._watch.leader is not None, LEADER_DEADLINE_S, _POLL_S, what="a leader")
@@ -235,7 +237,8 @@ class _Phases:
 
     def _workers_online(self, since_ns: int) -> bool:
         """Return whether the leader has reported all workers as online since this time."""
-        states, workers = self._watch.worker_states, self._cluster.workers
+        states = self._watch.worker_states
+        workers = self._cluster.workers
         if not states or states[-1]["time_ns"] < since_ns:
             return not workers
         return all(states[-1]["workers"].get(worker) == "online" for worker in workers)

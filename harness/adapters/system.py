@@ -341,7 +341,8 @@ class Subject(System[Described]):
     def _upgrade(self) -> Upgrade:
         with self._refusing():
             check_versions(self.description)
-        roles, parts = upgradable(self.description), self.description.parts
+        roles = upgradable(self.description)
+        parts = self.description.parts
         ways_back = (self.description.for_role(role).can_downgrade for role in roles)
         nodes = sum(role in roles for role in self.layout(NODES).roles.values()) if parts else None
         return Upgrade(max(map(len, roles.values())), next(filter(None, ways_back), False), nodes)
@@ -425,7 +426,8 @@ class _Clients(Clients):
     sql: tuple[int, tuple[str, ...]] | None = None  # the seed and the variations of the SQL client
 
     def __init__(self, subject: Subject, cluster: Described) -> None:
-        self._word, self._cluster = subject.word, cluster
+        self._word = subject.word
+        self._cluster = cluster
         self.blocking = not is_async(subject.description.Client)
         self._processes: ClientProcesses | None = None
 
@@ -433,7 +435,8 @@ class _Clients(Clients):
     async def in_processes(self, count: int) -> AsyncIterator[None]:
         with contextlib.ExitStack() as stack:
             if count:
-                self._processes, self.blocking = ClientProcesses(self._word, count), True
+                self._processes = ClientProcesses(self._word, count)
+                self.blocking = True
                 stack.callback(self._processes.close)
                 await self._processes.start()
             yield
@@ -456,7 +459,9 @@ class _Clients(Clients):
 
 class _Phases:
     def __init__(self, cluster: Described, around: AroundLoad, pace: float) -> None:
-        self._cluster, self._around, self._pace = cluster, around, pace
+        self._cluster = cluster
+        self._around = around
+        self._pace = pace
 
     async def begin(self) -> None:
         await self._around.begin(REHEARSAL_DEADLINE_S * self._pace)

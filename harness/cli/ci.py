@@ -29,7 +29,8 @@ def publishing(flags: argparse.Namespace) -> Iterator[Callable[[SearchResult], N
     # The file is emptied first: a bad path must not cost a search, and a crash must not leave an earlier result.
     if flags.junit_xml and (problem := _write(flags.junit_xml, b"", "wb")):
         raise OptionError(f"--junit-xml: {problem}; name another file")
-    results, is_on_github = list[SearchResult](), os.environ.get("GITHUB_ACTIONS") == "true"
+    results = list[SearchResult]()
+    is_on_github = os.environ.get("GITHUB_ACTIONS") == "true"
     with ExitStack() as stack:
         if flags.format == "json":
             sys.stdout.flush()

@@ -107,7 +107,8 @@ def run(options: argparse.Namespace) -> int:
         try:
             answer = ", ".join(filter(None, (f"yes  for {purpose}", check())))
         except (ClusterError, OSError) as error:
-            lacks, answer = True, f"no   for {purpose}: {error}"
+            lacks = True
+            answer = f"no   for {purpose}: {error}"
         print(f"{names[word]:<11} {answer}", flush=True)
     return int(lacks and bool(required))
 

@@ -137,7 +137,8 @@ def run(flags: argparse.Namespace) -> int:
             "give either --record or `-- COMMAND` with the command to record, such as: -- npm run e2e"
         )
     file = read(flags.file)
-    known, baseline = [*file.rules.known, *flags.known], flags.baseline or file.rules.baseline
+    known = [*file.rules.known, *flags.known]
+    baseline = flags.baseline or file.rules.baseline
     file = replace(file, rules=replace(file.rules, known=known, baseline=baseline, accept=flags.accept))
     of_reach = [f"--may-reach={flags.may_reach}"] if flags.may_reach else []
     of_reach += ["--no-keep-ports"] if flags.no_keep_ports else []

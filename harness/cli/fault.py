@@ -122,7 +122,8 @@ def run(options: argparse.Namespace) -> int:
 def _asked(options: argparse.Namespace) -> Asked:
     """Read the fault from the command line's options, and check it. Raises OptionError."""
     words = vars(options)
-    process, by_s = words.get("process"), words.get("by", BY_S[0])
+    process = words.get("process")
+    by_s = words.get("by", BY_S[0])
     sides = [side.split(",") for side in words.get("between") or [process or options.node]]
     if not all(word for side in sides for word in side):
         raise OptionError(f"{','.join(map(','.join, sides))!r}: expected names with commas between them")

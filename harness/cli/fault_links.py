@@ -28,8 +28,10 @@ PROOFS = {
 
 class LinkFault:
     def __init__(self, asked: Asked, cluster: NamedContainers) -> None:
-        self._asked, self._cluster = asked, cluster
-        near, far = cluster.nodes[: len(asked.sides[0])], cluster.nodes[len(asked.sides[0]) :]
+        self._asked = asked
+        self._cluster = cluster
+        near = cluster.nodes[: len(asked.sides[0])]
+        far = cluster.nodes[len(asked.sides[0]) :]
         both_ways = [link for a in near for b in far for link in ((a, b), (b, a))]
         self._links = [link for link in both_ways if link[0] in near or not asked.one_way]
         where = "from {} to {}" if asked.one_way else "between {} and {}"
@@ -37,7 +39,9 @@ class LinkFault:
         self._begun = conclude(cluster.nodes, {}, ["the fault failed before it was complete"], "")
 
     async def inject(self) -> Evidence:
-        asked, cluster, links = self._asked, self._cluster, self._links
+        asked = self._asked
+        cluster = self._cluster
+        links = self._links
         match asked.kind:
             case "latency":
                 facts = await cluster.delay(links, asked.by_ms, 0.0)
@@ -59,7 +63,9 @@ class LinkFault:
 
     async def heal(self) -> Evidence:
         """Heal the fault, and return the evidence that it took effect and has ended."""
-        cluster, links, how = self._cluster, self._links, "it has ended"
+        cluster = self._cluster
+        links = self._links
+        how = "it has ended"
         match self._asked.kind:
             case "latency":
                 facts = await cluster.undelay(links)
@@ -69,7 +75,8 @@ class LinkFault:
                 complaints += not_slowed(facts, links) + await cluster.restarted()
                 return ended(self._begun, {"undelayed": facts}, complaints, how)
             case "partition":
-                facts, how = await cluster.mend(links), "the links work again"
+                facts = await cluster.mend(links)
+                how = "the links work again"
             case "lose-reply":
                 facts = await cluster.keep_replies(links)
             case kind:
@@ -77,7 +84,8 @@ class LinkFault:
         return ended(self._counted(facts), {}, await cluster.restarted(), how)
 
     def _counted(self, facts: Facts) -> Evidence:
-        kind, links = self._asked.kind, self._links
+        kind = self._asked.kind
+        links = self._links
         what, words = PROOFS[kind]
         total = sum(count(facts, link, what) for link in links)
         said = f"{kind}: {total:,} {words} {self._where}"

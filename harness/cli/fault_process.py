@@ -34,7 +34,8 @@ class Fault:
     """
 
     def __init__(self, asked: Asked, cluster: NamedContainers | NamedProcesses) -> None:
-        self._asked, self._cluster = asked, cluster
+        self._asked = asked
+        self._cluster = cluster
         self._step = Step(0, 0.0, asked.kind, "inject", asked.kind)
         self._of_links = LinkFault(asked, self._containers) if len(asked.sides) > 1 else None
 
@@ -45,7 +46,9 @@ class Fault:
         return self._cluster
 
     async def inject(self) -> Evidence:
-        cluster, chosen, kind = self._cluster, Chosen(self._cluster.nodes), self._asked.kind
+        cluster = self._cluster
+        chosen = Chosen(self._cluster.nodes)
+        kind = self._asked.kind
         if self._of_links:
             return await self._of_links.inject()
         if kind == "pause":

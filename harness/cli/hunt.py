@@ -208,7 +208,8 @@ def _options(flags: argparse.Namespace) -> tuple[Options, list[Outcome]]:
     if flags.resume:
         saved, earlier = read(flags.resume)
     elif flags.system:
-        saved, earlier = Options(flags.system, seed_of_test(), ssh=machines_of_session()), []
+        saved = Options(flags.system, seed_of_test(), ssh=machines_of_session())
+        earlier = []
     else:
         raise OptionError("name the system with --system=FILE.py; `crosswind new mydb.py` writes an example")
     options = structs.replace(saved, **given)

@@ -33,7 +33,9 @@ from crosswind.system.description import lacks
 COLUMNS = ("system", "version here", "to install", "workloads", "faults")
 MEASURED = ("first operation after", "operations a second", "with direct links")
 # A load that the slowest system cannot carry, so that it does as much as it can.
-RATE, CONCURRENCY, SECONDS = 100_000, 32, 5
+RATE = 100_000
+CONCURRENCY = 32
+SECONDS = 5
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -172,7 +174,8 @@ def operations_a_second(plan: Plan, *, links: bool) -> float:
 
     links: whether the nodes are connected through the usual delay or proxies
     """
-    of, clock = subject(plan.system), HostClock()
+    of = subject(plan.system)
+    clock = HostClock()
     with temporary() as folder:
         cluster = of.cluster(plan, Path(folder), links=links)
         trial = Trial(plan, clock)

@@ -18,12 +18,14 @@ SHARE = 0.35
 MOST_RATE = 1000.0
 EVERY_S = 0.5
 # The most that one step multiplies the rate by. It falls slowly, since a node that starts uses much CPU for a moment.
-RISE, FALL = 1.6, 0.85
+RISE = 1.6
+FALL = 0.85
 # If less than this share of the rate succeeds, the system is the limit. Some operations fail in a healthy one, too.
 KEEPS_UP = 0.5
 # A system is overloaded if most operations time out for so many intervals without a fault. It may stay so for good,
 # since it still works on requests that clients have given up. Then the rate is halved, down to the least.
-OVERLOADED_AFTER, LEAST_RATE = 5, 5.0
+OVERLOADED_AFTER = 5
+LEAST_RATE = 5.0
 
 
 class AutoRate:
@@ -48,7 +50,8 @@ class AutoRate:
         elif unknown_s:
             self._unanswered += 1
         if self._unanswered >= OVERLOADED_AFTER:
-            self.rate, self._unanswered = max(LEAST_RATE, min(self.rate, ok_s + unknown_s) / 2), 0
+            self.rate = max(LEAST_RATE, min(self.rate, ok_s + unknown_s) / 2)
+            self._unanswered = 0
             return
         most = self.rate * RISE if ok_s >= KEEPS_UP * self.rate else self.rate
         affordable = self.rate * max(FALL, SHARE / cores) if cores else MOST_RATE
@@ -56,15 +59,21 @@ class AutoRate:
 
     async def follow(self, stopped: asyncio.Future[Any]) -> None:
         """Adjust the rate until the load is stopped."""
-        then_s, counts, used = time.monotonic(), self._counts(), _used()
+        then_s = time.monotonic()
+        counts = self._counts()
+        used = _used()
         while not stopped.done():
             await asyncio.wait((stopped,), timeout=EVERY_S)
-            now_s, now_counts, now_used = time.monotonic(), self._counts(), _used()
+            now_s = time.monotonic()
+            now_counts = self._counts()
+            now_used = _used()
             length_s = max(now_s - then_s, EVERY_S)
             ok_s, unknown_s = ((now - then) / length_s for now, then in zip(now_counts, counts, strict=True))
             cpu_s = sum(max(0.0, total_s - used.get(pid, 0.0)) for pid, total_s in now_used.items())
             self.adjust(ok_s, unknown_s, cpu_s / length_s)
-            then_s, counts, used = now_s, now_counts, now_used
+            then_s = now_s
+            counts = now_counts
+            used = now_used
 
     def _counts(self) -> tuple[int, int]:
         return self._recorder.counts["ok"], self._recorder.counts["info"]

@@ -41,7 +41,8 @@ class ClientProcesses:
     """The client processes of one run. word: the value of --system"""
 
     def __init__(self, word: str, count: int) -> None:
-        self._word, self._count = word, count
+        self._word = word
+        self._count = count
         self.listed = _listed(load(word))
         self.cpu_s = [0.0] * count  # of each process, at its last answer
         self._processes: list[tuple[subprocess.Popen[bytes], socket.socket]] = []
@@ -85,7 +86,8 @@ class _Channel:
     """Pickled messages over a socket pair."""
 
     def __init__(self, end: socket.socket) -> None:
-        self._socket, self._file = end, end.makefile("rb")
+        self._socket = end
+        self._file = end.makefile("rb")
 
     def send(self, message: object) -> None:
         self._socket.sendall(pickle.dumps(message))
@@ -111,8 +113,11 @@ class _StandIn:
         nodes: Mapping[str, Node],
         routes: ClientRoutes,
     ) -> None:
-        self._pool, self._number, self._channel = pool, number, channel
-        self._nodes, self._routes = nodes, routes
+        self._pool = pool
+        self._number = number
+        self._channel = channel
+        self._nodes = nodes
+        self._routes = routes
         self.close = channel.close
         self.statements: list[str] = []
 
@@ -158,7 +163,8 @@ def _namesake(name: str, listed: type[Exception]) -> type[Exception]:
 
 def serve(word: str, descriptor: str) -> None:
     """Run as a client process: serve one client on each socket that the harness sends."""
-    server, control = _Server(Description.of(load(word))), socket.socket(fileno=int(descriptor))
+    server = _Server(Description.of(load(word)))
+    control = socket.socket(fileno=int(descriptor))
     with contextlib.suppress(OSError):
         control.sendall(b"%f" % time.process_time())
         while received := socket.recv_fds(control, 1, 1)[1]:
@@ -169,7 +175,8 @@ def serve(word: str, descriptor: str) -> None:
 
 class _Server:
     def __init__(self, system: Description) -> None:
-        self._make, self._listed = system.Client, _listed(system)
+        self._make = system.Client
+        self._listed = _listed(system)
         self._loop = asyncio.new_event_loop() if is_async(system.Client) else None
         if self._loop is not None:
             threading.Thread(target=self._loop.run_forever, daemon=True).start()

@@ -43,7 +43,8 @@ async def decide_deletes(
         return {"method": method, "why_not": f"Client has no method {method}"}
     if load.plan.checks:
         return {"method": method, "why_not": "the run has checks of your own, which may not expect them"}
-    until_s, why = now_s() + deadline_s, ""
+    until_s = now_s() + deadline_s
+    why = ""
     for node in nodes:
         client = load.unrecorded_client(node)
         try:

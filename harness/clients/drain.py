@@ -11,7 +11,8 @@ from crosswind.clusters.user.clients.threads import sleep
 from crosswind.workloads.workload import Drain, Operation, Reads, Stalled
 
 # After an answer without news, and after a failure.
-EMPTY_PAUSE_S, FAILED_PAUSE_S = 0.02, 0.25
+EMPTY_PAUSE_S = 0.02
+FAILED_PAUSE_S = 0.25
 
 
 class Asking(Protocol):
@@ -50,7 +51,9 @@ async def run_drain(
     declines:   the errors that count as normal answers
     is_refusal: returns whether an answer is a follower's refusal. Followers are not required to serve reads
     """
-    drained, deadline_s, last = Drained(), now_s() + within_s, ""
+    drained = Drained()
+    deadline_s = now_s() + within_s
+    last = ""
     reads: Reads | None = None
     answer: Op | None = None
 
@@ -83,7 +86,8 @@ async def run_drain(
             drained.refused = True
             return drained
         else:
-            reads, last = None, f"; the last error: {answer.f}: {answer.error}"
+            reads = None
+            last = f"; the last error: {answer.f}: {answer.error}"
             await sleep(FAILED_PAUSE_S)
     drained.unfinished = f"it took over {within_s:.0f} s; raise catch_up_s if it needs longer{last}"
     return drained

@@ -21,7 +21,8 @@ async def fill(load: Load, workload: Keyed, new_caller: Callable[[], Caller], wi
     waiting = deque(workload.keys.live)
     if (wanted := len(waiting)) <= FEW_KEYS:
         return {}
-    rng, deadline_s = Random(f"{load.plan.seed}/fill"), time.monotonic() + within_s
+    rng = Random(f"{load.plan.seed}/fill")
+    deadline_s = time.monotonic() + within_s
     written: list[str] = []
 
     async def write() -> None:

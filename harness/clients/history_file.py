@@ -18,7 +18,8 @@ from crosswind.reports.stored.record import RecordError
 _encode = msgspec.json.Encoder().encode
 # Unlike os.write, this keeps the GIL. Handing it to another client's thread costs more than the write itself.
 _write = ctypes.PyDLL(None, use_errno=True).write
-_write.argtypes, _write.restype = (ctypes.c_int, ctypes.c_char_p, ctypes.c_size_t), ctypes.c_ssize_t
+_write.argtypes = (ctypes.c_int, ctypes.c_char_p, ctypes.c_size_t)
+_write.restype = ctypes.c_ssize_t
 
 
 class Entry(msgspec.Struct, gc=False):

@@ -39,7 +39,8 @@ COMMANDS_EVERY_S = 0.5  # of the workload that runs beside another
 CATCH_UP_S = 0.05
 RECONNECT_S = 0.02
 # So many clients hurry around a fault, or one for each key; more would mostly conflict. They poll so often.
-RUSHING, RUSH_POLL_S = 4, 0.05
+RUSHING = 4
+RUSH_POLL_S = 0.05
 
 
 class Load:
@@ -75,7 +76,8 @@ class Load:
         self.recovered = False
         self.last_write: Value = None
         self.commits: Commits | None = None
-        parts, part = len(plan.workloads), len(self.loads)
+        parts = len(plan.workloads)
+        part = len(self.loads)
         self.loads.append(self)
         self.prefix = prefix_of(workload.name) if parts > 1 else ""
         numbers = range(part * plan.concurrency // parts, (part + 1) * plan.concurrency // parts)
@@ -134,7 +136,8 @@ class Load:
         self._recorder.flush()
 
     async def _work(self, stop: asyncio.Event, stopped: asyncio.Future[Any]) -> None:
-        self._now_s, self._stopped = asyncio.get_running_loop().time, stopped
+        self._now_s = asyncio.get_running_loop().time
+        self._stopped = stopped
         if self._threaded:
             self._thread_sleep = sleep_until_done(stopped)
         await self.together(
@@ -240,7 +243,8 @@ class Load:
                     self._insisted: Op = await caller.ask_drawn(draws[done], ask_twice=ask_twice)
                     kind = self._insisted.type
                     if kind == "ok":
-                        done, deadline = done + 1, now_s() + deadline_s
+                        done = done + 1
+                        deadline = now_s() + deadline_s
                     elif kind == "fail" or (kind == "info" and not self.clients.has_sessions):
                         await asyncio.sleep(PAUSE_S)
         return done
@@ -270,7 +274,8 @@ class Load:
         # Sessions make this safe: a late command has no effect once a later one was applied.
         goes_on = slot.retry and not slot.role and self.clients.has_sessions
         catch_up_s = 0.0 if self.clients.has_sessions else CATCH_UP_S
-        now_s, meter = self._now_s, self.meter if is_load else None
+        now_s = self._now_s
+        meter = self.meter if is_load else None
         due = now_s() + pace.random() * mean_s
         process = slot.number
         rushing = self._slots[: max(RUSHING, self.plan.keys or 0)]
@@ -379,9 +384,11 @@ class Load:
         """Invoke and record one operation; return its invocation and its completion."""
         record = self._recorder.record
         client.ask_twice = ask_twice
-        workload, drawn = self._by_role[slot.role], value
+        workload = self._by_role[slot.role]
+        drawn = value
         value = workload.recorded(drawn)
-        operation, f = f, self.prefix + f
+        operation = f
+        f = self.prefix + f
         asked = record(process, "invoke", f, value, slot.pinned)
         is_calm = self.is_calm
         try:
@@ -425,9 +432,11 @@ class Caller:
     """
 
     def __init__(self, load: Load, slot: Slot, *, final: bool = False) -> None:
-        self.pinned, self._final = slot.pinned, final
+        self.pinned = slot.pinned
+        self._final = final
         self.invocation = self.ok = 0
-        self._load, self._slot = load, slot
+        self._load = load
+        self._slot = slot
         self._client: Client | None = None
         self._process = 0
 
@@ -460,7 +469,8 @@ class Caller:
         """
         while self._client is None:
             await self.connect()
-        client, origin = self._client, Origin(self._process, final=self._final)
+        client = self._client
+        origin = Origin(self._process, final=self._final)
         while True:
             first = self._load._first(client, self._slot, origin)
             asked, answer = await self._load._operate(

@@ -35,10 +35,12 @@ class AroundLoad:
     """
 
     def __init__(self, cluster: Described, load: Load, watch: Watch) -> None:
-        self._cluster, self._watch = cluster, watch
+        self._cluster = cluster
+        self._watch = watch
         self._plan: Plan = load.plan
         self._facts = load.facts
-        served, catch_up_s = cluster.layout.served, cluster.options.catch_up_s
+        served = cluster.layout.served
+        catch_up_s = cluster.options.catch_up_s
         self._calls = {
             it: RollCall(it, cluster.nodes, served, catch_up_s, cluster.unready) for it in load.loads
         }
@@ -56,7 +58,8 @@ class AroundLoad:
 
     async def begin(self, deadline_s: float) -> None:
         """Make sure that the workloads can run, and can share the system. Raises RehearsalError."""
-        methods, nodes = self._cluster.description.client_methods, self._cluster.layout.served
+        methods = self._cluster.description.client_methods
+        nodes = self._cluster.layout.served
         if self._cluster.description.has_sql:
             await reset_tables(next(iter(self._calls)), nodes, deadline_s)
         for load in self._calls:
@@ -85,7 +88,8 @@ class AroundLoad:
         if isinstance(workload := load.workload, Keyed):
             facts = self._of_each[load] if self._is_shared else self._facts
             facts |= await fill(load, workload, call.caller, self._plan.time_limit_s)
-            rereads, served = Rereads(load, workload, call, self._cluster), self._cluster.layout.served
+            rereads = Rereads(load, workload, call, self._cluster)
+            served = self._cluster.layout.served
             load.besides.append(rereads.run)
             if "pause" in self._plan.needs and len(served) > 1:
                 load.besides += [partial(rereads.at_pauses, node) for node in served] * SPARE_CLIENTS
@@ -103,7 +107,8 @@ class AroundLoad:
         return {} if self._is_shared else next(iter(self._of_each.values()))
 
     async def _read(self, load: Load) -> None:
-        call, facts = self._calls[load], self._of_each[load]
+        call = self._calls[load]
+        facts = self._of_each[load]
         if load.recovered:
             facts |= {"final_reads": await call.final_reads(), "roll_call": call.facts}
         else:

@@ -29,7 +29,8 @@ class _Reader:
     """One workload's view of its data."""
 
     def __init__(self, load: Load, caller: Caller) -> None:
-        self.load, self._caller = load, caller
+        self.load = load
+        self._caller = caller
         self._seen: set[str] = set()
 
     async def has_news(self) -> bool:
@@ -37,7 +38,8 @@ class _Reader:
 
         If the answers never repeat, they prove nothing, and the result is False.
         """
-        known, read = len(self._seen), self.load.workload.probe()
+        known = len(self._seen)
+        read = self.load.workload.probe()
         if not read:
             return False
         for _ in range(MOST_READS):

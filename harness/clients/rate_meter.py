@@ -31,7 +31,9 @@ class RateMeter:
     """
 
     def __init__(self, plan: Plan, recorder: Recorder, clients_cpu_s: Callable[[], float] = float) -> None:
-        self._plan, self._recorder, self._clients_cpu_s = plan, recorder, clients_cpu_s
+        self._plan = plan
+        self._recorder = recorder
+        self._clients_cpu_s = clients_cpu_s
         self._interval_ns = 1e9 * plan.concurrency / plan.least_rate
         self._began_ns = self._ended_ns = recorder.now_ns()
         self._last_ns = [self._began_ns] * plan.concurrency
@@ -53,7 +55,8 @@ class RateMeter:
 
         woke_ns: when the client began to generate it. pause_s: how long the client backs off after this answer
         """
-        recorder, ended_ns = self._recorder, completion.time_ns
+        recorder = self._recorder
+        ended_ns = completion.time_ns
         self._operations += 1
         if self._fault_steps[slot] == recorder.fault_steps:
             call_ns = ended_ns - invocation.time_ns
@@ -79,7 +82,8 @@ class RateMeter:
     async def _sample(self, stopped: asyncio.Future[Any]) -> None:
         before = self._usage()
         while not stopped.done():
-            operations, calm = self._operations, self._calm
+            operations = self._operations
+            calm = self._calm
             await asyncio.wait((stopped,), timeout=SAMPLE_EVERY_S)
             after = self._usage()
             if not self._recorder.fault_steps or 2 * (self._calm - calm) > self._operations - operations:
@@ -89,7 +93,8 @@ class RateMeter:
 
     def facts(self) -> dict[str, Any]:
         """Return the measurements, as reports/terminal/rate.py describes them."""
-        plan, length_s = self._plan, max(1, self._ended_ns - self._began_ns) / 1e9
+        plan = self._plan
+        length_s = max(1, self._ended_ns - self._began_ns) / 1e9
         calm_s = max(1.0, self._all_ns) / 1e9 / plan.concurrency
         wall_s, cpu_s, clients_s, idle, ticks = self._used
         harness = max(cpu_s / (wall_s or 1), self._own_ns / 1e9 / calm_s)

@@ -83,7 +83,8 @@ class Recorder:
     def rate(self) -> int:
         """Return how many operations a second the clients have lately invoked."""
         with self._lock:
-            times_ns, now_ns = list(self._invoked_ns), self.now_ns()
+            times_ns = list(self._invoked_ns)
+            now_ns = self.now_ns()
         recent = len(times_ns) - bisect_left(times_ns, now_ns - 1_000_000_000)
         return recent if recent < RECENT else round(recent * 1e9 / max(1, now_ns - times_ns[0]))
 

@@ -21,7 +21,9 @@ from crosswind.nemesis.in_force import in_force
 from crosswind.workloads.keyed import Keyed
 
 # The oldest keys are read after every crash, which tells the crash that lost them from those before it.
-OLDEST, NEWEST, DRAWN = 4, 12, 4
+OLDEST = 4
+NEWEST = 12
+DRAWN = 4
 POLL_S = 0.1
 # A node that has started gets so many attempts to serve.
 TRIES = 30
@@ -36,17 +38,22 @@ class Rereads:
     """
 
     def __init__(self, load: Load, workload: Keyed, roll_call: RollCall, cluster: Described) -> None:
-        self._load, self._workload, self._roll_call, self._cluster = load, workload, roll_call, cluster
+        self._load = load
+        self._workload = workload
+        self._roll_call = roll_call
+        self._cluster = cluster
         self._rng = Random(f"{load.plan.seed}/rereads/{workload.name}")
 
     async def run(self, stop: asyncio.Event) -> None:
         """Read after each start of a node, until the load is stopped."""
-        starts, written = dict(self._cluster.starts), self._workload.keys.written
+        starts = dict(self._cluster.starts)
+        written = self._workload.keys.written
         before = len(written)  # keys that were written before the fault
         while not stop.is_set():
             now = dict(self._cluster.starts)
             if started := [node for node in now if now[node] != starts.get(node)]:
-                starts, keys = now, self._sample(before)
+                starts = now
+                keys = self._sample(before)
                 await self._read(None, keys, stop)
                 for node in filter(self._roll_call.serves_reads, started):
                     await self._read(node, keys, stop)
@@ -59,11 +66,14 @@ class Rereads:
 
         A new connection would be served too late. So the client also reads once after each fault, to stay connected.
         """
-        load, force = self._load, in_force(self._cluster)
-        before, connected_at = load.last_write, -1
+        load = self._load
+        force = in_force(self._cluster)
+        before = load.last_write
+        connected_at = -1
         async with self._roll_call.caller(node) as caller:
             while not stop.is_set():
-                write, steps = load.last_write, load.fault_steps
+                write = load.last_write
+                steps = load.fault_steps
                 if force.silenced.get(node) != "paused":
                     before = write
                 if write is not before or (write and load.is_calm and steps != connected_at):

@@ -48,8 +48,11 @@ class RollCall:
         catch_up_s: float,
         unready: Callable[[str], Awaitable[str]],
     ) -> None:
-        self._load, self._workload = load, load.workload
-        self._nodes, self._catch_up_s, self._unready = nodes, catch_up_s, unready
+        self._load = load
+        self._workload = load.workload
+        self._nodes = nodes
+        self._catch_up_s = catch_up_s
+        self._unready = unready
         self._served = served
         self._before: dict[str, dict[str, Manner]] = {}  # {probe: {node: manner}}
         self._stuck: dict[str, dict[str, Any]] = {}

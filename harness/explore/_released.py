@@ -35,7 +35,8 @@ class RaceExplorer:
     budget_s: float
 
     def explore(self, faults: Selection) -> None:
-        result, trial = self.result, self.scenario.trial
+        result = self.result
+        trial = self.scenario.trial
         options = Options(
             seed=result.seed, budget_s=self.budget_s, switches=result.switches or 0, trial=trial
         )

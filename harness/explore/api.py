@@ -159,7 +159,8 @@ def explore(
     assumed:    which of the trials that seem to repeat others to try, in the last round: a "sample", "all" or "none"
     """
     __tracebackhide__ = True
-    is_drawn, seed = seed is None, seed_of_test() if seed is None else seed
+    is_drawn = seed is None
+    seed = seed_of_test() if seed is None else seed
     try:
         options = Options(
             seed=seed, only=only, skip=skip, allow_gaps=allow_gaps, repeats=repeats, depth=depth, switches=switches,
@@ -172,7 +173,8 @@ def explore(
         raise error.with_traceback(None) from None
     if judge is not False:
         rules = _rules_of(judge, check, crash_states)
-        cases, line = cases_of(scenario, faults), _command(str, None)
+        cases = cases_of(scenario, faults)
+        line = _command(str, None)
         judged = search_cases(
             system, cases, rules, faults, options, title=cases[0].name, command=lambda _: line
         )
@@ -182,9 +184,11 @@ def explore(
             "a race between two scenarios requires judge=True; pass that option,"
             " or write one scenario that calls app.together"
         )
-    on_disk, trial = check is not None, options.trial
+    on_disk = check is not None
+    trial = options.trial
     names = fault_names(([*AT_DISK] if on_disk else "lose-reply,crash") if faults is None else faults)
-    others, is_race = [it for it in names if it != RACE], RACE in names
+    others = [it for it in names if it != RACE]
+    is_race = RACE in names
     watch_s, timeout_s, late_s, recover_s = map(float, (watch_s, timeout_s, late_s, recover_s))
     limits = limits_of(fail_fast, time_limit_s)
     try:
@@ -200,7 +204,8 @@ def explore(
                 "disk calls are explored only in local roles; for a Compose file, leave `check` out"
             )
         decrypted = [" -> ".join(link) for link in links_to_decrypt(decrypt, described)]
-        hide, late_s = Secrets(described).hide, min(late_s, timeout_s / 2)
+        hide = Secrets(described).hide
+        late_s = min(late_s, timeout_s / 2)
         new_app = partial(start, system, seed=seed, network=network_of(described, network), decrypt=decrypted)
         runner = Runner(new_app, run, watch_s, late_s, recover_s)
         if isinstance(run, OrderedScenario):

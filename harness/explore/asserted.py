@@ -24,7 +24,8 @@ from crosswind.harness.scripted import App
 from crosswind.reports.exploration.grouping import grouped_failures
 from crosswind.reports.exploration.result import Exploration
 
-_MOST_LOCATED, _LINES_WITHIN_S = 3, 15.0
+_MOST_LOCATED = 3
+_LINES_WITHIN_S = 15.0
 
 
 def search_faults(
@@ -59,9 +60,11 @@ def search_races(
 
     Then try the faults as a search without races does, which also knows first runs, later runs and timers.
     """
-    ordered, faults = OrderRunner(runner, scenario), selection if selection.has_faults else None
+    ordered = OrderRunner(runner, scenario)
+    faults = selection if selection.has_faults else None
     with _finishing(runner, result), ExitStack() as ending:
-        (first, trace), sources = ordered.warm_up(result, progress), list[Source]()
+        (first, trace) = ordered.warm_up(result, progress)
+        sources = list[Source]()
         result.is_replay = selection.is_single
         if not selection.is_single:
             races = RaceSource(ordered, result, progress, options, faults, ends_at_failure=True)

@@ -19,10 +19,13 @@ from crosswind.clusters.machine.usage import CLUSTER_BYTES, MOST_PER_CORE, Readi
 # A cluster that has just started shows its needs within this time.
 SETTLE_S = 2.5
 # So many cores must have been idle for the last moment.
-IDLE_CORES, MOMENT_S = 0.25, 1.0
+IDLE_CORES = 0.25
+MOMENT_S = 1.0
 # The cost of a cluster is averaged over the first time. A start costs more than a run, so a usual cost in cores counts
 # as if it had been seen for the second.
-WINDOW_S, USUAL_S, USUAL_CORES = 12.0, 10.0, 0.5
+WINDOW_S = 12.0
+USUAL_S = 10.0
+USUAL_CORES = 0.5
 # Clusters may fill about this share of the cores. Beyond it, elections and restarts take longer, and fewer faults fit.
 BUSY_SHARE = 0.9
 # After a run that met a stall, the clusters stay fewer for so long.
@@ -36,16 +39,20 @@ class Capacity:
         self._read = read
         first = read()
         self.most = max(1, min(most, math.floor(MOST_PER_CORE * first.cores)))
-        self._limit, self._limited_until_s = self.most, first.at_s
+        self._limit = self.most
+        self._limited_until_s = first.at_s
         # (a reading, the seconds that all clusters had run until then)
         self._readings = deque([(first, 0.0)])
         self._free_at_first = first.free_bytes
-        self._settled, self._peak, self._grown_s = 1, 0, first.at_s
+        self._settled = 1
+        self._peak = 0
+        self._grown_s = first.at_s
         self._running = 0
 
     def has_room(self, running: int) -> bool:
         """Return whether another run may start while `running` runs are active. A single run may always start."""
-        readings, now = self._readings, self._read()
+        readings = self._readings
+        now = self._read()
         last, ran_s = readings[-1]
         readings.append((now, ran_s + self._running * (now.at_s - last.at_s)))
         self._running = running
@@ -71,16 +78,19 @@ class Capacity:
         return now.cores - (now.busy_s - then.busy_s) / (now.at_s - then.at_s) if then else 0.0
 
     def _cores_each(self) -> float:
-        (first, ran_before_s), (now, ran_s) = self._readings[0], self._readings[-1]
+        (first, ran_before_s) = self._readings[0]
+        (now, ran_s) = self._readings[-1]
         return (now.busy_s - first.busy_s + USUAL_S * USUAL_CORES) / (ran_s - ran_before_s + USUAL_S)
 
     def note_start(self) -> None:
         """Note that a run has started. The peak number of clusters may at most double within SETTLE_S."""
         self._running += 1
         if self._running > self._peak:
-            self._peak, self._grown_s = self._running, self._readings[-1][0].at_s
+            self._peak = self._running
+            self._grown_s = self._readings[-1][0].at_s
 
     def note_end(self, running: int, *, stalled: bool) -> None:
         """Note that a run has ended. running: how many others go on"""
         if stalled:
-            self._limit, self._limited_until_s = running, self._readings[-1][0].at_s + BACK_OFF_S
+            self._limit = running
+            self._limited_until_s = self._readings[-1][0].at_s + BACK_OFF_S

@@ -53,7 +53,8 @@ WORKLOADS = {
     **dict.fromkeys(("counter", "bank", "lock", "unique-ids"), 1.5),
 }
 # The weights of our other workloads, and of those that the user defines or includes.
-USUAL, OWN = 3.0, 8.0
+USUAL = 3.0
+OWN = 8.0
 # {a fault's need: factors of the workloads that suit it}. Lists and sets show each write that a crash has lost.
 # A set overwrites nothing, so all of its files matter, and all of them must be handed over.
 # Compaction removes what watches read. A wrong clock lets an old value win over a new one.
@@ -70,40 +71,53 @@ ONE_NODE = 0.4
 ONE_NODE_AT_POINTS = 1.3
 # Each failure multiplies the weight of its cause: a crash point that can be avoided, a fault, or a workload alone.
 # A fault without effect, such as a crash point in a system without files, counts as one that failed.
-FAILED_POINT, FAILED_FAULT, FAILED_WORKLOAD = 0.7, 0.2, 0.02
+FAILED_POINT = 0.7
+FAILED_FAULT = 0.2
+FAILED_WORKLOAD = 0.02
 # A deep run counts so much for other node counts, and for other harms at crash points.
 KIN = 0.3
 JITTER = 0.1
 # The shares of the runs, once each fault has had a turn.
 SHARES = {"pairs": 4, "deep": 2, "broad": 1}
 # On shards, one in so many runs of pairs only crashes nodes amid commits. It lasts as long as so many outages.
-IN_DOUBT_EVERY, IN_DOUBT_TURNS = 4, 11
+IN_DOUBT_EVERY = 4
+IN_DOUBT_TURNS = 11
 # What was not tried yet goes first, up to so many times.
 ASKED_TRIES = 3
 # The most kinds of fault, and the most workloads, in one run. Each run without a verdict halves that for its parts.
-MOST_KINDS, MOST_WORKLOADS = 12, 3
+MOST_KINDS = 12
+MOST_WORKLOADS = 3
 # (operations a second, clients). Without faults, only contention can show a bug.
 CONTENTION = (300.0, 24)
 CLIENTS = 24
-CALM_S, SHORTEST_S, USUAL_S, CRASH_POINTS_S = 3.0, 5.0, 10.0, 30.0
+CALM_S = 3.0
+SHORTEST_S = 5.0
+USUAL_S = 10.0
+CRASH_POINTS_S = 30.0
 # A broad run's load lasts so many times as long as the start and the end of a run usually do; a deep run's half that.
 LOAD_PER_OVERHEAD = 4
 # The first guess for the turn of a plain outage: this time, and the second for each unit of pace.
 TURN_S = (1.0, 0.6)
 # Beside that, a turn that waits for elections or for a node to catch up; and one that lets the system serve.
-SLOW, SLOW_NEEDS = 1.7, frozenset({"elections", "members", "points", "disk", "disk-files"})
-LIGHT, OUTAGE_NEEDS = 0.3, frozenset({"kill", "pause", "cut"})
+SLOW = 1.7
+SLOW_NEEDS = frozenset({"elections", "members", "points", "disk", "disk-files"})
+LIGHT = 0.3
+OUTAGE_NEEDS = frozenset({"kill", "pause", "cut"})
 # Outages fill at most this share of a broad run.
 OUTAGE_SHARE = 0.8
 # The largest share of the hunt for one run, unless its faults need more.
 # Crash points get twice that, and slow failovers three times.
 LARGEST_SHARE = 1 / 9
 # The share of the runs that get each of a hot key, large values and a quiet time; and one in so many has many keys.
-SHAPE_SHARE, MANY_KEYS_EVERY = 0.15, 12
+SHAPE_SHARE = 0.15
+MANY_KEYS_EVERY = 12
 # Many keys are dear. They wait until each fault has had a turn, or until only so much time is left.
 KEYS_LAST_S = 65.0
 # So many keys reach one given slot of a thousand in 98% of the runs.
-KEYS, VALUE_BYTES, QUIET_S, STRETCH = 4000, (5_000, 70_000), 5.0, 3.0
+KEYS = 4000
+VALUE_BYTES = (5_000, 70_000)
+QUIET_S = 5.0
+STRETCH = 3.0
 
 
 class Chooser:
@@ -215,14 +229,16 @@ class Chooser:
 
         most_s: the limit for the run's load and its quiet time together
         """
-        mix, system = self._choose(number, most_s), self._space.system
+        mix = self._choose(number, most_s)
+        system = self._space.system
         if mix is None or not system.has_sql:
             return mix
         chosen = variations.drawn(mix.seed, system.description.Client.variations)
         return replace(mix, sql_variations=variations.joined(chosen))
 
     def _choose(self, number: int, most_s: float) -> Mix | None:
-        space, rng = self._space, Random(f"{self._space.options.seed}/hunt/{number}")
+        space = self._space
+        rng = Random(f"{self._space.options.seed}/hunt/{number}")
         possible = [(fault, nodes) for fault, nodes in space.alone if self._workloads([fault], nodes)]
         calm = [nodes for fault, nodes in possible if fault == NO_FAULT]
         # A short run without faults comes first: it shows a broken description, and bugs that need no fault.
@@ -342,7 +358,8 @@ class Chooser:
 
         A run that mixes many faults would omit these faults, or inject them last.
         """
-        mixable, owed = {fault for fault, _ in self._mixable(possible)}, self._owed(possible)
+        mixable = {fault for fault, _ in self._mixable(possible)}
+        owed = self._owed(possible)
         lasting = [it for it in owed if does_of(it[0]).opt_in]
         # One broad run tries many named faults, so it goes before those that have a known finding.
         return lasting or ([] if any(fault in mixable for fault, _ in owed) else owed)
@@ -396,7 +413,9 @@ class Chooser:
         if not fitting:
             return None
         nodes = self._nodes(rng, "pairs", fitting)
-        room_s, turns, round_s = self._room_s(nodes, most_s), list[str](), 0.0
+        room_s = self._room_s(nodes, most_s)
+        turns = list[str]()
+        round_s = 0.0
         if in_doubt := self._in_doubt_mix(fitting[nodes], nodes, room_s):
             return in_doubt
         weights = {
@@ -418,7 +437,8 @@ class Chooser:
         if not turns:
             return None
         turns.sort(key=lambda word: any(does_of(it).opt_in for it in kinds_in([word])))  # their damage stays
-        faults, length_s = kinds_in(turns), self._length_of_turns_s(round_s, room_s)
+        faults = kinds_in(turns)
+        length_s = self._length_of_turns_s(round_s, room_s)
         return Mix(
             self._shared(rng, faults, nodes), faults, nodes, 1, length_s, AUTO_RATE, CLIENTS, turns=(*turns,)
         )
@@ -429,7 +449,8 @@ class Chooser:
         All clients commit on keys that seldom conflict, so the first kill leaves several transactions in doubt.
         The second hits the nodes that must remember their outcome.
         """
-        space, pair = self._space, Pair(Kill.name, Kill.name, DURING, OTHERS)
+        space = self._space
+        pair = Pair(Kill.name, Kill.name, DURING, OTHERS)
         is_due = self._begun("pairs") % IN_DOUBT_EVERY == 0 and not self._pair_chooser.has_asked_due
         if not (space.is_sharded and is_due and pair in pairs):
             return None
@@ -464,10 +485,8 @@ class Chooser:
             The fault's weight matters most in the first runs. Later, the seed has more influence on the order.
             """
             weight = self._fault_weight(fault, nodes) / max(1, costs[fault]) / (1 + self._uses[fault])
-            is_due, drawn = (
-                self._is_due(fault),
-                weight ** (0.5 if self._has_calibrated else 4) / rng.expovariate(1),
-            )
+            is_due = self._is_due(fault)
+            drawn = weight ** (0.5 if self._has_calibrated else 4) / rng.expovariate(1)
             return (
                 is_due and self._space.is_asked(fault),
                 is_due,
@@ -477,7 +496,8 @@ class Chooser:
                 drawn,
             )
 
-        turn_s, room_s = self._turn_s(nodes), self._room_s(nodes, most_s)
+        turn_s = self._turn_s(nodes)
+        room_s = self._room_s(nodes, most_s)
         size = MOST_KINDS if due else rng.randint(3, MOST_KINDS)
 
         def fits(group: Sequence[str], other: str) -> bool:
@@ -504,7 +524,8 @@ class Chooser:
         fault, nodes = _best(rng, {lead: self._depth_score(*lead) for lead in named or possible})
         if fault == NO_FAULT:
             return self._calm(rng, nodes)
-        at_points, least_s = _family(fault) == CRASH_POINT, self._space.alone[fault, nodes].length_s
+        at_points = _family(fault) == CRASH_POINT
+        least_s = self._space.alone[fault, nodes].length_s
         begins_alone = not self._led[fault, nodes] and self._weight(fault) > does_of("pause").hunt_weight
         may_be_long = not (at_points or begins_alone or named) and self._cost(fault, nodes) != LIGHT
         is_long = may_be_long and (self._is_due(LONG_FAULTS) or rng.choice((True, False, False)))
@@ -655,7 +676,8 @@ class Chooser:
 
     def _workloads(self, faults: Sequence[str], nodes: int) -> dict[str, float]:
         """Return {workload: score} for each workload that can run with these faults."""
-        space, scores = self._space, {}
+        space = self._space
+        scores = {}
         needs = {need for fault in faults for need in space.needs[fault, nodes]}
         suited = [SUITED[need] for need in SUITED if need in needs]
         for workload in space.workloads:
@@ -680,8 +702,10 @@ class Chooser:
 
         Prefer the workloads in `first`, the best workload for the faults, and those that still have to be tried.
         """
-        space, scores = self._space, self._workloads(faults, nodes)
-        best, least = _best(rng, scores), FAILED_WORKLOAD * 2 * max(scores.values())
+        space = self._space
+        scores = self._workloads(faults, nodes)
+        best = _best(rng, scores)
+        least = FAILED_WORKLOAD * 2 * max(scores.values())
 
         def rank(workload: str) -> tuple[bool, bool, bool, bool, float]:
             is_due = self._is_due(workload)
@@ -745,10 +769,8 @@ class Chooser:
 
     def _length_s(self, rng: Random, fault: str, nodes: int, most_s: float, stretch: float) -> float:
         """Return the seconds of load of a deep run. Later runs may be longer, for bugs that need much data."""
-        times, most_share_s = (
-            rng.choice((1, 1, 2, 4)) if self._led[fault, nodes] > 3 else 1,
-            2 * self._share_s,
-        )
+        times = rng.choice((1, 1, 2, 4)) if self._led[fault, nodes] > 3 else 1
+        most_share_s = 2 * self._share_s
         if _family(fault) == CRASH_POINT:
             wanted_s = times * CRASH_POINTS_S
         else:  # room for some faults, however slowly the system fails over

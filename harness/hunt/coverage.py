@@ -132,7 +132,8 @@ def _enter_combinations(account: Account, space: Space, outcomes: Sequence[Outco
         for workload in it.attempt.mix.workloads
         for fault in (*it.faults_tried, *{NO_FAULT} & {*it.attempt.mix.nemeses})
     }
-    sizes, done = Counter[str](), 0
+    sizes = Counter[str]()
+    done = 0
     for workload, (fault, nodes) in product(space.workloads, space.alone):
         is_tried = (workload, (fault, nodes)) in tried
         done += is_tried
@@ -185,7 +186,8 @@ def _enter_runs(account: Account, space: Space, outcomes: Sequence[Outcome]) -> 
     most_served = max((it.attempt.mix.nodes for it in outcomes if it.reached == "load"), default=0)
     rechecked = {it.attempt.rechecks for it in outcomes if it.is_judged or it.ending == "excluded"}
     for outcome in outcomes:
-        mix, case = outcome.attempt.mix, f"run {outcome.attempt.number}"
+        mix = outcome.attempt.mix
+        case = f"run {outcome.attempt.number}"
         # The system may need more nodes, or a call that our disks lack.
         is_excused = outcome.ending == "dropped" and mix.nodes <= most_served and not space.has_served(mix)
         broke = outcome.broke and not is_excused

@@ -31,14 +31,17 @@ from crosswind.system.loading import name_of
 from crosswind.system.sql import variations
 
 # SHRINKS: the most smaller runs that may pass, if the failure always comes back.
-REPEATS, SHRINKS = 3, 16
+REPEATS = 3
+SHRINKS = 16
 SHORTEST_RUN_S = 3.0
 # The time between two faults that take turns, when those between them are gone.
 LONGEST_GAP_S = 2.0
 # The faults of a repeat fill so many seconds, but at most this share of the hunt. A smaller run gets half of that.
-REPEAT_S, REPEAT_SHARE = 40.0, 0.2
+REPEAT_S = 40.0
+REPEAT_SHARE = 0.2
 # The schedule in a failing run's directory that its printed line uses, and how long that is.
-AGAIN, AGAIN_S = "again.json", 60.0
+AGAIN = "again.json"
+AGAIN_S = 60.0
 STOP = "stop"
 # {a phase: what a crash point does to the node before it, to bring it there}
 _BEFORE = {START: STOP, SHUTDOWN: STOP, RECOVERY: KILL}
@@ -53,7 +56,8 @@ def follow_up(
 
     others: the hunt's other failures. most_s: the faults are repeated only within this time
     """
-    mix, failure = case.smallest.attempt.mix, case.failure
+    mix = case.smallest.attempt.mix
+    failure = case.failure
     plan = plan_of(options, mix)
     faults = faults_of(plan, failure)
 
@@ -75,7 +79,8 @@ def follow_up(
 
     done = [it for it in case.follow_ups if it.ending != "cut"]
     shrinks = [it for it in done if it.attempt.purpose == "shrink"]
-    in_vain, came_back = sum(not case.shows_in(it) for it in shrinks), sum(map(case.shows_in, done))
+    in_vain = sum(not case.shows_in(it) for it in shrinks)
+    came_back = sum(map(case.shows_in, done))
     # One guess comes before the first repeat if it may change the name.
     guesses = int(case.is_mixed or case.is_at_point)
     allowed = max(guesses, SHRINKS * came_back / max(1, came_back + case.repeats.count(False)))

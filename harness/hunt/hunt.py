@@ -39,7 +39,8 @@ from crosswind.reports.stored.record import RecordError, RunDirectory
 # With --all, repeating and shrinking get this share of the time. Half of it is kept for urgent findings.
 FOLLOW_UP_SHARE = 0.2
 # They wait for the first runs, which find most, or else for this share of the time.
-FIRST_RUNS, FIRST_SHARE = 6, 0.8
+FIRST_RUNS = 6
+FIRST_SHARE = 0.8
 # The description is broken if so many runs end before their load, and no run has worked.
 FALSE_STARTS = 3
 # A point at which the system has failed counts as tried so often, so that it masks no other.
@@ -70,8 +71,12 @@ class Hunt:
         self.running: dict[int, Attempt] = {}
         self.interrupted = False
         self.unsaved = ""
-        self._space, self._journal, self._sources = space, journal, sources
-        self._show, self._clock, self._capacity = show, clock, capacity
+        self._space = space
+        self._journal = journal
+        self._sources = sources
+        self._show = show
+        self._clock = clock
+        self._capacity = capacity
         self._crowded: set[int] = set()  # the runs that started beside others
         self._notes: list[str] = []
         self._chooser = Chooser(space)
@@ -125,22 +130,23 @@ class Hunt:
         self.running[attempt.number] = attempt
         within_s = min(self._left_s, self._timeout_s(attempt))
         kept = os.path.relpath(self._journal.directory / _name(attempt) / AGAIN)
-        plan, tried = (
-            plan_of(options, attempt.mix, fail_fast=True),
-            merged(self._points[attempt.mix.nodes], self._avoided),
-        )
-        command, start_s = pasteable(plan.command_with(kept)), self._start_s(attempt)
+        plan = plan_of(options, attempt.mix, fail_fast=True)
+        tried = merged(self._points[attempt.mix.nodes], self._avoided)
+        command = pasteable(plan.command_with(kept))
+        start_s = self._start_s(attempt)
         job = self._jobs[attempt.number] = Job(
             attempt, options, self._sources, tried, within_s, command, start_s, plan.network == HOSTS
         )
         return job
 
     def take(self, task: Job, result: Answer) -> None:
-        attempt, outcome = task.attempt, result.outcome
+        attempt = task.attempt
+        outcome = result.outcome
         outcome.at_s = round(self.spent_s, 1)
         self._doubt(outcome)
         if outcome.ending == "cut" and task.within_s >= self._timeout_s(attempt):
-            outcome.ending, outcome.why = "unknown", f"the run did not end within {task.within_s:.0f} s"
+            outcome.ending = "unknown"
+            outcome.why = f"the run did not end within {task.within_s:.0f} s"
             outcome.broke = outcome.reached == "load"
         elif outcome.ending == "dropped" and self._space.is_proven(attempt.mix):
             outcome.ending = "unknown"
@@ -184,7 +190,8 @@ class Hunt:
 
     def report(self, *, complete: bool) -> Summary:
         """Write the hunt's page, and return its summary."""
-        space, directory = self._space, self._journal.directory
+        space = self._space
+        directory = self._journal.directory
         offered = {"workloads": space.workloads, "faults": space.faults, "nodes": [*map(str, space.nodes)]}
         account = account_of(space, self.outcomes)
         summary = Summary(
@@ -274,8 +281,11 @@ class Hunt:
 
         A failure is kept if the hunt has already found the same symptom.
         """
-        attempt, failure = outcome.attempt, outcome.failure
-        is_crowded, by_stall, outcome.doubted = attempt.number in self._crowded, outcome.doubted, False
+        attempt = outcome.attempt
+        failure = outcome.failure
+        is_crowded = attempt.number in self._crowded
+        by_stall = outcome.doubted
+        outcome.doubted = False
         seen = [it.name.symptom for it in self.findings]
         if attempt.rechecks or (failure and failure.name.symptom in seen):
             confirm_suspects(outcome, seen)
@@ -293,7 +303,8 @@ class Hunt:
         self._capacity.note_end(len(self.running), stalled=outcome.stall_s > 0)
         first = next((it for it in self.outcomes if it.attempt.number == outcome.attempt.rechecks), None)
         if first and first.reached == "start" and not first.stall_s and outcome.reached != "start":
-            self._capacity.most, self._notes = 1, [DISTURBED]
+            self._capacity.most = 1
+            self._notes = [DISTURBED]
 
     def _recheck(self) -> Attempt | None:
         """Return a run that repeats a failure which the machine may have caused, or None if none fits the time left.
@@ -320,7 +331,8 @@ class Hunt:
         overhead_s = self._overhead_s
         costs = [(it.attempt, it.took_s) for it in self.outcomes]
         costs += [(it, _planned_s(it.mix) + overhead_s) for it in self.running.values()]
-        used_s, total_s = sum(cost for it, cost in costs if it.of), sum(cost for _, cost in costs)
+        used_s = sum(cost for it, cost in costs if it.of)
+        total_s = sum(cost for _, cost in costs)
         busy = {it.of for it in self.running.values()}
         cases = [it.cases[0] for it in self.findings if it.cases[0].first.attempt.number not in busy]
         most_s = self._left_s - overhead_s

@@ -107,7 +107,8 @@ def carry_out(job: Job) -> Answer:
         if outcome.ending != "no":
             raise_reported(report.fileno())
         if not in_time and outcome.ending in ("unknown", "dropped") and not outcome.broke:
-            outcome.ending, outcome.why = "cut", ""
+            outcome.ending = "cut"
+            outcome.why = ""
         outcome.took_s = round(time.monotonic() - began_s, 1)
         return Answer(outcome, archive.read())
 

@@ -94,7 +94,8 @@ class PairChooser:
             left = [it for it in left if it != pair and (it in named or it[:2] != pair[:2])]
 
     def _is_urgent(self, pair: Pair, does: Mapping[str, Does], *, at_commits: bool) -> bool:
-        first, second = does[pair.first], does[pair.second]
+        first = does[pair.first]
+        second = does[pair.second]
         if pair.when != DURING or not _is_crash_or_cut(second):
             return False
         if at_commits and _slows_links(first):

@@ -53,7 +53,8 @@ def answer(job: Job, scratch: Path, tell: Callable[[Outcome], object] = lambda o
     tell: is called with the outcome before the run's files are archived
     """
     os.chdir(job.sources.place(scratch / "sources"))
-    attempt, runs = job.attempt, scratch / "runs"
+    attempt = job.attempt
+    runs = scratch / "runs"
     gave_up = threading.Event()
     run: Run | None = None
     error: BaseException | None = None
@@ -62,7 +63,8 @@ def answer(job: Job, scratch: Path, tell: Callable[[Outcome], object] = lambda o
         threading.Timer(job.start_s, _expect_operations, (runs, gave_up)).start()
     try:
         system = Reference(job.options.system)  # a run stays in the process that has its objects
-        system.thing, system.loadable = load_system(job.options.system), True
+        system.thing = load_system(job.options.system)
+        system.loadable = True
         plan = plan_of(
             msgspec.structs.replace(job.options, system=system),
             attempt.mix,
@@ -114,7 +116,8 @@ def _outcome(job: Job, run: Run, crash: str, error: BaseException | None) -> Out
 
     crash, error: the message and the exception of the error that ended the run early, if any
     """
-    attempt, facts = job.attempt, run.history.facts
+    attempt = job.attempt
+    facts = run.history.facts
     measured, findings = findings_of(run)
     outcome = Outcome(attempt, run.validity.value, reached="rehearsal" if run.history.ops else "start")
     outcome.misspelled = tuple(facts.get("misspelled", ()))
@@ -127,7 +130,8 @@ def _outcome(job: Job, run: Run, crash: str, error: BaseException | None) -> Out
         unproven = facts.get("back_to_back", {}).get("unproven", ())
         outcome.unproven = tuple(it for it, word in named if word in unproven)
         outcome.reached, outcome.operations = "load", measured.counts.get("ok", 0)
-        outcome.faults, outcome.effective = len(proven), tuple(it for it, word in named if word in proven)
+        outcome.faults = len(proven)
+        outcome.effective = tuple(it for it, word in named if word in proven)
         outcome.deletes = {name: it.get("why_not", "") for name, it in facts.get("deletes", {}).items()}
         outcome.actions = background_actions(run.history)
         ours = {word: it for it, word in named}
@@ -150,13 +154,15 @@ def _outcome(job: Job, run: Run, crash: str, error: BaseException | None) -> Out
         return outcome
     outcome.broke = _has_broken(run, outcome, error)
     if outcome.reached != "load" or (outcome.broke and attempt.mix.nemeses == CALM):
-        outcome.ending, outcome.why = "dropped", crash
+        outcome.ending = "dropped"
+        outcome.why = crash
     elif run.validity is not Validity.YES:
         reasons = (verdict.summary for verdict in run.verdicts or () if verdict.valid is run.validity)
         outcome.why = crash or words.readable(next(reasons, "the run was not judged"))
         outcome.doubted = not crash and only_time_undecided(run.verdicts or ())
     elif isinstance(error, Exception):
-        outcome.ending, outcome.why = "unknown", crash
+        outcome.ending = "unknown"
+        outcome.why = crash
     return outcome
 
 

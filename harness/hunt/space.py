@@ -52,7 +52,8 @@ CALM = (NO_FAULT,)
 DISKS = "faults of disks"
 # In --without and not_promised, this stands for all pairs of faults.
 ALL_PAIRS = "pairs"
-_WITHOUT, _UNPROMISED = "left out by --without", "the system's class has it in not_promised"
+_WITHOUT = "left out by --without"
+_UNPROMISED = "the system's class has it in not_promised"
 
 
 def plan_of(options: Options, mix: Mix, **more: Any) -> Plan:
@@ -91,7 +92,8 @@ class Space:
         system = None if options.system == ORCHESTRATOR else subject(options.system)
         if not isinstance(system, Subject):
             raise PlanError(f"--system={ORCHESTRATOR}: a hunt cannot test this system; use `crosswind sweep`")
-        self.options, self.system = options, system
+        self.options = options
+        self.system = system
         self.left_out: dict[str, str] = {}
         self.alone: dict[tuple[str, int], Plan] = {}
         self._worked: set[frozenset[str]] = set()
@@ -99,7 +101,8 @@ class Space:
         self._dropped: set[frozenset[str]] = set()
         self._apart: set[frozenset[str]] = set()  # workloads that must not share a run
         self._unfit: dict[str, str] = {}  # {a fault, aimed at a role that it cannot hit: why}
-        own_workloads, own_faults = self._own(WORKLOAD), self._own(FAULT)
+        own_workloads = self._own(WORKLOAD)
+        own_faults = self._own(FAULT)
         self._check_words([*own_workloads, *own_faults])
         self._named = kinds_in(options.nemeses)
         usual_nodes = [len(system.layout(count).roles) for count in (NODES, 1)]
@@ -366,7 +369,8 @@ class Space:
         raise PlanError("all node counts are excluded from this hunt; specify one with --nodes")
 
     def _workloads(self, words: Sequence[str]) -> list[str]:
-        usable, refusals = [], []
+        usable = []
+        refusals = []
         for word in self._wanted(words):
             try:
                 plans = [plan_of(self.options, Mix(word, CALM, nodes)) for nodes in self.nodes]
@@ -391,7 +395,8 @@ class Space:
 
         If the fault cannot hit all roles, add a targeted fault, such as "kill:api", for each role that it can hit.
         """
-        before, refusals = len(self.alone), dict[str, PlanError]()
+        before = len(self.alone)
+        refusals = dict[str, PlanError]()
         for nodes in self.nodes:
             roles = () if is_own(fault) else dict.fromkeys(self.system.layout(nodes).roles.values())
             for word in (fault, *(f"{fault}:{role}" for role in roles)):

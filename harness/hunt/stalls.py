@@ -17,7 +17,8 @@ from crosswind.nemesis.schedule import in_order, to_json
 from crosswind.reports.hunt.journal import Attempt, Failure, Options, Outcome
 
 # The machine has stalled if it kept a timer or a disk sync waiting so long at once, or for this share of the time.
-STALL_S, STALLED_SHARE = 1.0, 0.3
+STALL_S = 1.0
+STALLED_SHARE = 0.3
 # {an anomaly that rests on a deadline: the phase from which a stall can cause it}. An element may only be late.
 _OF_TIME = {
     "no-recovery": "heal",
@@ -34,7 +35,8 @@ def stall_s(history: History, since: str = "start") -> float:
     phases = history.facts.get("phases", {})
     if since not in phases:
         return 0.0
-    start_ns, end_ns = phases[since], max(phases.values())
+    start_ns = phases[since]
+    end_ns = max(phases.values())
     waited_ns = lag_within(history.lag, start_ns, end_ns)
     longest_ns = max((lag_ns for at_ns, lag_ns in history.lag if at_ns > start_ns), default=0)
     stalled = (
@@ -53,10 +55,14 @@ def may_be_stall(history: History, failure: Failure) -> bool:
 def set_aside(outcome: Outcome, cause: str) -> None:
     """Change a run's outcome to "unknown". cause: the problem of the machine that may have caused the failure"""
     said = outcome.failure.headline if outcome.failure else outcome.why
-    outcome.doubted, outcome.suspect, outcome.failure = True, outcome.failure, None
+    outcome.doubted = True
+    outcome.suspect = outcome.failure
+    outcome.failure = None
     outcome.suspects += outcome.further
     outcome.further = ()
-    outcome.ending, outcome.broke, outcome.why = "unknown", False, f"{cause}: {said}"
+    outcome.ending = "unknown"
+    outcome.broke = False
+    outcome.why = f"{cause}: {said}"
 
 
 def confirm_suspects(outcome: Outcome, found_symptoms: Collection[str]) -> None:

@@ -58,7 +58,8 @@ from crosswind.nemesis.turns import Turn, Turns
 # A fault goes on for so long after it has had its effect, so that clients can see what it has broken.
 LINGER_S = 0.5
 # A fault that takes no node away lasts until so many operations have succeeded under it, or so long.
-EXPOSED, EXPOSED_WITHIN_S = 60, 2.0
+EXPOSED = 60
+EXPOSED_WITHIN_S = 2.0
 # Clients work at least so long on the healed system, so that the next fault finds new data.
 CALM_S = 0.3
 # How long a crash waits for its point.
@@ -67,7 +68,8 @@ APPROACH_S = 3.0
 SLACK_S = 1.0
 LEADER_POLL_S = 0.1
 # Clients that hurry commit so often before a fault, or try so long. Reads succeed sooner, while old locks still stand.
-RUN_UP, RUN_UP_WITHIN_S = 5, 1.2
+RUN_UP = 5
+RUN_UP_WITHIN_S = 1.2
 _SHORTEST_S = 0.001
 # Faults that need one of these can keep a system from serving.
 _OUTAGES = frozenset({"kill", "pause", "cut", "members", "throttle", "user-code"})
@@ -90,7 +92,8 @@ class BackToBack(Injector):
         plan: Plan,
         after_step: Callable[[], Awaitable[None]],
     ) -> None:
-        known, self._aimed = plan.faults(), plan.aimed_faults
+        known = plan.faults()
+        self._aimed = plan.aimed_faults
         super().__init__(
             () if isinstance(turns, Turns) else turns,
             cluster,
@@ -106,12 +109,14 @@ class BackToBack(Injector):
             self._adaptive = {name: it for name, it in known.items() if isinstance(it, Adaptive)}
             self._numbers = itertools.count()
         asked = self._turns.words if self._turns else [*map(_word_of, _turns_in(self._schedule))]
-        self._words, self._asked_pairs = kinds_in(asked), [*dict.fromkeys(filter(Pair.parse, asked))]
+        self._words = kinds_in(asked)
+        self._asked_pairs = [*dict.fromkeys(filter(Pair.parse, asked))]
         self._pairs: list[dict[str, Any]] = []  # those whose second half began (checkers/runs/pairs.py)
         self._away: set[str] = set()  # the nodes that the active faults have ended, paused or cut off
         # While an inject or a heal is under way: when it began, and which of the two it is.
         self._acting: tuple[float, str] | None = None
-        self._has_limit, self._may_skip = plan.has_time_limit, plan.may_skip
+        self._has_limit = plan.has_time_limit
+        self._may_skip = plan.may_skip
         self._failover_s = plan.pace * FAILOVER_S / 2
         self._patience_s = 2 * self._failover_s + SLACK_S  # votes may split
         self._rushes = bool(plan.rushing)
@@ -149,7 +154,8 @@ class BackToBack(Injector):
         return super().facts | {"back_to_back": said}
 
     async def run(self) -> None:
-        self._began, self._served_before = now_s(), self._recorder.counts["ok"]
+        self._began = now_s()
+        self._served_before = self._recorder.counts["ok"]
         for nemesis in self._adaptive.values():
             await nemesis.begin(self._cluster, self._tried)
         ended = await (self._replay() if self._turns is None else self._take_turns(self._turns))
@@ -176,7 +182,8 @@ class BackToBack(Injector):
         when all nodes are already upgraded.
         """
         for number, words in enumerate(turns.rounds()):
-            is_first, skipped = number == 0, False
+            is_first = number == 0
+            skipped = False
             until_s = math.inf if is_first and not self._has_limit else self._began + self._time_limit_s
             waiting = deque(
                 (word, False) for word in words if self._no_target[word] < 2 for _ in range(self._times(word))
@@ -193,7 +200,8 @@ class BackToBack(Injector):
                     continue
                 halves = self._draw(turns, word, long=is_again or (not is_first and turns.is_long()))
                 await self._sleep_until(self._began + halves[0].earliest_s)
-                left_s, since_s = until_s - now_s() - CALM_AT_END_S - SLACK_S, now_s()
+                left_s = until_s - now_s() - CALM_AT_END_S - SLACK_S
+                since_s = now_s()
                 proven = self._proven.total()
                 await self._take([Turn(it.inject, min(it.least_s, left_s)) for it in halves], APPROACH_S)
                 self._took_s[word] = now_s() - since_s - min(max(it.least_s for it in halves), left_s)
@@ -384,14 +392,18 @@ class BackToBack(Injector):
         Yield the evidence of the injection, or None if the condition that triggers the fault never occurred.
         node: the target node, if the fault is part of a pair. leads: whether that node is the leader
         """
-        step, since_s, most_s = turn.inject, now_s(), math.inf
+        step = turn.inject
+        since_s = now_s()
+        most_s = math.inf
         await self._wait_for_state(step, self._began)
-        adaptive, fault = self._adaptive.get(step.nemesis), self._nemesis(step.nemesis)
+        adaptive = self._adaptive.get(step.nemesis)
+        fault = self._nemesis(step.nemesis)
         if adaptive and step.target == SERIES:
             series = self._series.setdefault(step.word, adaptive.series(self._cluster, step))
             step = replace(next(series), number=step.number, when="", follows=step.follows)
         if node and is_aimed(fault):
-            step, self._aims[step.number] = narrowed(step, fault, leads=leads), node
+            step = narrowed(step, fault, leads=leads)
+            self._aims[step.number] = node
         if self._rushes and not self._away and (step.follows is None or step.follows.when == DURING):
             await self._run_up()
         if adaptive and not await adaptive.approach(
@@ -403,7 +415,8 @@ class BackToBack(Injector):
         step = replace(step, at_s=round(since_s - self._began, 3))
         self._note(step, LINGER_S)
         force = in_force(self._cluster)
-        cuts, silenced = len(force.cut), {*force.silenced.items()}
+        cuts = len(force.cut)
+        silenced = {*force.silenced.items()}
         with self._timed("inject"):
             begun = await self.act(step)
             if not adaptive:
@@ -462,7 +475,8 @@ class BackToBack(Injector):
         or partitioned, also wait long enough for timeouts to expire.
         silences: {node: how this fault stopped it, such as "paused"}. parted: the nodes that this fault partitioned
         """
-        hit, since_s = {*silences, *parted}, now_s()
+        hit = {*silences, *parted}
+        since_s = now_s()
         self._away |= hit
         stalls = "paused" in silences.values() or "throttle" in self._nemesis(step.nemesis).needs
         least_s = self._failover_s if parted or stalls else 0.0
@@ -503,7 +517,8 @@ def _turns_in(schedule: Sequence[Step]) -> list[list[Turn]]:
 
 
 def _word_of(halves: Sequence[Turn]) -> str:
-    first, last = halves[0].inject, halves[-1].inject
+    first = halves[0].inject
+    last = halves[-1].inject
     return (
         str(Pair(first.word, last.word, last.follows.when, last.follows.on)) if last.follows else first.word
     )

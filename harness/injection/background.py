@@ -35,7 +35,9 @@ class Background:
     """
 
     def __init__(self, plan: Plan, cluster: Cluster, recorder: Recorder, injector: Injector) -> None:
-        self._cluster, self._recorder, self._injector = cast(CanMaintain, cluster), recorder, injector
+        self._cluster = cast(CanMaintain, cluster)
+        self._recorder = recorder
+        self._injector = injector
         self._nemesis = plan.subject.nemesis(Maintenance.name)
         self._rng = Random(f"{plan.seed}/background")
         self._served = 0
@@ -67,7 +69,8 @@ class Background:
 
     async def _before_restart(self, names: Iterable[str]) -> None:
         """Run each action for single nodes on the nodes that a fault is about to restart, while that fault waits."""
-        injector, actions = self._injector, self._cluster.actions()
+        injector = self._injector
+        actions = self._cluster.actions()
         for name, node in product(names, injector.next_to_restart):
             if "node" in actions[name][1] and injector.next_to_restart and not injector.needs_quiet:
                 await self._act(name, node)

@@ -55,7 +55,8 @@ class Injector:
         after_step: Callable[[], Awaitable[None]] | None = None,
         tried: Sequence[Mapping[str, Any]] = (),
     ) -> None:
-        self._known, self._after_step = known, after_step
+        self._known = known
+        self._after_step = after_step
         self._done_within_s = done_within_s
         self._schedule = schedule
         self._time_limit_s = time_limit_s
@@ -214,7 +215,8 @@ class Injector:
                 return
             done, lasts_s = nemesis.resolved(self._cluster, step, await self.act(step))
             if heal.target != SERIES:
-                at_s, lasts_s = step.at_s, heal.at_s - step.at_s
+                at_s = step.at_s
+                lasts_s = heal.at_s - step.at_s
             self._open[step.number] = done
             healing = replace(done, at_s=round(at_s + lasts_s, 6), action="heal")
             self._happened.setdefault(heal.number, []).extend([replace(done, at_s=at_s), healing])

@@ -26,16 +26,19 @@ from crosswind.reports.stored.record import HISTORY, RecordError, RunDirectory, 
 POLL_S = 0.1
 # Workloads without keys, and several in one run, are judged from their beginning each time: for this share of the
 # time, and up to this size.
-_SHARE, MOST_JUDGED_AGAIN_BYTES = 0.04, 20_000_000
+_SHARE = 0.04
+MOST_JUDGED_AGAIN_BYTES = 20_000_000
 # A follower that takes longer to finish is stuck.
-_FINISH_S, _LEAST_BYTES_A_SECOND = 120, 500_000
+_FINISH_S = 120
+_LEAST_BYTES_A_SECOND = 500_000
 
 
 class Follower:
     """The harness' handle on the follower process. The process starts only for fail_fast, or for a long history."""
 
     def __init__(self, path: Path, *, fail_fast: bool) -> None:
-        self._path, self._fail_fast = path, fail_fast
+        self._path = path
+        self._fail_fast = fail_fast
         self._process: subprocess.Popen[bytes] | None = None
 
     def poll(self) -> bool:
@@ -110,7 +113,9 @@ def _follow(path: Path, *, fail_fast: bool) -> None:
     threading.Thread(target=_listen, args=(path, complete), daemon=True).start()
 
     def until_complete(scan: Scan) -> None:
-        looking, keyed, due_s = fail_fast, is_keyed(path), 0.0
+        looking = fail_fast
+        keyed = is_keyed(path)
+        due_s = 0.0
         if looking and not keyed:  # or the first look would seem dear, and the second come late
             importlib.import_module("crosswind.harness.judging.judge")
         while not complete.is_set():

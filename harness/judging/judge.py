@@ -82,7 +82,8 @@ def judge(run: Run, crash: str | None = None, **options: Any) -> list[Verdict]:
         else:
             crash = crash or f"it was stopped ({stopped}), but the whole history shows no violation"
     if lost := _lost_machines(run.history.facts):
-        verdicts, crash = [*map(_in_doubt, verdicts)], lost
+        verdicts = [*map(_in_doubt, verdicts)]
+        crash = lost
     if crash is not None:
         verdicts.insert(0, Verdict("run", Validity.UNKNOWN, f"the run did not finish: {crash}"))
     return with_statements(run, _with_warnings(verdicts, run.history))
@@ -117,7 +118,8 @@ def parts_of(run: Run) -> dict[str, Run]:
 
 def _of_parts(run: Run, options: dict[str, Any]) -> list[Verdict]:
     """Judge each workload of a shared run. An option goes to the workloads that take it."""
-    facts, verdicts = run.history.facts, []
+    facts = run.history.facts
+    verdicts = []
     if "load" not in facts.get("phases", ()):  # they are not yet known to keep their data apart
         return []
     for name, part in parts_of(run).items():

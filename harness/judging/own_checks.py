@@ -24,7 +24,8 @@ def own_checks(workload: Any, words: Sequence[str]) -> OwnChecks:
     workload: the user's workload, whose `model` and `check` count as checks; may be None
     words:    references to further checks, which this function loads
     """
-    name, found = type(workload).__name__, OwnChecks()
+    name = type(workload).__name__
+    found = OwnChecks()
     if hasattr(workload, "model"):
         found.append((name, lambda history: history.expect(workload.model)))
     if hasattr(workload, "check"):

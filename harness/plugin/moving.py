@@ -77,7 +77,9 @@ class Outside:
         self._report = None
         if report is None:
             return outside
-        report.nodeid, report.when, report.duration = outside.nodeid, "call", outside.duration
+        report.nodeid = outside.nodeid
+        report.when = "call"
+        report.duration = outside.duration
         if isinstance(report.longrepr, list):  # the place and reason of a skip
             report.longrepr = tuple(report.longrepr)
         item.user_properties[:] = report.user_properties
@@ -123,7 +125,8 @@ class Inside:
 
     def __init__(self, config: pytest.Config, told: str) -> None:
         file, self._names, folder = json.loads(told)
-        self._config, self._reports = config, Path(folder, REPORTS)
+        self._config = config
+        self._reports = Path(folder, REPORTS)
         config.args = [file]
         # Workers, the debugger and the session's files belong to the pytest outside.
         vars(config.option).update(numprocesses=0, dist="no", tx=[], usepdb=False, trace=False, pyargs=False)

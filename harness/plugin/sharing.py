@@ -76,7 +76,8 @@ def _uses_marker(source: bytes) -> bool:
 
 def _test_files(config: pytest.Config) -> Iterator[Path]:
     """Yield the files that pytest would collect, without importing them."""
-    skipped, wanted = config.getini("norecursedirs"), [*config.getini("python_files"), "conftest.py"]
+    skipped = config.getini("norecursedirs")
+    wanted = [*config.getini("python_files"), "conftest.py"]
     for word in config.args:
         path = config.invocation_params.dir / word.partition("::")[0]
         if path.is_file():

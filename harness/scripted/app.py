@@ -64,7 +64,8 @@ def start(
     cluster, object_store: where the orchestrator runs, and whether it has MinIO
     """
     __tracebackhide__ = True
-    described, seed = system_of(system, roles), seed_of_test() if seed is None else seed
+    described = system_of(system, roles)
+    seed = seed_of_test() if seed is None else seed
     links = links_to_decrypt(decrypt, described)
     return App(
         described,
@@ -90,7 +91,10 @@ class App:
     """
 
     def __init__(self, system: Any, seed: int, make: Maker, *, disks: bool, given: object = None) -> None:
-        self.system, self.seed, self._make, self._disks = system, seed, make, disks
+        self.system = system
+        self.seed = seed
+        self._make = make
+        self._disks = disks
         self._given = given
         self._early: Session | None = None
         self._started: tuple[Session, Steps] | None = None
@@ -208,7 +212,8 @@ class App:
 
     def node(self, name: str, *, direct: bool = False) -> Node:
         """Return the node with this name, or a role's first node. direct: use addresses that bypass network faults"""
-        cluster, name = self._session.cluster, self._steps.nodes(name)[0]
+        cluster = self._session.cluster
+        name = self._steps.nodes(name)[0]
         if isinstance(cluster, Described):
             return cluster.node(name) if direct else cluster.for_clients(name)
         site = cluster.client_sites[0]
@@ -349,11 +354,9 @@ class App:
             )
         if options or not target:
             raise PlanError(f"{kind} takes a caller and a server, and the options at, exact, nth and wait_s")
-        links, wait_s, late_s = (
-            self._steps.links(source, target),
-            seconds("wait_s", wait_s),
-            seconds("late_s", late_s),
-        )
+        links = self._steps.links(source, target)
+        wait_s = seconds("wait_s", wait_s)
+        late_s = seconds("late_s", late_s)
         aim = Aim(kind, links, at, exact, nth, wait_s, distinct, before, after, late_s)
         for node in {server for _, server in links} & {*self.external} if kind == "restart" else ():
             raise PlanError(
@@ -369,7 +372,8 @@ class App:
 
     def _nemesis(self, kind: Any) -> Nemesis:
         if hasattr(kind, "inject") and isinstance(self._session.cluster, Described):
-            own, known = instance(kind), self._session.own_faults
+            own = instance(kind)
+            known = self._session.own_faults
             name = f"{getattr(own, 'name', type(own).__name__)} #{len(known) + 1}"
             return known.setdefault(name, OwnFault(name, own))
         if kind not in (able := self._steps.supported()):
@@ -441,6 +445,7 @@ def without_delay(make_app: Callable[[], App]) -> App:
 
 def cancel_early_start(app: App) -> None:
     """Stop the roles that `start_early` has started, unless the app has since been entered with `with`."""
-    early, app._early = app._early, None
+    early = app._early
+    app._early = None
     if early:
         early.loop.close()

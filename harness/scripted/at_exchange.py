@@ -129,12 +129,17 @@ class AtExchange(Block):
     """A fault that waits in a proxy for a matching exchange while a `with` block runs."""
 
     def __init__(self, session: Session, name: str, aim: Aim, steps: Steps) -> None:
-        self._traps, self._aim, self._steps = traps_of(session), aim, steps
+        self._traps = traps_of(session)
+        self._aim = aim
+        self._steps = steps
         self._number = -1
         super().__init__(session, name)
 
     async def begin(self) -> None:
-        aim, self.hit, self.error, self.waited = self._aim, None, "", False
+        aim = self._aim
+        self.hit = None
+        self.error = ""
+        self.waited = False
         self._first = first = aim.after if isinstance(aim.after, AtExchange) else None
         if first and (first._number < 0 or first._session is not self._session):
             raise PlanError(
@@ -157,11 +162,13 @@ class AtExchange(Block):
 
     async def _follow(self) -> str:
         """Wait for the fault to hit and for its consequences. Return why its effect is not proven, or "" if it is."""
-        session, kind = self._session, self._aim.kind
+        session = self._session
+        kind = self._aim.kind
         if not (hit := await self._traps.hit(self._number)):
             session.tell(f"{self._name} hit nothing")
             return await self._missed()
-        self.hit, self.error = hit["label"], hit["error"]
+        self.hit = hit["label"]
+        self.error = hit["error"]
         self._struck.set()
         gives = f" gives {self.error}" * bool(self.error)
         session.tell(f"{kind} {hit['source']} -> {hit['target']}: {self.hit}{gives}")
@@ -235,7 +242,8 @@ class AtExchange(Block):
 
     async def _missed(self) -> str:
         """Describe the traffic that was seen when no exchange matched. Omit the text of `at`, which may be a secret."""
-        aim, log = self._aim, await seen(self._session, self._since)
+        aim = self._aim
+        log = await seen(self._session, self._since)
         ours = [each for each in log if (each.source, each.target) in aim.links]
         last = {each.number: each for each in ours or log}  # a reply's label has its request's
         lines = Counter(f"{each.source} -> {each.target}: {each.label}" for each in last.values())

@@ -26,9 +26,11 @@ class Block(ABC):
     """
 
     def __init__(self, session: Session, name: str) -> None:
-        self._session, self._name = session, name
+        self._session = session
+        self._name = name
         self.hit: str | None = None
-        self.error, self.waited = "", False
+        self.error = ""
+        self.waited = False
         session.unused[self] = f"{name} never began; a fault is a block: `with app.…:`"
 
     @abstractmethod
@@ -117,7 +119,8 @@ class OfSteps(Block):
             )
 
     async def end(self, *, failed: bool) -> str:
-        roles, self.evidence = self._session.cluster.roles, []
+        roles = self._session.cluster.roles
+        self.evidence = []
         for step in self._steps:
             self._session.active.remove(step)
         for role in dict.fromkeys([*roles.values(), None]):  # in the order in which roles start

@@ -108,7 +108,8 @@ def function_polls(request: Request, taken: Sequence[Request], *, is_alone: bool
             break
         if earlier.actor == request.actor:
             is_same = earlier.facts["content"] == request.facts["content"]
-            same, between = same + is_same, 0 if is_same else between + 1
+            same = same + is_same
+            between = 0 if is_same else between + 1
     if has_slept(request, taken) and not is_alone:
         return same >= 2 or _repeats(request, taken) >= 5
     return same >= 12 or _repeats(request, taken) >= 30

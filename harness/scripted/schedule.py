@@ -53,7 +53,8 @@ from crosswind.reports.exploration.order import (
 )
 
 # How long an actor may be silent before the next one moves: if all threads sleep, and if it computes or is in `sleep`.
-PATIENCE_S, BUSY_S = 0.25, 10.0
+PATIENCE_S = 0.25
+BUSY_S = 10.0
 # How long other threads may run, when every actor has its next step.
 RESTLESS_S = 2.0
 # How long an order that begins with a role's start waits for its timer.
@@ -62,7 +63,8 @@ TIMER_S = 5.5
 _PUSH_S = 0.05
 MOST_STEPS = 2_000
 # How long a poll may go on alone before it is cut off. Common leases and timeouts are longer.
-MOST_POLLS, POLLING_S = 200, 4.0
+MOST_POLLS = 200
+POLLING_S = 4.0
 NAMES = string.ascii_uppercase
 _LOOK_S = 0.01
 # Their clients send the requests of several threads on one connection.
@@ -194,7 +196,9 @@ class Schedule:
     """Schedules one call of `together`. After the steps in `order`, each actor runs for as long as it can."""
 
     def __init__(self, stage: Stage, order: deque[str], trace: Trace) -> None:
-        self._stage, self._order, self._trace = stage, order, trace
+        self._stage = stage
+        self._order = order
+        self._trace = trace
         self._functions = list(NAMES[: len(stage.alike)])
         self._started: dict[str, Future[object]] = {}
         self._open: dict[int, Request] = {}
@@ -332,11 +336,13 @@ class Schedule:
             choice.poll = last, code, self._label(retry)
         elif self._running in {*able} - {*ready, *slow, *choice.early, *self._functions}:
             choice.resting = self._running
-        is_switch, self._running = bool(running or slow) and actor != self._running, actor
+        is_switch = bool(running or slow) and actor != self._running
+        self._running = actor
         self._start(actor)
         choice.request = None if mark == STARTS else self._next(actor)
         step = self._enter(actor, choice.request)
-        choice.label, step.is_switch = step.label, is_switch and not self._joined
+        choice.label = step.label
+        step.is_switch = is_switch and not self._joined
         self._trace.choices.append(choice)
         before = self._pushes
         self._go(choice, step, able)
@@ -355,7 +361,8 @@ class Schedule:
 
     def _note_replies(self, ready: list[str]) -> set[str]:
         """Note which of the latest replies another actor could overtake. Return the actors whose reply is slow."""
-        answered, self._answered = self._answered, []
+        answered = self._answered
+        self._answered = []
         for request in answered:
             request.may_be_slow = not request.is_kept and any(it != request.actor for it in ready)
         return {it.actor for it in answered if it.is_kept and it.is_slow}
@@ -368,14 +375,16 @@ class Schedule:
             self._deliver(choice.actor)
             self._settle()
         elif not (request := choice.request):
-            joined, self._joined = self._joined, []
+            joined = self._joined
+            self._joined = []
             self._settle(joined)
         elif choice.mark in (SLOW_PUSH, QUEUED):
             step.delays = choice.mark
             self._delay(request, choice.mark)
         elif choice.mark == AT_ONCE and has_partner and not request.is_kept:
             self._start(following)
-            self._joined, step.at_once = [request.facts["number"]], True
+            self._joined = [request.facts["number"]]
+            step.at_once = True
         else:
             if request.facts["source"] == CLIENT and request.facts["protocol"] in _MULTIPLEXED:
                 self._start(following)  # any later, its first request would queue behind this actor's next
@@ -386,8 +395,10 @@ class Schedule:
 
     def _delay(self, request: Request, mark: str) -> None:
         """Take a step, and hold what it makes a server push, or keep its job in the queue."""
-        before, number = self._pushes, request.facts["number"]
-        request.is_kept, self._moved = False, request.actor
+        before = self._pushes
+        number = request.facts["number"]
+        request.is_kept = False
+        self._moved = request.actor
         self._stage.steer("catch" if mark == SLOW_PUSH else "withdraw", request.facts["target"])
         self._rest([number])
         self._await_push(before, PATIENCE_S)
@@ -451,11 +462,13 @@ class Schedule:
     def _start(self, actor: str) -> None:
         """Run a function up to its first step, unless it has started."""
         if actor in self._functions and actor not in self._started:
-            self._started[actor], self._moved = self._stage.start(NAMES.index(actor)), actor
+            self._started[actor] = self._stage.start(NAMES.index(actor))
+            self._moved = actor
             self._settle()
 
     def _take(self, request: Request) -> None:
-        actor, facts = request.actor, request.facts
+        actor = request.actor
+        facts = request.facts
         self._trace.longest_hold_s = max(self._trace.longest_hold_s, time.monotonic() - request.since_s)
         asking = [it for it in self._open.values() if it.actor == actor and not it.facts["one_way"]]
         beside = {it.facts["connection"] for it in asking if it.state == "held"}
@@ -465,11 +478,14 @@ class Schedule:
         may_wake = (
             bool(self._idle) and actor in self._functions and facts["protocol"] in ("redis", "postgres")
         )
-        keeps, before = may_wake and request.state == "held", self._able()
-        request.is_kept, self._moved = False, actor
+        keeps = may_wake and request.state == "held"
+        before = self._able()
+        request.is_kept = False
+        self._moved = actor
         if self._joined or request.is_slow:
             # Replies to steps that go at once pass one by one, so that each later request has one owner.
-            numbers, self._joined = [*self._joined, facts["number"]], []
+            numbers = [*self._joined, facts["number"]]
+            self._joined = []
             self._rest(numbers, keep_reply=True)
             self._settle()
             return
@@ -508,7 +524,8 @@ class Schedule:
         actor, mark = split_turn(self._order[0]) if self._order else ("", "")
         if mark != STARTS or actor in self._functions:
             return
-        self._timer, until_s = actor, time.monotonic() + TIMER_S
+        self._timer = actor
+        until_s = time.monotonic() + TIMER_S
         while all(self._spell(it.facts["source"], 1) != actor for it in self._open.values()):
             if self.is_stopped or time.monotonic() > until_s:
                 self._trace.missed_timer = True
@@ -596,15 +613,14 @@ class Schedule:
 
     def _rest(self, numbers: Sequence[int] = (), *, keep_reply: bool = False, wait_s: float = 0.0) -> None:
         """Release steps, and wait until no thread runs."""
-        began_s, slept = time.monotonic(), bool(wait_s)
+        began_s = time.monotonic()
+        slept = bool(wait_s)
         while not self.is_stopped:
             said = self._stage.advance([*numbers], keep_reply, wait_s)
             passing = [it for it in said["steps"] if self._is_background(it)]
             self._hear([it for it in said["steps"] if it not in passing], slept=slept)
-            numbers, keep_reply = (
-                [it["number"] for it in passing if it["state"] in ("held", "answered")],
-                False,
-            )
+            numbers = [it["number"] for it in passing if it["state"] in ("held", "answered")]
+            keep_reply = False
             self._pushes = said.get("pushes", self._pushes)
             self.is_stopped |= said["lifted"]
             self._trace.is_lifted |= said["lifted"]
@@ -622,7 +638,9 @@ class Schedule:
 
     def _is_background(self, facts: Facts) -> bool:
         """Tell whether a request is a known background statement of a service, or ends a transaction of only such."""
-        number, connection, stage = facts["number"], facts["connection"], self._stage
+        number = facts["number"]
+        connection = facts["connection"]
+        stage = self._stage
         is_new = facts["is_step"] and number not in self._open and number not in self._passing
         if is_new and stage.background and facts["source"] not in stage.workers:
             role = stage.roles.get(facts["source"], "")
@@ -639,7 +657,8 @@ class Schedule:
 
     def _hear(self, steps: list[Facts], *, slept: bool) -> None:
         waits = {it["source"] for it in steps if not it["is_step"]}
-        self._waiting, self._woken = waits, (self._woken | self._waiting) - waits
+        self._woken = (self._woken | self._waiting) - waits
+        self._waiting = waits
         self._idle = waits | {it for it in self._idle if it not in self._nodes}
         new = []
         earlier = [it for it in self._open.values() if it.step and it.state != "answered"]

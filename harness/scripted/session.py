@@ -49,8 +49,10 @@ class Session:
     def __init__(self, system: Any, seed: int) -> None:
         self._scratch = temporary()
         learn(system)
-        self.secrets, self._seed = known(), seed
-        self.directory, self.began_s = Path(self._scratch.name), time.monotonic()
+        self.secrets = known()
+        self._seed = seed
+        self.directory = Path(self._scratch.name)
+        self.began_s = time.monotonic()
         self.cluster: Any = None
         self.own_faults: dict[str, Nemesis] = {}
         self.active: list[Step] = []
@@ -127,7 +129,8 @@ class Session:
         """Raise Crashed if a node exited unexpectedly since the last check, or ClusterError if the cluster failed."""
         if self._failure is not None and self._failure.done():
             raise self._failure.result()
-        exits, self._exits_told = self.cluster.exits[self._exits_told :], len(self.cluster.exits)
+        exits = self.cluster.exits[self._exits_told :]
+        self._exits_told = len(self.cluster.exits)
         if exits:
             remedy = "give its role restart=True"
             if isinstance(self.cluster, StackCluster):

@@ -31,8 +31,10 @@ class Steps:
     """Builds the fault steps for one cluster. The methods raise PlanError for invalid arguments."""
 
     def __init__(self, cluster: Cluster, seed: int, *, disks: bool) -> None:
-        self._cluster, self._disks = cluster, disks
-        self._draws, self._numbers = Random(f"{seed}/script"), itertools.count()
+        self._cluster = cluster
+        self._disks = disks
+        self._draws = Random(f"{seed}/script")
+        self._numbers = itertools.count()
         everything = (*cluster.nodes, *cluster.workers, *cluster.services)
         self.roles = {name: cluster.roles.get(name, name) for name in everything}
 
@@ -75,7 +77,8 @@ class Steps:
         With both, the fault hits the links between them. With only `source`, it hits those nodes.
         With neither, the location is chosen at random, as in a run.
         """
-        name, options = nemesis.name, dict(options)
+        name = nemesis.name
+        options = dict(options)
         if nemesis.needs & _OF_DISKS and not self._disks:
             raise PlanError(f"{name} needs disks that can fail; use crosswind.start(…, disks=True)")
         of_links = (
@@ -121,7 +124,8 @@ class Steps:
 
     def _step(self, nemesis: Nemesis, given: Mapping[str, Any], *, aimed: bool) -> Step:
         """Generate a random inject step for a nemesis, and override its options with those that the test gave."""
-        cluster, given = self._cluster, dict(given)
+        cluster = self._cluster
+        given = dict(given)
         mode = given.pop("mode", next((it for option, it in _IMPLIED.items() if option in given), None))
         for option in given.keys() - nemesis.options.keys():
             raise PlanError(

@@ -28,7 +28,8 @@ class Together:
     """Runs the calls of `together` for one system. order: the active `in_order` block. calls: the number of calls"""
 
     def __init__(self, session: Session) -> None:
-        self.session, self.calls = session, 0
+        self.session = session
+        self.calls = 0
         self.order: InOrder | None = None
         self._busy = Lock()
 
@@ -116,12 +117,15 @@ class InOrder(Block):
             self._order = deque(parse_order(order))
         except ValueError as error:
             raise PlanError(str(error)) from None
-        self._together, self._traps = together, traps_of(together.session)
+        self._together = together
+        self._traps = traps_of(together.session)
         self._named = {split_turn(it)[0] for it in self._order if not it.startswith(TO)}
         nodes = [*map(cluster.node, cluster.nodes)]
         self._servers = {it.name: (it.host, it.port) for it in nodes if it.address}
-        self.roles, self.workers = cluster.roles, list[str]()
-        self.trace, self.pause_s = Trace(), 0.0
+        self.roles = cluster.roles
+        self.workers = list[str]()
+        self.trace = Trace()
+        self.pause_s = 0.0
         self.background: set[tuple[str, str]] = set()
         self._schedule: Schedule | None = None
         self._freed_at: int | None = None

@@ -17,7 +17,8 @@ from crosswind.harness.scripted.errors import Crashed, NoEffect, NotInTime, seco
 from crosswind.harness.scripted.session import Session
 
 Check = Callable[[], Any]
-SHORTEST_PAUSE_S, LONGEST_PAUSE_S = 0.005, 0.05
+SHORTEST_PAUSE_S = 0.005
+LONGEST_PAUSE_S = 0.05
 
 
 class Waiting:
@@ -31,7 +32,10 @@ class Waiting:
     def __init__(self, check: Check, limit_s: float, session: Session | None, *, stays: bool) -> None:
         if not callable(check):
             raise PlanError(f"the check is {check!r:.40}; expected a function, such as `lambda: …`")
-        self._check, self._limit_s, self._session, self._stays = check, limit_s, session, stays
+        self._check = check
+        self._limit_s = limit_s
+        self._session = session
+        self._stays = stays
         self._began_s = self._asked_s = self._looked_s = time.monotonic()
         self._excused_s = 0.0
         # The caller of `eventually`. It is noted now, since an async check runs on another stack.
@@ -92,7 +96,8 @@ class Waiting:
             self._stays or isinstance(error, (NameError, ImportError, PlanError, Crashed, NoEffect))
         ):
             raise error
-        passed_s, holds = self._passed_s(), error is None and bool(answer)
+        passed_s = self._passed_s()
+        holds = error is None and bool(answer)
         if holds:
             return not self._stays or passed_s >= self._limit_s
         if not self._stays and passed_s < self._limit_s:

@@ -108,7 +108,8 @@ def score(mutants: Sequence[Mutant], effort: Effort, jobs: int, show: Callable[[
 
 def _search(mutant: str, first: int, limit_s: float, inside: bool) -> Search:
     """Run seed after seed until the bug is found or the CPU time is over."""
-    seeds, cpu_s = 0, 0.0
+    seeds = 0
+    cpu_s = 0.0
     while cpu_s < limit_s:
         campaign = Campaign(first + seeds, 20, mutant=mutant, inside=inside)
         with processes(1) as (executor, at_a_time):

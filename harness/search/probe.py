@@ -165,7 +165,8 @@ def _of_clients(trial: Trial) -> list[Finding]:
 
 
 def _of_recovery(trial: Trial) -> list[Finding]:
-    found, facts = [], trial.facts
+    found = []
+    facts = trial.facts
     if not facts.get("recovered"):
         found.append(("no-recovery", "no command was acknowledged after the last fault was healed"))
     reads = facts.get("final_reads", {"wanted": 0, "answered": 0})

@@ -91,7 +91,9 @@ def _checked(said: Mapping[str, Any], where: str, *, simulated: bool = True) -> 
         said = {**said, "tuning": {}, "trace_hash": ""}
     elif plan.get("system", ORCHESTRATOR) != ORCHESTRATOR:
         raise RecordError(f"{where}: the simulator runs only the orchestrator, not {plan['system']!r}")
-    tuning, trace_hash, kinds = said.get("tuning"), said.get("trace_hash"), said.get("kinds")
+    tuning = said.get("tuning")
+    trace_hash = said.get("trace_hash")
+    kinds = said.get("kinds")
     if not isinstance(tuning, dict) or not isinstance(trace_hash, str) or not isinstance(kinds, list):
         raise RecordError(f"{where}: no tuning or trace_hash; the run was probably interrupted")
     try:

@@ -25,7 +25,8 @@ SHORTEST_S = 0.05
 # The most runs that one shrinking may take.
 TRIES = 400
 # Seconds of load before the first fault of a schedule that was moved forward, and after its last.
-LEAD_S, CALM_S = 3.0, 3.0
+LEAD_S = 3.0
+CALM_S = 3.0
 
 Fault = tuple[Step, Step]
 
@@ -54,7 +55,8 @@ class Shrunk:
 
     def told(self, unit: str) -> str:
         """Describe the run that is left after shrinking. unit: the unit of `took_s`"""
-        kind, took = self.saved.kinds[0], f"{self.tries} runs, {self.took_s:.1f} {unit}"
+        kind = self.saved.kinds[0]
+        took = f"{self.tries} runs, {self.took_s:.1f} {unit}"
         steps = [f"  {s.at_s:7.3f} s  {s.action:<6}  {s.label}" for s in self.saved.schedule]
         lines = [f"{kind} needs {self.after} of {self.before} faults ({took})", *steps]
         if self.lost_all_faults:
@@ -111,7 +113,9 @@ def shrink(
 
 class _Shrinking:
     def __init__(self, was: Saved, limit_s: float, repeat: Repeat, clock: Callable[[], float]) -> None:
-        self._limit_s, self._repeat, self._clock = limit_s, repeat, clock
+        self._limit_s = limit_s
+        self._repeat = repeat
+        self._clock = clock
         self._began_s = clock()
         self._tries = 0
         self._was = was
@@ -125,7 +129,8 @@ class _Shrinking:
         # The repeat may also show another violation than the original run, and that must not take its place.
         self._kind = next((kind for kind in first.kinds if kind in was.kinds), first.kinds[0])
         self._best = replace(was, kinds=(self._kind,))
-        self._trace_hash, self._blamed = first.trace_hash, first.blamed
+        self._trace_hash = first.trace_hash
+        self._blamed = first.blamed
 
     def run(self) -> Shrunk:
         before = len(pairs(self._was.schedule))
@@ -160,7 +165,8 @@ class _Shrinking:
         while len(faults) >= 2:
             for kept in without_a_piece(faults, pieces):
                 if self._try(_schedule([*rest, *kept])):
-                    faults, pieces = kept, max(pieces - 1, 2)
+                    faults = kept
+                    pieces = max(pieces - 1, 2)
                     break
             else:
                 if pieces >= len(faults):
@@ -211,7 +217,8 @@ class _Shrinking:
         now = self._probe(smaller, self._kind)
         if self._kind not in now.kinds:
             return False
-        self._best, self._trace_hash = smaller, now.trace_hash
+        self._best = smaller
+        self._trace_hash = now.trace_hash
         return True
 
     def _probe(self, one: Saved, kind: str | None) -> Shown:

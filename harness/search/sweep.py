@@ -153,13 +153,15 @@ class _Sweep:
     """A search (loop.py) whose tasks are ranges of seeds."""
 
     def __init__(self, campaign: Campaign, show: Callable[[Tally], None]) -> None:
-        self._campaign, self._show = campaign, show
+        self._campaign = campaign
+        self._show = show
         self._chunks = _chunks(campaign)
         self._began_s = time.monotonic()
         self.tally = Tally()
 
     def next_task(self) -> range | None:
-        campaign, tally = self._campaign, self.tally
+        campaign = self._campaign
+        tally = self.tally
         out_of_time = campaign.limit_s is not None and tally.wall_s > campaign.limit_s
         return None if out_of_time or (tally.found and not campaign.count_all) else next(self._chunks, None)
 
@@ -203,7 +205,9 @@ def probe_all(campaign: Campaign, seeds: Sequence[int], until_s: float | None = 
 
 def _chunks(campaign: Campaign) -> Iterator[range]:
     """Yield the seeds in groups, small ones first, so that a bug that shows at once is reported at once."""
-    at, end, size = campaign.first, campaign.first + campaign.seeds, 1
+    at = campaign.first
+    end = campaign.first + campaign.seeds
+    size = 1
     while at < end:
         yield range(at, min(at + size, end))
         at += size

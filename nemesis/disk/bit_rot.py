@@ -61,7 +61,8 @@ class BitRot(BaseNemesis):
         force.injected[step.number] = conclude([node], {}, ["the fault was not complete"], "")
         force.silence([node], "down")
         facts = await cluster.rot(node, step.options["pick"])
-        complaints, proof = not_gone(facts, [node]), ""
+        complaints = not_gone(facts, [node])
+        proof = ""
         match facts[node]:
             case {"file": file, "offset": offset, "bit": bit}:
                 proof = f"flipped bit {bit} of byte {offset:,} in {file} of {node}"

@@ -41,7 +41,8 @@ FIRST_S = 0.8
 # Clients notice lost data only if most nodes lose it.
 TOGETHER = 0.8
 # Nodes start again at once after a crash. A stall, or the time after an error, lasts for a failover, up to a limit.
-DOWN_S, LONGEST_S = 0.05, 5.0
+DOWN_S = 0.05
+LONGEST_S = 5.0
 _OPEN = {"phase": LOAD, "point": "", "nodes": "", "harm": "", "torn": False}
 _DOES = Does({"processes", "unsynced", "disks"}, restarts=True, at_points=True)
 _ABOUT = {
@@ -120,7 +121,8 @@ class CrashPoint(BaseNemesis):
         return await crash.inject()
 
     def resolved(self, cluster: CanCrashAtPoints, step: Step, evidence: Evidence) -> tuple[Step, float]:
-        facts, asked = evidence.facts, step.options
+        facts = evidence.facts
+        asked = step.options
         happened = {
             "point": facts.get("point", asked["point"] or NOWHERE),
             "nodes": " ".join(facts.get("at", evidence.nodes)) or asked["nodes"],

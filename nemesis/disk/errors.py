@@ -16,7 +16,8 @@ from crosswind.nemesis.targets import choose_nodes
 
 # fail: one sync of the log fails, which must end the node. errors: everything that changes the disk fails
 WEIGHTS = {"slow": 3, "fail": 3, "flip": 2, "errors": 2, "full": 2}
-_LOG, _FILES = frozenset({"disk-log"}), frozenset({"disk-files"})
+_LOG = frozenset({"disk-log"})
+_FILES = frozenset({"disk-files"})
 LENGTHS: tuple[Length, ...] = ((2, 0.5, 1.0), (3, 1.0, 2.0), (1, 2.0, 3.0))
 SHORTEST_S = 0.5
 GAP_S = (0.8, 1.6)
@@ -58,7 +59,8 @@ class Disk(BaseNemesis):
 
     def plan(self, rng: Random, setting: Setting, first: int) -> list[Step]:
         windows = bursts(rng, setting.time_limit_s, LENGTHS, GAP_S, SHORTEST_S)
-        needs, can = self.target_needs, set(setting.can)
+        needs = self.target_needs
+        can = set(setting.can)
         weights = {of: weight for of, weight in WEIGHTS.items() if needs.get(of, frozenset()) <= can}
         targets = choose(rng, weights, len(windows))
         return steps(self.name, first, windows, targets, lambda: _options(rng))

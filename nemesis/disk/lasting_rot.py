@@ -72,7 +72,8 @@ def candidates(cluster: KnowsDamage, aim: str) -> list[str]:
 
 
 async def inject(cluster: CanDamage, step: Step) -> Evidence:
-    force, pick = in_force(cluster), step.options["pick"]
+    force = in_force(cluster)
+    pick = step.options["pick"]
     how, _, leads = step.target.partition("-")
     leader = await find_leader(cluster)
     among = candidates(cluster, step.aim)
@@ -114,7 +115,8 @@ async def heal(cluster: CanDamage, step: Step, fault: Damage) -> Evidence:
 
     The fault is proven if the damaged node has read the damaged data, or has refused to start.
     """
-    force, node = in_force(cluster), fault.node
+    force = in_force(cluster)
+    node = fault.node
     elected = await cluster.elected(0, SERVE_S) if "elections" in cluster.capabilities else None
     led = elected is not None and elected[0] == node
     await asyncio.sleep(SERVE_S)

@@ -47,14 +47,17 @@ class BareMajority(BaseNemesis):
     min_nodes = 3
     min_time_s = 12.0
     weights = WEIGHTS
-    lengths, gap_s, shortest_s = LENGTHS, GAP_S, LENGTHS[0][1]
+    lengths = LENGTHS
+    gap_s = GAP_S
+    shortest_s = LENGTHS[0][1]
 
     async def inject(self, cluster: CanRestart, step: Step) -> Evidence:
         """Inject the fault, and return when a bare majority runs again."""
         chosen = await choose_nodes(cluster, "leader", step.options["pick"])
         if not chosen.nodes:
             return no_target(step.target, chosen.note)
-        force, everyone = in_force(cluster), tuple(cluster.nodes)
+        force = in_force(cluster)
+        everyone = tuple(cluster.nodes)
         (old,) = chosen.nodes
         links = links_of(old, everyone)
         before = await cluster.elected(0, 0.0)

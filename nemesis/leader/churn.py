@@ -88,7 +88,8 @@ def _options(rng: Random) -> dict[str, int]:
 
 async def _follow(cluster: CanChurn, step: Step, churn: _Churn, begun: asyncio.Event) -> None:
     """Isolate each newly elected leader, for the duration given in the step's options."""
-    after_s, for_s = step.options["after_ms"] / 1e3, step.options["for_ms"] / 1e3
+    after_s = step.options["after_ms"] / 1e3
+    for_s = step.options["for_ms"] / 1e3
     last = 0
     while True:
         won = await cluster.elected(last, WIN_WITHIN_S)

@@ -66,7 +66,9 @@ class Deposed(BaseNemesis):
     min_nodes = 3
     min_time_s = 4.0
     weights = WEIGHTS
-    lengths, gap_s, shortest_s = LENGTHS, GAP_S, SHORTEST_S
+    lengths = LENGTHS
+    gap_s = GAP_S
+    shortest_s = SHORTEST_S
     options = {
         "pick": PICK,
         "while_ms": Range(0, 10_000),

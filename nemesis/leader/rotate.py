@@ -74,10 +74,13 @@ class Rotate(BaseNemesis):
             return rotation.evidence
         Random(step.options["pick"]).shuffle(others)
         ring = rotation.ring = rotation.up = [*others, *chosen.nodes]
-        served, complaints, half = [], [], len(ring) // 2
+        served = []
+        complaints = []
+        half = len(ring) // 2
         for turn in range(MAJORITIES):
             majority = sorted(ring[(turn * half + at) % len(ring)] for at in range(half + 1))
-            victims, rotation.up = [node for node in rotation.up if turn or node not in majority], ()
+            victims = [node for node in rotation.up if turn or node not in majority]
+            rotation.up = ()
             force.silence(victims, "down")
             complaints += not_gone(await cluster.kill(victims, lose_unsynced=False), victims)
             if turn:

@@ -65,7 +65,9 @@ class SlowAck(BaseNemesis):
     needs = frozenset({"hold", "cut", "elections"})
     min_nodes = 3
     weights = WEIGHTS
-    lengths, gap_s, shortest_s = LENGTHS, GAP_S, SHORTEST_S
+    lengths = LENGTHS
+    gap_s = GAP_S
+    shortest_s = SHORTEST_S
     options = {
         "pick": PICK,
         "before_ms": Range(0, 10_000),

@@ -15,7 +15,8 @@ WEIGHTS = {"callers": 3, "all": 1}
 
 def calls(cluster: Cluster, step: Step) -> tuple[Link, ...]:
     """Return the links (caller, server) that a step hits."""
-    aimed, roles = aimed_at(cluster, step.aim), cluster.roles
+    aimed = aimed_at(cluster, step.aim)
+    roles = cluster.roles
     return step.links or (
         *((CLIENT, node) for node in aimed if step.target != "peers"),
         *(

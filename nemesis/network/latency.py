@@ -85,8 +85,10 @@ class Latency(BaseNemesis):
             return no_target(step.target, note)
         force = in_force(cluster)
         force.injected[step.number] = _Delay(links, conclude(nodes, {}, ["the delay failed"], ""))
-        extra_ms, jitter_ms = step.options["extra_ms"], step.options["jitter_ms"]
-        silenced, cut = force.watch(), force.watch_cuts()
+        extra_ms = step.options["extra_ms"]
+        jitter_ms = step.options["jitter_ms"]
+        silenced = force.watch()
+        cut = force.watch_cuts()
         facts = await cluster.delay(links, extra_ms, jitter_ms)
         unmeasurable = _unmeasurable(links, cut(), silenced())
         complaints = not_delayed(facts, links, extra_ms, unmeasurable)
@@ -115,7 +117,8 @@ async def _select(cluster: CanDelay, step: Step) -> tuple[tuple[str, ...], tuple
     """Choose what a step delays. Return the nodes, the links in both directions, and a note for the evidence."""
     if step.links:
         return ends_of(step.links), step.links, ""
-    everyone, pick = tuple(cluster.nodes), step.options["pick"]
+    everyone = tuple(cluster.nodes)
+    pick = step.options["pick"]
     aimed = aimed_at(cluster, step.aim)
     if step.target == "all":
         return aimed, links_touching(aimed, everyone), ""

@@ -126,7 +126,8 @@ async def _select(cluster: CanShape, step: Step) -> _Harm:
     """
     if step.links:
         return _Harm(ends_of(step.links), step.links, "")
-    everyone, pick = tuple(cluster.nodes), step.options["pick"]
+    everyone = tuple(cluster.nodes)
+    pick = step.options["pick"]
     if step.target == "all":
         aimed = aimed_at(cluster, step.aim)
         return _Harm(aimed, links_touching(aimed, everyone), "")

@@ -163,7 +163,8 @@ async def _select(cluster: CanCut, step: Step) -> _Cut:
     kind: CutKind = "refused" if step.target.endswith("refused") else "packets"
     if step.links:
         return _Cut(ends_of(step.links), step.links, kind)
-    everyone, pick = tuple(cluster.nodes), step.options["pick"]
+    everyone = tuple(cluster.nodes)
+    pick = step.options["pick"]
     aimed = aimed_at(cluster, step.aim)
     if step.target == "all-isolated":
         return _Cut(aimed, links_touching(aimed, everyone), "packets")
@@ -173,7 +174,8 @@ async def _select(cluster: CanCut, step: Step) -> _Cut:
         return _Cut(pair, links_among(pair), "packets")
     which = {"isolate-leader": "leader", "isolate-random": "one"}.get(step.target, step.options["of"])
     chosen = await choose_nodes(cluster, which, pick, aim=step.aim)
-    nodes, peers = chosen.nodes, everyone
+    nodes = chosen.nodes
+    peers = everyone
     if step.target in SPLITS and nodes:
         order = _shuffled(aimed if len(aimed) >= LEAST_NODES else everyone, nodes[0], pick)
         hit = order[: len(order) // 2] if step.target == "halves" else order
@@ -181,7 +183,8 @@ async def _select(cluster: CanCut, step: Step) -> _Cut:
     if "clients" in step.target:
         layout = getattr(cluster, "layout", None)  # of a user's system, whose clients may use only some nodes
         served = [node for node in aimed if layout is None or node in layout.served]
-        nodes, peers = nodes if set(nodes) <= set(served) else drawn(served, pick, 1) or nodes, (CLIENT,)
+        nodes = nodes if set(nodes) <= set(served) else drawn(served, pick, 1) or nodes
+        peers = (CLIENT,)
     links = tuple(link for node in nodes for link in links_of(node, peers))
     if step.target.startswith("one-way-"):
         end = 0 if step.options["cannot"] == "speak" else 1
@@ -207,7 +210,8 @@ async def _evidence(cluster: CanCut, step: Step, cut: _Cut, facts: Facts) -> Evi
 
     If the cut stops only messages, the opposite direction must also still carry messages.
     """
-    silenced, down = cut.silenced(), cut.down()
+    silenced = cut.silenced()
+    down = cut.down()
     quiet = [link for link in cut.links if link in cut.may_be_quiet or link[0] in silenced or link[1] in down]
     if getattr(cluster, "may_be_quiet", False):  # not every system's nodes all talk to each other
         quiet = list(cut.links)

@@ -64,7 +64,9 @@ class Maintenance(BaseNemesis):
         restarting: Collection[str] = (),
         roles: Mapping[str, Collection[str]] | None = None,
     ) -> None:
-        self._actions, self._restarting, self._roles = actions, restarting, roles or {}
+        self._actions = actions
+        self._restarting = restarting
+        self._roles = roles or {}
 
     def plan(self, rng: Random, setting: Setting, first: int) -> list[Step]:
         windows = bursts(rng, setting.time_limit_s, LENGTHS, GAP_S)
@@ -73,7 +75,8 @@ class Maintenance(BaseNemesis):
         )
         if self._restarting:
             turns = dict(self._spaced(windows, names))
-            windows, names = [*turns], iter(turns.values())
+            windows = [*turns]
+            names = iter(turns.values())
         return steps(
             self.name,
             first,

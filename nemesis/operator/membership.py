@@ -71,10 +71,12 @@ class Membership(BaseNemesis):
     min_nodes = 3  # two members go on without the third
     checkers = ("members",)
     weights = WEIGHTS
-    lengths, gap_s = LENGTHS, GAP_S
+    lengths = LENGTHS
+    gap_s = GAP_S
 
     async def inject(self, cluster: _CanSplit, step: Step) -> Evidence:
-        force, chosen = in_force(cluster), Chosen((), UNWELL)
+        force = in_force(cluster)
+        chosen = Chosen((), UNWELL)
         if await _wait(lambda: can_spare(cluster, step.aim) and bool(_majority(cluster))):
             chosen = await choose_nodes(cluster, step.target, step.options["pick"], aim=step.aim)
         if not chosen.nodes:
@@ -91,7 +93,8 @@ class Membership(BaseNemesis):
     async def undo(self, cluster: _CanSplit, step: Step, begun: Evidence | _Apart) -> Evidence:
         force = in_force(cluster)
         if isinstance(begun, _Apart):
-            leaving, begun = begun.leaving, await _reunite(cluster, begun)
+            leaving = begun.leaving
+            begun = await _reunite(cluster, begun)
         else:
             leaving = [*begun.nodes]
         facts: Facts = {}
@@ -125,7 +128,9 @@ class MembershipInPartition(Membership):
     weights = {"minority": 1, "majority": 1}
 
     async def inject(self, cluster: _CanSplit, step: Step) -> Evidence:
-        force, pick, chosen = in_force(cluster), step.options["pick"], Chosen((), UNWELL)
+        force = in_force(cluster)
+        pick = step.options["pick"]
+        chosen = Chosen((), UNWELL)
         if await _wait(lambda: not (force.silenced or force.cut)):
             chosen = await choose_nodes(cluster, "leader", pick)
         if not chosen.nodes:
@@ -170,7 +175,8 @@ async def _remove_apart(cluster: _CanSplit, fault: _Apart, node: str, majority: 
 
 async def _reunite(cluster: _CanSplit, fault: _Apart) -> Evidence:
     """End this fault's partition and prove that it took effect. Then wait for other faults' partitions to end."""
-    force, evidence = in_force(cluster), fault.evidence
+    force = in_force(cluster)
+    evidence = fault.evidence
     if links := fault.cut:
         facts = await cluster.mend(links)
         force.mend(links)
@@ -193,7 +199,8 @@ def can_spare(cluster: Cluster, aim: str) -> bool:
 
 def _majority(cluster: Cluster) -> tuple[str, ...]:
     """Return the largest group of nodes that all reach each other, or no nodes if it is not a majority."""
-    cut, nodes = {*in_force(cluster).cut}, cluster.nodes
+    cut = {*in_force(cluster).cut}
+    nodes = cluster.nodes
     sides = (side for size in range(len(nodes), len(nodes) // 2, -1) for side in combinations(nodes, size))
     return next((side for side in sides if cut.isdisjoint(links_among(side))), ())
 

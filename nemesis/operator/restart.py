@@ -34,7 +34,8 @@ class Restart:
 
     def __init__(self, cluster: CanCall, step: int = -1) -> None:
         self._step = step
-        self._cluster, self._loop = cluster, asyncio.get_running_loop()
+        self._cluster = cluster
+        self._loop = asyncio.get_running_loop()
         self.restarted: list[str] = []
         self._tasks: list[asyncio.Task[str]] = []
         self._limit: asyncio.Timeout | None = None
@@ -107,7 +108,8 @@ class Restart:
             self._limit.reschedule(self._loop.time() + self._limit_s)
 
     async def _restart(self, node: str, kill: bool, while_down: Callable[[], object] | None) -> str:
-        cluster, force = cast(CanKill, self._cluster), in_force(self._cluster)
+        cluster = cast(CanKill, self._cluster)
+        force = in_force(self._cluster)
         if not await free(cluster, [node]):
             raise TimeoutError(
                 f"{node} could not be restarted, because other faults affected it the whole time"

@@ -21,7 +21,8 @@ from crosswind.nemesis.nemesis import CanKill, Evidence, Facts, Setting, Step
 from crosswind.nemesis.process.outages import take_down
 from crosswind.nemesis.targets import Chosen, aimed_at, drawn, free
 
-NEXT, PREVIOUS = "next", "previous"
+NEXT = "next"
+PREVIOUS = "previous"
 WEIGHTS = {"one": 1, "leader": 1, "follower": 2}
 # How long a node is down besides its stop and its start, unless the run is too short for that.
 DOWN_S = (0.2, 0.6)
@@ -73,7 +74,9 @@ class Upgrade(BaseNemesis):
     options = {"pick": PICK, "to": (NEXT, PREVIOUS)}
 
     def __init__(self, versions: int = 2, can_downgrade: object = False, nodes: int | None = None) -> None:
-        self._versions, self._can_downgrade, self._nodes = versions, can_downgrade, nodes
+        self._versions = versions
+        self._can_downgrade = can_downgrade
+        self._nodes = nodes
 
     def plan(self, rng: Random, setting: Setting, first: int) -> list[Step]:
         """Spread the version changes evenly over the run, so that the last version also runs for a while."""
@@ -109,7 +112,8 @@ class Upgrade(BaseNemesis):
         leader = await cluster.leader() if step.target != "one" else None
         preferred = [node for node in nodes if (node == leader) == (step.target == "leader")]
         (node,) = drawn(preferred or nodes, step.options["pick"], 1)
-        chosen, before = Chosen(tuple(await free(cluster, [node]))), {}
+        chosen = Chosen(tuple(await free(cluster, [node])))
+        before = {}
         if node not in _due(cluster, step.aim, way):
             return conclude((), {}, [f"another upgrade has moved {node} meanwhile"], "")
 
@@ -118,7 +122,8 @@ class Upgrade(BaseNemesis):
             before.update(await cluster.program(node, wait=False))
             return await cluster.stop_nodes(nodes)
 
-        begun, old = await take_down(cluster, step, chosen, "stopped", stop), cluster.version(node)
+        begun = await take_down(cluster, step, chosen, "stopped", stop)
+        old = cluster.version(node)
         if not chosen.nodes:
             return begun
         new = cluster.versions[node][cluster.versions[node].index(old) + way]
@@ -143,7 +148,8 @@ class Upgrade(BaseNemesis):
             del force.injected[step.number]
         if before is None or not begun.took_effect:
             return begun
-        old, new = begun.facts["from"], begun.facts["to"]
+        old = begun.facts["from"]
+        new = begun.facts["to"]
         proof, refuted = _proof(old, new, before, after)
         complaints = not_replaced(begun.facts["stopped"], started, [node])
         if not proof:

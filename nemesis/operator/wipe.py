@@ -54,7 +54,8 @@ class Wipe(BaseNemesis):
     aimable = True
     min_nodes = 3  # the others still have the data
     weights = WEIGHTS
-    lengths, gap_s = LENGTHS, GAP_S
+    lengths = LENGTHS
+    gap_s = GAP_S
 
     def plan(self, rng: Random, setting: Setting, first: int) -> list[Step]:
         """Draw the steps, and aim the first fault at the first node.
@@ -94,13 +95,15 @@ class Wipe(BaseNemesis):
         If the node refuses to start and the system supports membership changes, add the node as a new member, as an
         operator would.
         """
-        (node,), force = begun.nodes, in_force(cluster)
+        (node,) = begun.nodes
+        force = in_force(cluster)
         if "wiped" not in begun.facts:
             await cluster.start_nodes([node])
             force.hear([node], "down")
             return begun
         started = await cluster.start_wiped(node)
-        facts, how = {"started": started}, "it runs again, without data"
+        facts = {"started": started}
+        how = "it runs again, without data"
         is_lost = not started["runs"] and "members" not in cluster.capabilities
         if not started["runs"]:
             how = f"it refused to start ({started['said']}), and "
@@ -137,7 +140,8 @@ async def _is_served_without(cluster: CanWipe, away: Collection[str]) -> bool:
 
     A scripted test has no load, so it waits only for the leader. The script must check that clients are served.
     """
-    succeeded, within_s = in_force(cluster).succeeded, PATIENCE * cluster.leader_deadline_s
+    succeeded = in_force(cluster).succeeded
+    within_s = PATIENCE * cluster.leader_deadline_s
 
     async def is_led() -> bool:
         return "elections" not in cluster.capabilities or await cluster.leader() not in (None, *away)

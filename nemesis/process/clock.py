@@ -21,7 +21,8 @@ from crosswind.nemesis.nemesis import CanJump, Evidence, Range, Setting, Step
 from crosswind.nemesis.targets import choose_nodes
 
 WEIGHTS = {"leader": 3, "follower": 1, "one": 1}
-JUMP, STROBE = "jump-", "strobe-"
+JUMP = "jump-"
+STROBE = "strobe-"
 JUMP_WEIGHTS = {"jump-leader": 12, "jump-one": 3, "strobe-leader": 4, "strobe-one": 2}
 LENGTHS: tuple[Length, ...] = ((2, 1.0, 2.0), (2, 2.0, 5.0))
 SHORTEST_S = 1.0
@@ -108,7 +109,8 @@ class Clock(BaseNemesis):
             complaints = [f"{node} saw only the {'true' if said['true_reads'] else 'wrong'} time"]
             return ended(begun, {"unskewed": facts}, complaints, "")
         share, jump_ms = _asked(step)
-        gained_ms, expected_ms = said["gained_ms"], jump_ms + said["true_ms"] * share
+        gained_ms = said["gained_ms"]
+        expected_ms = jump_ms + said["true_ms"] * share
         wrong = abs(gained_ms - expected_ms) > TOLERANCE * abs(expected_ms)
         complaints = [f"the clock gained {gained_ms:g} ms; expected {expected_ms:g} ms"] if wrong else []
         how = f"it gained {gained_ms:g} ms" if reads is None else f"{node} read it {reads:,} times"
@@ -130,7 +132,9 @@ def _seconds(jump_ms: float) -> str:
 def _options(rng: Random, jumps: bool) -> dict[str, Any]:
     """Draw the options of one clock fault. A jump is drawn only if `jumps` says that the cluster supports it."""
     share = round(rng.uniform(LEAST_SHARE, SHARE), 3) * rng.choice((1, -1))
-    pick, jump_ms, period_ms = draw_pick(rng), 0, 1
+    pick = draw_pick(rng)
+    jump_ms = 0
+    period_ms = 1
     if jumps:
         (length,) = rng.choices(list(JUMPS_MS), list(JUMPS_MS.values()))
         jump_ms = rng.randint(*length) * rng.choice((1, 1, -1))  # what ends too early does more harm

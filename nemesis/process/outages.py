@@ -113,7 +113,8 @@ async def hold_still(cluster: _Pauses, step: Step, chosen: Chosen) -> Evidence:
     force.silence(nodes, "paused")
     facts = await cluster.pause(nodes)
     force.begin_span(step.number, nodes, "paused")
-    complaints, proof = not_stopped(facts, nodes), f"paused: {', '.join(nodes)}"
+    complaints = not_stopped(facts, nodes)
+    proof = f"paused: {', '.join(nodes)}"
     evidence = conclude(nodes, {"paused": facts}, complaints, proof, chosen.note)
     force.injected[step.number] = evidence
     return evidence

@@ -19,7 +19,8 @@ WEIGHTS = {"leader": 2, "one": 1}
 LENGTHS: tuple[Length, ...] = ((1, 1.0, 2.0), (2, 2.0, 4.0))
 SHARES = (0.01, 0.02, 0.05, 0.1)
 # The proof: the node ran in at least so many slices, and for at most this share of the time.
-LEAST_SLICES, MOST_SHARE = 2, 0.5
+LEAST_SLICES = 2
+MOST_SHARE = 0.5
 
 
 class CanThrottle(Cluster, Protocol):
@@ -49,7 +50,8 @@ class SlowNode(BaseNemesis):
     does = Does({"cpu"})
     needs = frozenset({"throttle"})
     aimable = True
-    weights, lengths = WEIGHTS, LENGTHS
+    weights = WEIGHTS
+    lengths = LENGTHS
     options = {"pick": PICK, "share": Range(0.01, 0.3)}
 
     def draw_options(self, rng: Random) -> dict[str, Any]:

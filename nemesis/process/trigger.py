@@ -129,7 +129,8 @@ async def _stir(cluster: CanStir, step: Step, armed: _Armed) -> None:
 
 
 async def _calm(cluster: CanStir, armed: _Armed) -> None:
-    links, armed.links = armed.links, ()
+    links = armed.links
+    armed.links = ()
     if links:
         in_force(cluster).mend(links)
         await cluster.mend(links)

@@ -21,7 +21,8 @@ from crosswind.reports.exploration.result import (
 def extent(result: Exploration) -> str:
     """Return how far an incomplete search got, such as "212 of 769 trials; first round done"."""
     counts = [result.account.count(it) for it in (FAULTS, PAIRS, ORDERS)]
-    made, untried = sum(it.tried for it in counts), sum(it.missed for it in counts)
+    made = sum(it.tried for it in counts)
+    untried = sum(it.missed for it in counts)
     parts = [f"{made:,} of {count(made + untried, 'trial')}", _first_round(result)]
     if cases := result.account.count(CASES).missed:
         parts.append(f"the trials of {count(cases, 'more case')} are not counted")

@@ -12,9 +12,15 @@ from crosswind.reports import words
 from crosswind.reports.exploration.result import DISK, Message
 from crosswind.reports.page.svg import element
 
-_ROW, _TOP, _LEFT, _LANE, _HEAD = 28, 62, 150, 340, 150
+_ROW = 28
+_TOP = 62
+_LEFT = 150
+_LANE = 340
+_HEAD = 150
 # How many exchanges are drawn before the fault and after it, and how many of one name.
-_BEFORE, _AFTER, _REPEATS = 40, 12, 3
+_BEFORE = 40
+_AFTER = 12
+_REPEATS = 3
 _EFFECTS = {
     "lose-request": "request lost",
     "lose-reply": "reply lost",
@@ -94,7 +100,8 @@ def _idle(messages: Sequence[Message]) -> set[int]:
 
     After a fault, the first repeat of each request is not returned, since it shows that polling continues.
     """
-    idle, since_fault = set(), None
+    idle = set()
+    since_fault = None
     for it in messages:
         name = it.source, it.target, it.label
         if it.fault:
@@ -123,7 +130,9 @@ def _chosen(messages: Sequence[Message], hit: set[int]) -> set[int]:
 
 
 def _arrow(message: Message, lanes: dict[str, int], y: int, asked: bool) -> Markup:
-    start, end, text = lanes[message.source], lanes[message.target], message.label
+    start = lanes[message.source]
+    end = lanes[message.target]
+    text = message.label
     if message.side == "reply":
         start, end = end, start
         if asked and len(text) > 24:
@@ -132,7 +141,8 @@ def _arrow(message: Message, lanes: dict[str, int], y: int, asked: bool) -> Mark
         text = "right after this message"
     when = f"{message.time_s:.3f} s"
     if message.protocol == DISK:
-        when, text = str(message.exchange), text.removeprefix("before ")
+        when = str(message.exchange)
+        text = text.removeprefix("before ")
     sign = 1 if end > start else -1
     parts = [
         element("title", message.label),

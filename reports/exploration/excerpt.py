@@ -16,7 +16,8 @@ from crosswind.reports.exploration.statement import Statement
 from crosswind.reports.secrets import hide
 
 # How many statements are shown: usually, and if the fault or the race itself needs more.
-_FEW, _MOST = 6, 8
+_FEW = 6
+_MOST = 8
 _SQL = ("postgres", "mysql")
 _CHANGES = re.compile(r"(^|, )(INSERT|UPDATE|DELETE|MERGE|COPY|REPLACE|CALL)\b")
 _SENDS_JOB = re.compile(r"\b([LR]PUSH|XADD|H?PUB(LISH)?|ENQUEUE|PRODUCE)\b", re.IGNORECASE)
@@ -52,7 +53,9 @@ def statements_of(trial: Trial) -> list[Statement]:
     actors = {it.exchange: it.actor for it in trial.steps}
     faults = {it.exchange: it for it in trial.messages if it.fault}
     callers = {it.source for it in trial.messages}
-    found, calls, is_retry = list[Statement](), set[str](), False
+    found = list[Statement]()
+    calls = set[str]()
+    is_retry = False
     for it in {it.exchange: it for it in trial.messages if it.protocol != DISK}.values():
         is_call = it.source == CLIENT and it.target in callers
         name, _, outcome = it.label.partition(" -> ")
@@ -63,10 +66,8 @@ def statements_of(trial: Trial) -> list[Statement]:
         if not (hit := faults.get(it.exchange)) and (is_call or is_idle):
             continue
         if it.protocol in _SQL:
-            writes, outcome = (
-                bool(_CHANGES.search(name)),
-                it.server_error or outcome.replace("empty", "no row"),
-            )
+            writes = bool(_CHANGES.search(name))
+            outcome = it.server_error or outcome.replace("empty", "no row")
         else:
             writes = not (it.harmless or it.routine or name.startswith(("GET", "WATCH", "BRPOP", "BLPOP")))
         fault = f"{hit.fault}{', before it arrived' if hit.side == 'request' else ''}" if hit else ""
@@ -85,7 +86,8 @@ def excerpt_of(trial: Trial) -> list[Statement]:
     if trial.excerpt:
         return trial.excerpt
     statements = statements_of(trial)
-    ranks, seen = _ranks(trial, statements), Counter[object]()
+    ranks = _ranks(trial, statements)
+    seen = Counter[object]()
     for it in statements:  # a loop must not crowd out the rest
         seen[kind := (it.actor, it.text, ranks.get(it))] += 1
         if seen[kind] > 2:
@@ -191,8 +193,10 @@ def retried(trial: Trial) -> Statement | None:
 
 def cause_of(trial: Trial) -> tuple[str, Sequence[Statement]]:
     """Return the usual remedy, or "" if the trial shows no pattern; and the statements to change."""
-    excerpt, rule = excerpt_of(trial), trial.finding and trial.finding.rule
-    hits, writes = [it for it in excerpt if it.fault], [it for it in excerpt if it.writes]
+    excerpt = excerpt_of(trial)
+    rule = trial.finding and trial.finding.rule
+    hits = [it for it in excerpt if it.fault]
+    writes = [it for it in excerpt if it.writes]
     if (
         rule is Rule.ALIVE
         or trial.broke_next_run

@@ -10,7 +10,8 @@ from crosswind.reports.exploration.finding import Finding, Part, Row
 from crosswind.reports.exploration.result import Trial
 from crosswind.reports.words import shorten, without_middle
 
-_MOST_ROWS, _STATEMENT_WIDTH = 6, 100
+_MOST_ROWS = 6
+_STATEMENT_WIDTH = 100
 
 
 def by_cause(findings: Iterable[Finding], trial_of: Callable[[Finding], Trial]) -> list[list[Finding]]:

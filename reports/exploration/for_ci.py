@@ -36,7 +36,8 @@ def _listed(result: Judgement) -> Iterator[Listed]:
         for first, *others in groups:
             for it in (first, *others):
                 trial = result.first_trial(it)
-                excerpt, (remedy, blamed) = excerpt_of(trial), cause_of(trial)
+                excerpt = excerpt_of(trial)
+                (remedy, blamed) = cause_of(trial)
                 places = [*dict.fromkeys(each.place for each in (*blamed, *excerpt) if each.place)]
                 text = finding_lines([it, *others] if it is first else [it], result.first_trial)
                 yield Listed(

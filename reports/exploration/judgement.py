@@ -232,10 +232,12 @@ class Judgement(Exploration):
 
 def verdict(result: Judgement) -> tuple[str, str]:
     """Return the word and the headline of the verdict. PASS needs a complete search with nothing to review."""
-    validity, word = result.validity, OUTCOME[result.validity]
+    validity = result.validity
+    word = OUTCOME[result.validity]
     trials = count(len(result.trials), "trial") if result.complete else extent(result)
     known = sum(it.is_known for it in (*result.findings, *result.to_review))
-    new, review = sum(not it.is_known for it in result.findings), len(result.new_to_review)
+    new = sum(not it.is_known for it in result.findings)
+    review = len(result.new_to_review)
     noun = "new finding" if known else "finding"
     found = count(new, noun) if new else f"no {noun}"
     if review:

@@ -12,10 +12,14 @@ RACE = "race"
 WITH = "; with "
 # A turn is an actor's name, and may end in one of these marks. The reply to the step is slow, and so a later step of
 # its own; the actor goes on for as long as it polls; the step is released at once with the next.
-SLOW, TO_ITS_END, AT_ONCE = "~", "*", "&"
+SLOW = "~"
+TO_ITS_END = "*"
+AT_ONCE = "&"
 # The function only starts, and its first request is a later step; what the step makes a server push is slow; the job
 # that the step adds stays in its queue. The last two end with a step of an actor such as "to-worker".
-STARTS, SLOW_PUSH, QUEUED = "^", ">", "<"
+STARTS = "^"
+SLOW_PUSH = ">"
+QUEUED = "<"
 MARKS = SLOW, TO_ITS_END, AT_ONCE, STARTS, SLOW_PUSH, QUEUED
 TO = "to-"
 # How often an order with AT_ONCE is run to repeat a failure, since the server decides whether the steps overlap.

@@ -42,7 +42,8 @@ def _failure(trial: Trial) -> str:
 
 
 def _survival(result: Exploration) -> str:
-    orders, faults = result.account.count(ORDERS), result.account.count(FAULTS)
+    orders = result.account.count(ORDERS)
+    faults = result.account.count(FAULTS)
     if result.is_replay and (result.overlapped or faults.tried):
         return "the scenario survived one order, and no other was tried"
     if result.stopped and not result.overlapped:
@@ -88,7 +89,8 @@ def remarks(trial: Trial) -> list[str]:
 
 def step_lines(trial: Trial) -> list[str]:
     """Format a trial's steps, one per line. Only steps near a switch between actors or near the end are shown."""
-    steps, lines = trial.steps, list[str]()
+    steps = trial.steps
+    lines = list[str]()
     turns = [at for at, it in enumerate(steps) if not at or it.actor != steps[at - 1].actor]
     width, links = (
         max(map(len, column)) for column in zip(*((it.actor, it.link) for it in steps), strict=True)

@@ -17,16 +17,24 @@ from crosswind.reports.exploration.statement import Statement
 
 TRIAL_VARIABLE = "CROSSWIND_TRIAL"
 # The target of a disk call, and the label of the point that follows the last call.
-DISK, THE_END = "disk", "after the scenario"
-DISTINCT, FIRST_RUN, LATER_RUN = " without repeats", " in the first run", " in a later run"
+DISK = "disk"
+THE_END = "after the scenario"
+DISTINCT = " without repeats"
+FIRST_RUN = " in the first run"
+LATER_RUN = " in a later run"
 CHANGED = " at a new answer"
 _COUNTING: dict[str | None, bool | Literal["changed"]] = {None: False, DISTINCT: True, CHANGED: "changed"}
 # The units of an exploration's account. A blind spot is traffic whose faults cannot even be listed.
-FAULTS, STATES, BLIND_SPOTS = "faults", "crash states", "blind spots"
+FAULTS = "faults"
+STATES = "crash states"
+BLIND_SPOTS = "blind spots"
 SAME_POLL = "each repeats a poll that changed nothing, or a call of a loop that varies in length"
-PAIRS, ORDERS, CASES = "pairs of faults", "orders", "cases"
+PAIRS = "pairs of faults"
+ORDERS = "orders"
+CASES = "cases"
 # Faults that hit a timer after the scenario's checks; and what even a complete exploration takes for granted.
-AT_TIMERS, ASSUMPTIONS = "faults at timers", "assumptions"
+AT_TIMERS = "faults at timers"
+ASSUMPTIONS = "assumptions"
 # The trials of the last round.
 ASSUMED = "assumed repeats"
 WITHOUT_EFFECT = "it was run, but its exchange or order did not come again, or its caller only waited"

@@ -37,13 +37,12 @@ def headline(result: Exploration) -> str:
 
 
 def _of_faults(result: Exploration) -> str:
-    faults, states = result.account.count(FAULTS), result.account.count(STATES)
+    faults = result.account.count(FAULTS)
+    states = result.account.count(STATES)
     pairs = result.account.count(PAIRS)
     if result.failures:
-        missed, in_pairs = (
-            faults.missed + pairs.missed,
-            sum(bool(it.point and it.point.then) for it in result.failures),
-        )
+        missed = faults.missed + pairs.missed
+        in_pairs = sum(bool(it.point and it.point.then) for it in result.failures)
         untried = f"; {missed:,} more could not be checked or were left out" * bool(missed)
         if any(TRIAL_VARIABLE in it.reason for it in result.account):
             untried = f"; no other was tried, since {TRIAL_VARIABLE} is set"

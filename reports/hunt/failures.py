@@ -48,9 +48,11 @@ def failures_in(run: Run, measured: Measured, findings: Sequence[Finding]) -> li
 
 def failure_in(run: Run, measured: Measured, finding: Finding) -> Failure:
     """Convert a run's finding to a `Failure`. Its name includes the faults that began before the finding appeared."""
-    anomaly, shared = finding.anomaly, workloads_in(run.meta["plan"]["workload"])
+    anomaly = finding.anomaly
+    shared = workloads_in(run.meta["plan"]["workload"])
     own = next((it for it in (finding.workload, run.history.facts.get("rehearsing")) if it in shared), "")
-    workload, measured = own or run.meta["plan"]["workload"], measured.of(finding.workload)
+    workload = own or run.meta["plan"]["workload"]
+    measured = measured.of(finding.workload)
     ended = [call.completion.time_ns for call in calls_named(measured, anomaly) if call.completion]
     shown_ns = math.inf if finding.time_ns is None else max([finding.time_ns, *ended])
     if finding.loss is not None:

@@ -12,7 +12,8 @@ from crosswind.reports.words import OUTCOME
 def for_ci(summary: Summary) -> SearchResult:
     findings = []
     for group in summary.findings:
-        run, name = group.cases[0].shown, str(group.name)
+        run = group.cases[0].shown
+        name = str(group.name)
         message = failure_of(run).headline
         text = [message, f"with:  {run.attempt.mix}", f"seen:  {frequency(group)}", f"again: {run.command}"]
         for label, related in related_runs(group):

@@ -177,7 +177,8 @@ def _explains(shrunk: Case, other: Case) -> bool:
     Crash points are not compared, since the crash point of `other` may be a coincidence. Both cases must have the same
     symptom. For each fault of `shrunk`, `other` must have a fault that includes the same effects.
     """
-    name, mixed = shrunk.failure.name, other.failure.name
+    name = shrunk.failure.name
+    mixed = other.failure.name
     if not other.is_mixed or other.smallest is not other.first or name.symptom != mixed.symptom:
         return False
     is_shrunk = shrunk.smallest is not shrunk.first or not shrunk.is_mixed
@@ -185,7 +186,8 @@ def _explains(shrunk: Case, other: Case) -> bool:
 
 
 def _size(outcome: Outcome) -> tuple[int, bool, int]:
-    failure, mix = failure_of(outcome), outcome.attempt.mix
+    failure = failure_of(outcome)
+    mix = outcome.attempt.mix
     return (
         failure.faults,
         bool(failure.name.place),

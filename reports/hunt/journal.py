@@ -23,8 +23,11 @@ Ending = Literal["yes", "no", "unknown", "vacuous", "excluded", "dropped", "cut"
 Purpose = Literal["search", "repeat", "shrink"]
 
 # {a shape of a run: the field of Mix that gives it}
-MANY_KEYS, HOT_KEY, LARGE_VALUES = "many keys", "hot key", "large values"
-QUIET_TIME, LONG_FAULTS = "quiet time", "long faults"
+MANY_KEYS = "many keys"
+HOT_KEY = "hot key"
+LARGE_VALUES = "large values"
+QUIET_TIME = "quiet time"
+LONG_FAULTS = "long faults"
 BACKGROUND = "background maintenance"
 SHAPE_FIELDS = {
     MANY_KEYS: "keys",
@@ -113,7 +116,8 @@ class Mix(Struct, frozen=True):
 
     def without(self, *shapes: str) -> Mix:
         """Return a copy of this mix in which the given variations, such as a hot key, are reset to their defaults."""
-        plain, fields = Mix("", (), 0), [SHAPE_FIELDS[it] for it in shapes if it in self.shapes]
+        plain = Mix("", (), 0)
+        fields = [SHAPE_FIELDS[it] for it in shapes if it in self.shapes]
         return structs.replace(self, **{field: getattr(plain, field) for field in fields})
 
 
@@ -311,7 +315,8 @@ class Journal:
         self._file.truncate(self._file.read().rfind(b"\n") + 1)  # a kill may have torn the last line
 
     def append(self, entry: Options | Outcome) -> None:
-        rest, size = msgspec.json.encode(entry) + b"\n", self._file.seek(0, os.SEEK_END)
+        rest = msgspec.json.encode(entry) + b"\n"
+        size = self._file.seek(0, os.SEEK_END)
         try:
             while rest:
                 rest = rest[self._file.write(rest) :]

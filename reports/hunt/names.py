@@ -93,7 +93,8 @@ def includes(one: str, other: str) -> bool:
     """Return whether fault `one` has all the effects of `other`. For example, `power-off` includes `kill`."""
     if one == other or one not in NEMESES or other not in NEMESES or other == NO_FAULT:
         return one == other
-    harms, others = does_of(one).harms, does_of(other).harms
+    harms = does_of(one).harms
+    others = does_of(other).harms
     # Each fault of single connections leaves callers without their answers.
     return harms == others == {"connections"} or (
         others <= harms and NEMESES[other].needs <= NEMESES[one].needs

@@ -44,8 +44,10 @@ ENDINGS = {
 }
 WIDTH = 100
 # A hunt has ended early, or late, at these multiples of its time limit.
-EARLY, LATE = 0.75, 1.15
-DOUBTS_TOLD, RUNS_LISTED = 3, 300
+EARLY = 0.75
+LATE = 1.15
+DOUBTS_TOLD = 3
+RUNS_LISTED = 300
 # {a unit of the account: its label}, for the units whose cases are listed by name
 LISTED = {WORKLOADS: "workloads", FAULTS: "faults", NODES: "nodes", SHAPES: "shapes"}
 
@@ -81,7 +83,8 @@ class Summary:
 
         A hunt passes only if it tried at least one fault, unless the user asked for no faults.
         """
-        account, runs = self.account, count(len(self.outcomes), "run")
+        account = self.account
+        runs = count(len(self.outcomes), "run")
         extent = f"{account.count(FAULTS)} and {account.count(WORKLOADS)}"
         validity = account.validity(WORKLOADS if self.options.nemeses == (NO_FAULT,) else FAULTS)
         if self.findings:
@@ -284,7 +287,8 @@ def frequency(finding: Group) -> str:
     """Say how often a finding occurred and was reproduced, how far it was shrunk, and which cases may be other bugs."""
     case = finding.cases[0]
     repeats = [came for it in finding.cases for came in it.repeats]
-    before, after = failure_of(case.first).faults, case.failure.faults
+    before = failure_of(case.first).faults
+    after = case.failure.faults
     merged = {
         str(it.failure.name)
         for it in finding.cases
@@ -316,7 +320,8 @@ def order(finding: Group) -> str:
     seconds = [it for it in injects.values() if "follows" in it and it["follows"]["step"] in injects]
     if not seconds:
         return ""
-    second, follows = seconds[-1], seconds[-1]["follows"]
+    second = seconds[-1]
+    follows = seconds[-1]["follows"]
     first = injects[follows["step"]]["nemesis"]
     when = f"while {first} lasted" if follows["when"] == DURING else f"in the recovery from {first}"
     where = {SAME: ", on the same node", OTHERS: ", on another node"}.get(follows["on"], "")
@@ -361,7 +366,8 @@ def line(outcome: Outcome) -> str:
 def text(summary: Summary) -> str:
     """Return the page for the terminal."""
     validity, reason = summary.conclusion
-    options, directory = summary.options, os.path.relpath(summary.directory)
+    options = summary.options
+    directory = os.path.relpath(summary.directory)
     lines = [
         f"{words.OUTCOME[validity]}  {reason} ({options.system}, {clock(summary.spent_s)}, seed {options.seed})"
     ]

@@ -8,10 +8,17 @@ from typing import Any
 from crosswind.nemesis.disk.crash_points.tally import merged
 from crosswind.reports.hunt.journal import Outcome
 
-WORKLOADS, FAULTS, NODES = "workloads", "kinds of fault", "node counts"
-SHAPES, DELETES = "shapes", "kinds of delete"
-PAIRS, KINDS_OF_RUN = "ordered pairs", "kinds of run"
-COMBINATIONS, POINTS, FAILOVERS, RUNS = "combinations", "crash points", "failovers", "runs"
+WORKLOADS = "workloads"
+FAULTS = "kinds of fault"
+NODES = "node counts"
+SHAPES = "shapes"
+DELETES = "kinds of delete"
+PAIRS = "ordered pairs"
+KINDS_OF_RUN = "kinds of run"
+COMBINATIONS = "combinations"
+POINTS = "crash points"
+FAILOVERS = "failovers"
+RUNS = "runs"
 
 
 def cases_drawn(outcome: Outcome) -> dict[str, Sequence[str]]:
@@ -22,7 +29,8 @@ def cases_drawn(outcome: Outcome) -> dict[str, Sequence[str]]:
 
 def cases_tried(outcome: Outcome) -> dict[str, Sequence[str]]:
     """Return the cases that a run actually tried, grouped by coverage unit, such as workloads or faults."""
-    drawn, judged = cases_drawn(outcome), outcome.is_judged
+    drawn = cases_drawn(outcome)
+    judged = outcome.is_judged
     workloads = {"start": (), "rehearsal": outcome.culprits or drawn[WORKLOADS], "load": drawn[WORKLOADS]}
     return {
         WORKLOADS: workloads[outcome.reached] if judged else (),

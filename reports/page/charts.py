@@ -30,7 +30,8 @@ TOP = 40
 LATENCY_HEIGHT = 250
 THROUGHPUT_HEIGHT = 140
 # The size of a dot in the latency chart, in the units of its stretched picture: about 3 pixels.
-DOT_X, DOT_Y = 25, 3
+DOT_X = 25
+DOT_Y = 3
 # A dot of so many successful operations is not covered by fewer refused ones.
 CROWDED = 5
 # With more faults, a name would stand above several bands.
@@ -50,7 +51,8 @@ class _Frame:
 
     def draw(self, height: float, inside: Sequence[Markup], labels: Sequence[Markup], label: str) -> Chart:
         """Draw bands and grid first, then the content, then axis and marks."""
-        bottom, total = TOP + height, TOP + height + AXIS_HEIGHT - 10
+        bottom = TOP + height
+        total = TOP + height + AXIS_HEIGHT - 10
         below = [_bands(self, height), grid(self.scale, TOP, bottom), _band_names(self)]
         above = [axis(self.scale, bottom), mark_lines(self.scale, self.marks, bottom)]
         gutter = element(
@@ -68,7 +70,8 @@ def charts(measured: Measured, marks: Sequence[Mark], scale: TimeScale) -> tuple
     )
     if not len(extremes):
         return None
-    ends_ns, took_ns = extremes[:, :2], extremes[:, 2:]
+    ends_ns = extremes[:, :2]
+    took_ns = extremes[:, 2:]
     frame = _Frame(measured, scale, marks)
     most = min(MOST_BINS, max(10, measured.counts["ok"] // LEAST_PER_BIN))
     fine = bins(measured, nice_width_ns(int(np.ptp(ends_ns)), most))
@@ -99,9 +102,11 @@ def _band_names(frame: _Frame) -> Markup:
     """Write the faults' names above their bands, unless they would overlap."""
     if len(frame.measured.faults) > MOST_NAMED:
         return Markup("")
-    parts, free_from = [], -1.0
+    parts = []
+    free_from = -1.0
     for window in frame.measured.faults:
-        begins, wide = frame.scale.percent(window.inject_ns), len(window.nemesis) / CHARACTERS_A_PERCENT + 0.6
+        begins = frame.scale.percent(window.inject_ns)
+        wide = len(window.nemesis) / CHARACTERS_A_PERCENT + 0.6
         if begins >= free_from and begins + wide <= 100:
             x = frame.scale.x(window.inject_ns)
             parts.append(element("text", window.nemesis, x=x, dx=2, y=TOP - 6, class_="band-name"))
@@ -113,7 +118,8 @@ class LogScale:
     """A logarithmic scale that maps durations to heights. It starts and ends at a power of ten."""
 
     def __init__(self, values: Numbers, height: float) -> None:
-        least, most = max(1, int(values.min())), max(2, int(values.max()))
+        least = max(1, int(values.min()))
+        most = max(2, int(values.max()))
         self.low = math.floor(math.log10(least))
         self.high = max(self.low + 1, math.ceil(math.log10(most)))
         self._height = height
@@ -129,19 +135,19 @@ class LogScale:
 
 
 def _latency_chart(frame: _Frame, stretches: Sequence[Bin], extremes_ns: Numbers) -> Chart:
-    height, scale = LATENCY_HEIGHT, frame.scale
+    height = LATENCY_HEIGHT
+    scale = frame.scale
     log = LogScale(extremes_ns, height)
-    lines, labels = [], [_title("latency")]
+    lines = []
+    labels = [_title("latency")]
     for value, decade in log.ticks():
         y = TOP + log.y(value)
         lines.append(_level(y, "grid" if decade else "grid minor"))
         if decade or log.high - log.low <= 3:
             labels.append(_tick(words.tick_duration(value), y, "tick" if decade else "tick minor"))
     picture = stretched(height, *_dots(frame, log), *_percentiles(scale, log, stretches), y=TOP)
-    names, targets = (
-        _percentile_names(scale, log, stretches),
-        _targets(frame, stretches, height, _say_latency),
-    )
+    names = _percentile_names(scale, log, stretches)
+    targets = _targets(frame, stretches, height, _say_latency)
     label = "Latency of operations over time, on a logarithmic scale"
     return frame.draw(height, [*lines, picture, names, targets], labels, label)
 
@@ -189,7 +195,8 @@ def _percentile_names(scale: TimeScale, log: LogScale, stretches: Sequence[Bin])
     if last is None:
         return Markup("")
     x = scale.x((last.start_ns + last.end_ns) // 2)
-    parts, free_until = [], math.inf
+    parts = []
+    free_until = math.inf
     for per_cent in (50, 95, 99):
         y = min(TOP + log.y(last.percentiles[per_cent]), free_until)
         free_until = y - 13
@@ -205,12 +212,14 @@ def _throughput_chart(frame: _Frame, stretches: Sequence[Bin]) -> Chart:
     most = max(sum(rate.values()) for rate in rates)
     step = next(f * 10**p for p in range(8) for f in (1, 2, 5) if f * 10**p * 4 >= most)
     top = step * max(1, math.ceil(most / step))
-    lines, labels = [], [_title("ops a second")]
+    lines = []
+    labels = [_title("ops a second")]
     for value in range(0, top + 1, step):
         y = TOP + height * (1 - value / top)
         lines.append(_level(y, "grid"))
         labels.append(_tick(f"{value:,}", y, "tick"))
-    areas, below = [], [float(height)] * len(rates)
+    areas = []
+    below = [float(height)] * len(rates)
     for outcome in OUTCOMES:
         above = [y - rate[outcome] * height / top for y, rate in zip(below, rates, strict=True)]
         areas.append(_steps(frame.scale, stretches, below, above, f"area {outcome}"))

@@ -70,7 +70,8 @@ def _places(count: int, box: tuple[int, int], height: int) -> list[_Place]:
     The first box is on the left if there are two boxes, and at the top if there are more.
     """
     begin = math.pi if count == 2 else -math.pi / 2
-    wide, high = WIDTH / 2 - box[0] / 2 - 4, height / 2 - box[1] / 2 - 14
+    wide = WIDTH / 2 - box[0] / 2 - 4
+    high = height / 2 - box[1] / 2 - 14
     angles = [begin + 2 * math.pi * at / count for at in range(count)]
     return [(WIDTH / 2 + wide * math.cos(a), height / 2 + high * math.sin(a)) for a in angles]
 
@@ -78,13 +79,16 @@ def _places(count: int, box: tuple[int, int], height: int) -> list[_Place]:
 def _edge(a: _Place, b: _Place, step: Dependency, box: tuple[int, int], height: int) -> Markup:
     """Draw a dependency as a labelled arrow that curves away from the centre of the graph."""
     middle = ((a[0] + b[0]) / 2, (a[1] + b[1]) / 2)
-    dx, dy = b[0] - a[0], b[1] - a[1]
+    dx = b[0] - a[0]
+    dy = b[1] - a[1]
     length = math.hypot(dx, dy)
     bend = 70 if abs(middle[1] - height / 2) < 1 and abs(dy) < 1 else 26
     # To the left of the arrow, which is outside, since the boxes go round clockwise.
     control = (middle[0] + bend * dy / length, middle[1] - bend * dx / length)
-    start, end = _border(a, control, box, 2), _border(b, control, box, 7)
-    x, y = (start[0] + 2 * control[0] + end[0]) / 4, (start[1] + 2 * control[1] + end[1]) / 4
+    start = _border(a, control, box, 2)
+    end = _border(b, control, box, 7)
+    x = (start[0] + 2 * control[0] + end[0]) / 4
+    y = (start[1] + 2 * control[1] + end[1]) / 4
     path = f"M{start[0]:.0f} {start[1]:.0f}Q{control[0]:.0f} {control[1]:.0f} {end[0]:.0f} {end[1]:.0f}"
     return element(
         "g",
@@ -97,7 +101,8 @@ def _edge(a: _Place, b: _Place, step: Dependency, box: tuple[int, int], height: 
 
 def _border(centre: _Place, towards: _Place, box: tuple[int, int], gap: float) -> _Place:
     """Return the point where a line from a box's centre to `towards` crosses the box's border."""
-    dx, dy = towards[0] - centre[0], towards[1] - centre[1]
+    dx = towards[0] - centre[0]
+    dy = towards[1] - centre[1]
     far = min(
         (box[0] / 2 + gap) / abs(dx) if dx else math.inf,
         (box[1] / 2 + gap) / abs(dy) if dy else math.inf,
@@ -107,7 +112,8 @@ def _border(centre: _Place, towards: _Place, box: tuple[int, int], gap: float) -
 
 
 def _box(op: int, at: _Place, box: tuple[int, int], told: str) -> Markup:
-    x, y = at[0] - box[0] / 2, at[1] - box[1] / 2
+    x = at[0] - box[0] / 2
+    y = at[1] - box[1] / 2
     small = box[0] < _BOX[0]
     inside = [
         element("rect", width=box[0], height=box[1], rx=6),

@@ -25,7 +25,8 @@ def rows(run: Run) -> list[tuple[str, str]]:
 
 
 def _rows(run: Run) -> Iterator[tuple[str, str]]:
-    meta, facts = run.meta, run.history.facts
+    meta = run.meta
+    facts = run.history.facts
     host = _dict(meta.get("host"))
     yield "status", str(meta.get("status", ""))
     yield "plan", _plan(words.plan_of(meta))

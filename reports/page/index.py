@@ -37,7 +37,8 @@ class Entry:
 def write_index(runs: Path) -> Path:
     """Write the index of a folder of runs and return its path. It reads two small files of each run."""
     page = page_of("index.html", entries=list_runs(runs))
-    path, part = runs / INDEX, runs / f".{INDEX}.{os.getpid()}.part"
+    path = runs / INDEX
+    part = runs / f".{INDEX}.{os.getpid()}.part"
     part.write_text(page, encoding="utf-8", errors="backslashreplace")
     return part.replace(path)
 

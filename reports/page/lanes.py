@@ -71,7 +71,9 @@ def cluster_chart(
     """Draw fault lanes, then a lane per node, then one per worker; None if there is nothing to show."""
     groups = [_fault_lanes(measured, scale), _node_lanes(measured, scale)]
     groups += [_worker_lanes(measured, scale)] if workers else []
-    y, placed, labels = float(MARKS_HEIGHT), [], []
+    y = float(MARKS_HEIGHT)
+    placed = []
+    labels = []
     if not any(groups):
         return None
     for group in filter(None, groups):
@@ -133,11 +135,13 @@ def axis(scale: TimeScale, y: float) -> Markup:
 
 def mark_lines(scale: TimeScale, marks: Sequence[Mark], bottom: float, top: float = 12) -> Markup:
     """Draw a line and a numbered flag at each mark; flags do not overlap."""
-    parts, free = [], 0.0
+    parts = []
+    free = 0.0
     for mark in sorted(marks, key=lambda mark: mark.time_ns):
         at = scale.percent(mark.time_ns) * _PIXELS_A_PERCENT
         place = max(at, free)
-        free, x = place + 20, round(place - at)
+        free = place + 20
+        x = round(place - at)
         inside = [
             element("title", mark.title),
             element("line", x1=0, x2=0, y1=top, y2=bottom),
@@ -153,11 +157,13 @@ def _phases(measured: Measured, scale: TimeScale, bottom: float) -> Markup:
 
     The phase's name goes into the lowest of three rows that has room. If none has, only the tooltip shows the name.
     """
-    parts, free_from = [], [-1.0, -1.0, -1.0]
+    parts = []
+    free_from = [-1.0, -1.0, -1.0]
     for name, ns in phases(measured.history).items():
         if not scale.overlaps(ns, ns):
             continue
-        at, wide = scale.percent(ns), (len(name) + 1) / CHARACTERS_A_PERCENT
+        at = scale.percent(ns)
+        wide = (len(name) + 1) / CHARACTERS_A_PERCENT
         begins = at - wide if at + wide > 100 else at
         row = next((row for row, free in enumerate(free_from) if begins > free), None)
         y = MARKS_HEIGHT - 10 - 15 * (row or 0)

@@ -15,9 +15,11 @@ from crosswind.reports.measure import Measured
 from crosswind.reports.rows import log_indices
 
 Event = dict[str, Any]
-BEFORE_NS, AFTER_NS = 300_000_000, 150_000_000
+BEFORE_NS = 300_000_000
+AFTER_NS = 150_000_000
 # Lines of the merged log; around a busy moment the nearest ones are kept.
-MOST_BEFORE, MOST_AFTER = 30, 12
+MOST_BEFORE = 30
+MOST_AFTER = 12
 # Entries shown on each side of the first one that differs.
 _AROUND = 4
 
@@ -87,7 +89,8 @@ def window(measured: Measured, finding: Finding) -> Window | None:
     """
     if finding.time_ns is None:
         return None
-    moment_ns, anomaly = finding.time_ns, finding.anomaly
+    moment_ns = finding.time_ns
+    anomaly = finding.anomaly
     listed = decisive = {_id(event) for event in anomaly.events}
     events = [*measured.events]
     if events and not any(event.get("time_ns") == moment_ns for event in anomaly.events):
@@ -150,7 +153,8 @@ def _line(
     decisive: set[tuple[Any, Any, Any]],
     indices: Sequence[int],
 ) -> Line:
-    ns, node = group[0]["time_ns"], str(group[0].get("node"))
+    ns = group[0]["time_ns"]
+    node = str(group[0].get("node"))
     offset_ns = ns - moment_ns
     sign = "−" if offset_ns < 0 else "+"
     return Line(
@@ -177,7 +181,8 @@ def logs_at(measured: Measured, anomaly: Anomaly) -> Logs | None:
 
     The comparison is centred on the first entry near that index on which the nodes differ.
     """
-    indices, nodes = log_indices(anomaly), measured.nodes
+    indices = log_indices(anomaly)
+    nodes = measured.nodes
     if anomaly.time_ns is None or not indices or not nodes:
         return None
     states = [_state(measured, node, anomaly.time_ns) for node in nodes]
@@ -238,7 +243,8 @@ def _cell(state: _State, index: int, *, differs: bool) -> Cell:
     if index < state.log.base_index:
         return Cell("in its snapshot", "missing", differs=False)
     if term is None:
-        deleted, applied = index in state.deleted, index in state.terms
+        deleted = index in state.deleted
+        applied = index in state.terms
         text = f"deleted (term {state.deleted[index]})" if deleted else "missing" if applied else "—"
         return Cell(text, "missing", deleted or applied)
     reached = "applied" if index <= state.applied else "committed" if index <= state.commit else "held"

@@ -47,9 +47,11 @@ def embedded(measured: Measured) -> str:
         for name in names
     ]
     place = {name: at for at, name in enumerate(names)}
-    cuts, faults = [], []
+    cuts = []
+    faults = []
     for fault in measured.faults:
-        since, until = us(fault.inject_ns), us(fault_end_ns(measured, fault))
+        since = us(fault.inject_ns)
+        until = us(fault_end_ns(measured, fault))
         links = [[place[a], place[b]] for a, b in _links_cut(fault) if a in place and b in place]
         if links:
             cuts.append([us(fault.injected_ns), until, links])

@@ -89,9 +89,12 @@ def _texts(calls: Sequence[Call], *, own: bool) -> tuple[list[int], list[int], l
     """
     known: dict[Any, int] = {}
     names: list[str | list[str]] = []
-    texts, numbers, number = [], [], 0
+    texts = []
+    numbers = []
+    number = 0
     for call in calls:  # a million times, so without function calls where possible
-        invoke, done = call.invoke, call.completion
+        invoke = call.invoke
+        done = call.completion
         value = invoke.value
         if (
             type(value) is list

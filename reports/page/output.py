@@ -19,8 +19,11 @@ from crosswind.reports.stored.record import Run
 from crosswind.reports.stored.secret_places import LOGS
 
 # Lines shown of a long excerpt's start and end, and of a log that was quiet at the time.
-FIRST_LINES, LAST_LINES, _EARLIER_LINES = 8, 16, 3
-_LINE_CHARACTERS, _READ_BYTES = 400, 65_536
+FIRST_LINES = 8
+LAST_LINES = 16
+_EARLIER_LINES = 3
+_LINE_CHARACTERS = 400
+_READ_BYTES = 65_536
 # More than the longest private key.
 _CONTEXT_BYTES = 16_384
 _COLOUR = re.compile(r"\x1b\[[0-9;]*m")
@@ -32,7 +35,8 @@ _TIMESTAMP_WITHIN_BYTES = 120
 # The recorded sizes of a log file are those of its copy, which is a little behind.
 _COPIED_WITHIN_NS = 300_000_000
 # Time zones differ by multiples of a quarter of an hour.
-_DAY_S, _ZONE_STEP_S = 86_400, 900
+_DAY_S = 86_400
+_ZONE_STEP_S = 900
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,7 +84,8 @@ def _excerpt(
         until_ns, end = min((it for it in sizes if it[0] >= end_ns), default=(measured.end_ns, size))
     elif offsets := _between(_timestamps(run, measured, log), span, size):
         how = "by the lines' timestamps"
-        (since_ns, until_ns), (start, end) = span, offsets
+        (since_ns, until_ns) = span
+        (start, end) = offsets
     else:
         chosen = "the end of the log, since its lines have no timestamps of this run"
         return Excerpt(node, file, chosen, _last(log, 0, size, LAST_LINES))
@@ -131,7 +136,8 @@ def _timestamps(run: Run, measured: Measured, log: BinaryIO) -> Iterator[tuple[i
 
 def _between(times: Iterator[tuple[int, int]], span: tuple[int, int], size: int) -> tuple[int, int] | None:
     """Return the offsets at which a span of time starts and ends; None if no line has a time."""
-    start, timed = size, False
+    start = size
+    timed = False
     for ns, offset in times:
         timed = True
         if ns >= span[0]:

@@ -61,7 +61,8 @@ def _axes(measured: Measured, title: str, height: float = 4) -> tuple[Figure, An
     axes.set_xlabel("seconds since the start")
     axes.spines[["top", "right"]].set_visible(False)
     for fault in measured.faults:
-        since, until = _s(measured, fault.inject_ns), _s(measured, fault_end_ns(measured, fault))
+        since = _s(measured, fault.inject_ns)
+        until = _s(measured, fault_end_ns(measured, fault))
         axes.axvspan(since, until, color=_FAULT, alpha=0.12, linewidth=0)
         axes.annotate(
             fault.nemesis, (since, 1), xycoords=("data", "axes fraction"), color=_FAULT, fontsize=8, va="top"
@@ -81,7 +82,8 @@ def _latency(measured: Measured) -> Figure | None:
     for outcome in OUTCOMES:
         ends_ns, took_ns = completed(measured, outcome)
         if len(ends_ns):
-            at_s, took_ms = (ends_ns - measured.start_ns) / 1e9, took_ns / 1e6
+            at_s = (ends_ns - measured.start_ns) / 1e9
+            took_ms = took_ns / 1e6
             axes.scatter(
                 at_s, took_ms, s=5, color=COLOURS[outcome], label=outcome, linewidths=0, rasterized=True
             )
@@ -126,7 +128,8 @@ def _terms(measured: Measured) -> Figure | None:
         return None
     figure, axes = _axes(measured, "Terms (thick: leader)", 3.5)
     for at, (node, found) in enumerate(spans.items()):
-        colour, shift = f"C{at}", 0.08 * (at - (len(spans) - 1) / 2)
+        colour = f"C{at}"
+        shift = 0.08 * (at - (len(spans) - 1) / 2)
         axes.plot([], [], color=colour, label=node)
         for span in found:
             if span.term is not None:
@@ -168,7 +171,8 @@ def _transactions(run: Run, measured: Measured) -> Figure | None:
     nx.draw_networkx_labels(graph, place, {node: f"#{node}" for node in graph}, ax=axes, font_size=8)
     for pair in dict.fromkeys(graph.edges()):
         relations = ", ".join(dict.fromkeys(said["relation"] for said in graph.get_edge_data(*pair).values()))
-        colour, bend = _EDGES.get(relations.partition(" ")[0], "#5a616c"), "arc3,rad=0.15"
+        colour = _EDGES.get(relations.partition(" ")[0], "#5a616c")
+        bend = "arc3,rad=0.15"
         nx.draw_networkx_edges(
             graph, place, edgelist=[(*pair, 0)], ax=axes, edge_color=colour, node_size=500, connectionstyle=bend,
             width=2.5 if pair in in_cycle else 0.8,

@@ -116,7 +116,8 @@ def plot(height: float, *children: Markup, label: str, class_: str = "plot") -> 
 
 def polyline(points: Sequence[tuple[float, float] | None], class_: str) -> Markup:
     """Return an SVG path that connects the points, for use inside `stretched`. A point that is None leaves a gap."""
-    data, pen_down = [], False
+    data = []
+    pen_down = False
     for i, point in enumerate(points):
         if point is None:
             pen_down = False

@@ -31,7 +31,8 @@ class Verbatim(Markup):
 
 def page_of(template: str, **values: Any) -> str:
     """Render a template with the given values, and return the HTML."""
-    style, script = _asset("style.css"), _asset("script.js")
+    style = _asset("style.css")
+    script = _asset("script.js")
     learn()
     return (
         _environment()

@@ -56,7 +56,8 @@ INDEX = "index.html"
 LATEST = "latest"
 # The clock of a simulated run, in run.json.
 VIRTUAL = "virtual"
-HISTORY, DIGEST = "history.jsonl", "digest"
+HISTORY = "history.jsonl"
+DIGEST = "digest"
 # A longer history is read block by block. This is about 7,000 operations on registers.
 LONG_BYTES = 2_000_000
 # Workloads whose keys are judged one by one.
@@ -217,7 +218,8 @@ class RunDirectory:
 
     def write(self, name: str, write: Callable[[Path], object]) -> Path:
         """Create a file or directory by calling `write` with a temporary path, and then rename it to `name`."""
-        final, part = self.path / name, self.path / f".{name}.{os.getpid()}.part"
+        final = self.path / name
+        part = self.path / f".{name}.{os.getpid()}.part"
         try:
             write(part)
             if final.is_dir():  # a directory cannot be replaced in one step

@@ -10,7 +10,8 @@ from collections.abc import Mapping
 from typing import Any
 
 # A limit counts as kept within this time, or this share of it: a fault that has begun is always healed.
-TOLERANCE_S, TOLERANCE = 2.0, 0.05
+TOLERANCE_S = 2.0
+TOLERANCE = 0.05
 
 
 def overrun(facts: Mapping[str, Any]) -> str:
@@ -18,7 +19,9 @@ def overrun(facts: Mapping[str, Any]) -> str:
     times = facts.get("load_s")
     if not times or times["asked"] is None:
         return ""
-    asked_s, planned_s, took_s = times["asked"], times["planned"], times["took"]
+    asked_s = times["asked"]
+    planned_s = times["planned"]
+    took_s = times["took"]
     if took_s - asked_s <= max(TOLERANCE_S, TOLERANCE * asked_s):
         return ""
     said = f"Load and faults took {took_s:.1f} s, {took_s - asked_s:.1f} s more than the time limit of {asked_s:g} s"

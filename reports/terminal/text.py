@@ -21,7 +21,8 @@ from crosswind.reports.spans import leader_changes
 from crosswind.reports.stored.record import Run, skim
 
 # A failure is written for a narrow terminal, since its text also goes to files.
-WIDTH, MOST_LINES = 80, 10
+WIDTH = 80
+MOST_LINES = 10
 MOST_ROWS = 3
 _OUTCOME_WIDTH = 30
 # A list in a message: its first two elements, and how many it has.
@@ -52,7 +53,8 @@ def verdict_lines(
     lines = []
     for verdict in verdicts:
         mark = paint(f"{words.MARK[verdict.valid]} {verdict.valid.value:<7}", verdict.valid, colour=colour)
-        name, found = words.visible(verdict.name), words.readable(verdict.summary)
+        name = words.visible(verdict.name)
+        found = words.readable(verdict.summary)
         lines.append(f"{mark}  {name:<{wide}}  {found}")
         kinds = Counter(anomaly.kind for anomaly in verdict.anomalies)
         total = {**kinds, **(verdict.evidence.get("anomalies") or {})}
@@ -194,7 +196,8 @@ def run_table(rows: Sequence[Mapping[str, Any]], width: int = 1000, *, colour: b
     ]
     cells = [[row[i] for i in kept] for row in cells]
     right = [i for i, heading in enumerate(cells[0]) if heading in _RIGHT]
-    lines, last = _aligned(cells, right), []
+    lines = _aligned(cells, right)
+    last = []
     if max(map(len, lines)) > width:
         lines = _aligned([row[:-1] for row in cells], right)
         last = [f"report: {rows[0]['report']}" if len(rows) == 1 else "reports: crosswind report --all"]

@@ -10,7 +10,8 @@ import grpc
 
 from crosswind.system.orchestrator.rpc import leader_hint
 
-_READY, _FAILED = grpc.ChannelConnectivity.READY, grpc.ChannelConnectivity.TRANSIENT_FAILURE
+_READY = grpc.ChannelConnectivity.READY
+_FAILED = grpc.ChannelConnectivity.TRANSIENT_FAILURE
 # The first and the longest pause between two rounds through all nodes.
 PAUSE_S = 0.05
 LONGEST_PAUSE_S = 0.2

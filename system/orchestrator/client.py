@@ -173,7 +173,8 @@ class Client:
             return await self._resolve("Read", message, until)
         self._sequence += 1
         method, command = self._command(request)
-        earlier, self._last_command = self._last_command, (method, command)
+        earlier = self._last_command
+        self._last_command = (method, command)
         try:
             answer = await self._resolve(method, command, until)
         except Unresolved as unresolved:

@@ -44,7 +44,8 @@ class Operations:
         except (Refused, Unresolved) as error:
             self.node = error.node
             raise
-        self.node, self.index = answer.node, answer.index
+        self.node = answer.node
+        self.index = answer.index
         return answer
 
     async def read(self, key: str) -> str | None:

@@ -69,10 +69,12 @@ def _shake_hands(authority: Path, key: Path, certificate: Path, role: Role) -> N
     Peers refuse a certificate that has expired, is for another role, or was signed by another authority.
     Without this test, gRPC would only keep retrying the connection.
     """
-    server, client = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    server = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    client = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     server.load_cert_chain(certificate, key)
     client.load_verify_locations(authority)
-    one, other = ssl.MemoryBIO(), ssl.MemoryBIO()
+    one = ssl.MemoryBIO()
+    other = ssl.MemoryBIO()
     ends = client.wrap_bio(one, other, server_hostname=role), server.wrap_bio(other, one, server_side=True)
     for end in ends * 2:
         with contextlib.suppress(ssl.SSLWantReadError):

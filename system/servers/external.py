@@ -20,10 +20,12 @@ class External:
             url = urlsplit(address if "://" in str(address) else f"//{address}")
             host, number = url.hostname, int(port or url.port or 0)
         except ValueError:
-            host, number = None, 0
+            host = None
+            number = 0
         if (
             not host or not 0 < number < 2**16
         ):  # the message leaves out the address, which may hold a password
             raise ValueError('External needs a host and a port, such as External("localhost:5432")')
-        self.host, self.ports = host, {"main": number}
+        self.host = host
+        self.ports = {"main": number}
         self.parser = parser

@@ -87,9 +87,11 @@ class Kafka:
             raise ValueError(f"Kafka got port={port!r}; expected a number, such as port=9092")
         if home and not isinstance(home, (str, os.PathLike)):
             raise ValueError(f"Kafka got home={home!r}; expected the folder of an unpacked Kafka")
-        self.topics, self.settings = topics, settings
+        self.topics = topics
+        self.settings = settings
         self.ports = {"kafka": port, "controller": port + 1, "direct": port + 2}
-        self._home, self.requires = home, requirements(home)
+        self._home = home
+        self.requires = requirements(home)
 
     def start(self, node: Node, nodes: Sequence[Node]) -> Start:
         at = node.listen
@@ -150,7 +152,8 @@ def partitions(node: Node, topic: str, *, create: bool = False) -> dict[int, Par
     reply = _ask(node, 3, 4, (1).to_bytes(4) + _string(topic) + bytes([create]))
     # The topic comes last: no error, its name, whether it is internal, and the number of its partitions.
     found = re.match(rb".*\0\0" + re.escape(_string(topic)) + rb"[\0\1].{4}", reply, re.DOTALL)
-    at, led = found.end() if found else len(reply), {}
+    at = found.end() if found else len(reply)
+    led = {}
     while at < len(reply):
         error, number, leader, replicas = struct.unpack_from("!hiii", reply, at)
         at += 14 + 4 * replicas

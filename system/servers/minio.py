@@ -27,7 +27,10 @@ class Minio:
     def __init__(
         self, *, port: int = 19000, user: str = "minioadmin", password: str = "minioadmin", **env: object
     ) -> None:
-        self.ports, self.user, self.password, self.env = {"s3": port}, user, password, env
+        self.ports = {"s3": port}
+        self.user = user
+        self.password = password
+        self.env = env
         self._minio, remedy = from_conda_forge("minio", "minio-server")
         self.requires = {str(self._minio): remedy}
 

@@ -36,7 +36,8 @@ class MongoDB:
     ports = {"mongodb": 27017}
 
     def __init__(self, *arguments: object, port: int = 27017) -> None:
-        self.arguments, self.ports = arguments, {"mongodb": port}
+        self.arguments = arguments
+        self.ports = {"mongodb": port}
         self._mongod, remedy = from_conda_forge("mongod", "mongodb")
         self.requires = {str(self._mongod): remedy, "pymongo": "pip install pymongo"}
 

@@ -39,13 +39,16 @@ class MySQL:
     def __init__(
         self, *, port: int = 3306, database: str = "test", program: str | Path = "", **settings: object
     ) -> None:
-        self.ports, self.database, self.settings = {"sql": port}, database, settings
+        self.ports = {"sql": port}
+        self.database = database
+        self.settings = settings
         names = [str(program)] if program else ["mysqld", "mariadbd"]
         self._server = find_program(*names, also_in=("/usr/sbin", "/usr/libexec"))
         self.requires = {str(self._server): _REMEDY}
 
     def start(self, node: Node, nodes: Sequence[Node]) -> Start:
-        at, server = node.listen["sql"], self._server.resolve()
+        at = node.listen["sql"]
+        server = self._server.resolve()
         is_mariadb = server.name.startswith("mariadb")
         settings = {
             "datadir": node.directory / "data",

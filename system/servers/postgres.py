@@ -42,7 +42,9 @@ class Postgres:
     ports = {"sql": 5432}
 
     def __init__(self, *, port: int = 5432, user: str = "postgres", **settings: object) -> None:
-        self.ports, self.user, self.settings = {"sql": port}, user, settings
+        self.ports = {"sql": port}
+        self.user = user
+        self.settings = settings
         self._initdb = _initdb()
         self.requires = {str(self._initdb): "apt install postgresql"}
 

@@ -39,7 +39,8 @@ class RabbitMQ:
     idle_udp = True
 
     def __init__(self, *, port: int = 5672, program: str | Path = "", **settings: object) -> None:
-        self.ports, self.settings = {"amqp": port, "census": rabbitmq_census.PORT}, settings
+        self.ports = {"amqp": port, "census": rabbitmq_census.PORT}
+        self.settings = settings
         found = find_program(str(program or "rabbitmq-server"), also_in=("/usr/sbin",))
         is_wrapper = (
             found.parent.resolve() in (Path("/usr/sbin"), Path("/usr/bin")) and Path(_UNWRAPPED).exists()

@@ -24,7 +24,8 @@ class Redis:
     requires: Mapping[str, str] = {"redis-server": "apt install redis-server"}
 
     def __init__(self, *arguments: object, port: int = 6379) -> None:
-        self.arguments, self.ports = arguments, {"redis": port}
+        self.arguments = arguments
+        self.ports = {"redis": port}
 
     def start(self, node: Node, nodes: Sequence[Node]) -> list[object]:
         at = node.listen["redis"]

@@ -34,10 +34,12 @@ class Stub:
         self, files: str | Path | None = None, *, port: int = 8099, idempotency_key: str = ""
     ) -> None:
         self.idempotency_key = idempotency_key or "Idempotency-Key"
-        self.files, self.ports = Path(files).resolve() if files else None, {"http": port}
+        self.files = Path(files).resolve() if files else None
+        self.ports = {"http": port}
 
     def start(self, node: Node, nodes: Sequence[Node]) -> list[object]:
-        at, files = node.listen["http"], self.files or node.directory / "none"
+        at = node.listen["http"]
+        files = self.files or node.directory / "none"
         # -P keeps this folder, whose files are named like libraries, out of the path of imports.
         return [sys.executable, "-P", __file__, at.host, at.port, files, self.idempotency_key]
 

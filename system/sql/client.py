@@ -121,7 +121,8 @@ class SqlClient(SqlConnection):
         return {it: self._varied.get(self._sql_schema.accounts, it, lock) for it in sorted(accounts)}
 
     def balances(self) -> dict[Any, int]:
-        table, found = self._sql_schema.accounts, dict[Any, int]()
+        table = self._sql_schema.accounts
+        found = dict[Any, int]()
         for account, balance in self._send_sql(f"SELECT {table.key}, {table.value} FROM {table}"):
             # The checker reports a second row for one key as an account that should not exist.
             found[f"{account}-again" if account in found else account] = balance
@@ -134,7 +135,8 @@ class SqlClient(SqlConnection):
         return self._run_micros(operations, self.read, {"w": self.write})
 
     def range_txn(self, operations: list[list[Any]]) -> list[list[Any]]:
-        varied, rows = self._varied, self._sql_schema.rows
+        varied = self._varied
+        rows = self._sql_schema.rows
         seen: set[int] = set()
         move = partial(varied.move, rows, seen=seen)
 
@@ -152,7 +154,8 @@ class SqlClient(SqlConnection):
         self, operations: list[list[Any]], read: Callable[..., Any], writes: Mapping[str, Callable[..., Any]]
     ) -> list[list[Any]]:
         """Carry out micro-operations in one transaction, and return them with the results of the reads."""
-        done, step = [], self._varied.step
+        done = []
+        step = self._varied.step
         with self._sql_transaction():
             for f, key, value in operations:
                 result = step(read, key) if f == "r" else step(writes[f], key, value)

@@ -25,7 +25,8 @@ SCHEMA_CHANGES: dict[str, Callable[[Dialect], tuple[str, ...]]] = {
 
 def change_schema(kind: type[SqlClient], action: str, node: Node, nodes: Sequence[Node], rng: Random) -> str:
     """Carry out an action, and return the statement that succeeded. Raises Fail or ConnectionError."""
-    dialect, errors = DIALECTS[kind.dialect.lower()], []
+    dialect = DIALECTS[kind.dialect.lower()]
+    errors = []
     with contextlib.closing(kind(node, nodes)) as client:
         # All later statements on a table queue up behind a change that waits for its lock.
         with contextlib.suppress(Fail, UnsupportedSqlError):

@@ -22,15 +22,20 @@ from crosswind.system.sql.variations import (
 )
 
 # A long pause lets many other transactions commit, and still leaves most of an operation's timeout.
-_SHORT_PAUSE_S, _LONG_PAUSE_S, _LONG_PAUSES = 0.005, 0.3, 0.02
+_SHORT_PAUSE_S = 0.005
+_LONG_PAUSE_S = 0.3
+_LONG_PAUSES = 0.02
 
 
 class Statements:
     """Words and sends the statements of one client. It is no base class, so that its names stay free for users."""
 
     def __init__(self, connection: SqlConnection, seed: int = 0, chosen: Collection[str] = ()) -> None:
-        self._connection, self._rng, self._chosen = connection, Random(seed), chosen
-        self._dialect, self._send = connection._dialect, connection._send_sql
+        self._connection = connection
+        self._rng = Random(seed)
+        self._chosen = chosen
+        self._dialect = connection._dialect
+        self._send = connection._send_sql
 
     def step(self, action: Callable[..., Any], *arguments: object) -> Any:
         """Carry out one step of a transaction, perhaps within a savepoint, and perhaps pause after it."""

@@ -43,7 +43,8 @@ def _three(name: str, value_type: str) -> tuple[Table, ...]:
 
 
 _NUMBERS = ("BIGINT", "BIGINT")
-_LISTS, _REGISTERS = _three("crosswind_lists", "TEXT"), _three("crosswind_registers", "BIGINT")
+_LISTS = _three("crosswind_lists", "TEXT")
+_REGISTERS = _three("crosswind_registers", "BIGINT")
 
 
 @dataclass(frozen=True)

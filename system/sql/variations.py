@@ -5,8 +5,13 @@ from __future__ import annotations
 from collections.abc import Collection
 from random import Random
 
-SECONDARY_INDEX, SCANS, TABLES, UPSERTS = "secondary-index", "scans", "tables", "upserts"
-SAVEPOINTS, LOCKING_READS, PAUSES = "savepoints", "locking-reads", "pauses"
+SECONDARY_INDEX = "secondary-index"
+SCANS = "scans"
+TABLES = "tables"
+UPSERTS = "upserts"
+SAVEPOINTS = "savepoints"
+LOCKING_READS = "locking-reads"
+PAUSES = "pauses"
 VARIATIONS = (SECONDARY_INDEX, SCANS, TABLES, UPSERTS, SAVEPOINTS, LOCKING_READS, PAUSES)
 PLAIN = "plain"
 # Locks on whole tables or on reads hide the anomalies of other statements, so fewer runs have them.

@@ -19,7 +19,9 @@ def drawn(rng, model, stale):
     """Yield the operations of a store whose reads are stale with this probability."""
     states = {key: [[] if model == "append" else None] for key in "xy"}
     values = 10**6 if model == "append" else rng.choice((2, 5, 10**6))
-    processes, pending, done = [*range(rng.randint(2, 6))], {}, {}
+    processes = [*range(rng.randint(2, 6))]
+    pending = {}
+    done = {}
     for at in range(rng.choice((90, 300))):
         client = rng.randrange(len(processes))
         if client in done:
@@ -39,7 +41,8 @@ def drawn(rng, model, stale):
             done[client] = kind, f, [key, value]
         else:
             f = rng.choice(("read", "append") if model == "append" else ("read", "read", "write", "cas"))
-            key, new = rng.choice("xy"), rng.randrange(values)
+            key = rng.choice("xy")
+            new = rng.randrange(values)
             value = {"read": None, "cas": [states[key][-1], new]}.get(f, new)
             pending[client] = f, key, value
             yield Op(at, at, processes[client], "invoke", f, [key, value])
@@ -48,7 +51,9 @@ def drawn(rng, model, stale):
 @pytest.mark.skipif(not shutil.which("go"), reason="needs Go")
 @pytest.mark.slow
 def test_the_same_verdicts(tmp_path):
-    program, path, verdicts = build_porcupine(tmp_path), tmp_path / "history", Counter()
+    program = build_porcupine(tmp_path)
+    path = tmp_path / "history"
+    verdicts = Counter()
     for seed in range(300):
         model = "cas-register" if seed % 3 else "append"
         write_ops(path, drawn(Random(seed), model, stale=0.08))
@@ -68,6 +73,8 @@ def test_the_beginning_of_a_valid_history_is_valid(tmp_path):
 
 
 def test_a_loss_is_marked_and_a_timeout_is_only_a_bound():
-    fast, slow, none = Measured("yes", 1, 1, 1), Measured("yes", 2, 1, 1), Measured("timeout", 20, 1, 1)
+    fast = Measured("yes", 1, 1, 1)
+    slow = Measured("yes", 2, 1, 1)
+    none = Measured("timeout", 20, 1, 1)
     assert [speed(fast, slow), speed(slow, fast)] == ["2.00 ×", "**0.50 ×**"]
     assert [speed(slow, none), speed(none, slow)] == ["over 10.0 ×", "**no verdict**"]

@@ -29,7 +29,8 @@ def test_a_histogram_read_from_metrics_has_every_observation() -> None:
 
 
 def test_since_leaves_out_earlier_observations() -> None:
-    before, after = shown([0.052] * 3), shown([0.052] * 3 + [0.2])
+    before = shown([0.052] * 3)
+    after = shown([0.052] * 3 + [0.2])
     grown = after.since(before)
     assert grown.count == 1 and grown.total == pytest.approx(0.2)
     assert grown.quantile(0.5) == pytest.approx(0.1975)

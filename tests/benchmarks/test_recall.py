@@ -46,7 +46,8 @@ def test_the_table_tells_lost_bugs_alarms_in_fixed_versions_and_what_is_missing(
     def search(version, side, *alarms):
         return Search(version, side, 1, 300, 9, 1, [*alarms])
 
-    lost, raced = alarm("lost-write/kill", nodes=1), alarm("lost-write/none", at_s=8)
+    lost = alarm("lost-write/kill", nodes=1)
+    raced = alarm("lost-write/none", at_s=8)
     searches = [
         *(search("etcd-3.4.16", BEFORE, lost), search("etcd-3.4.16", NOW), search("etcd-3.4.23", NOW, lost)),
         *(search("nats-2.9.10", BEFORE, raced), search("nats-2.9.10", NOW, raced)),

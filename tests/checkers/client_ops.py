@@ -11,7 +11,10 @@ from crosswind.checkers.history import History
 from crosswind.checkers.verdict import Validity, Verdict
 from tests.checkers.build import Did, ops
 
-YES, NO, UNKNOWN, VACUOUS = Validity.YES, Validity.NO, Validity.UNKNOWN, Validity.VACUOUS
+YES = Validity.YES
+NO = Validity.NO
+UNKNOWN = Validity.UNKNOWN
+VACUOUS = Validity.VACUOUS
 # For property tests against an oracle.
 exhaustive = settings(max_examples=400, deadline=None, derandomize=True, database=None)
 

@@ -58,10 +58,12 @@ def on_a_register(rng):
 
 
 def test_a_register_with_deletes_is_judged_as_by_all_orders_whole_and_on_the_way():
-    rng, verdicts = Random(1), Counter()
+    rng = Random(1)
+    verdicts = Counter()
     for _ in range(150):
         ops = on_a_register(rng)
-        history, expected = happened(*ops), YES if has_order(ops, None, register) else NO
+        history = happened(*ops)
+        expected = YES if has_order(ops, None, register) else NO
         calls = {call.invoke.index: call for call in history.calls()}
         keys = Keys(lambda pairs, calls=calls: [calls[index] for index, _ in pairs])
         keys.add([*calls.values()], ())
@@ -71,7 +73,8 @@ def test_a_register_with_deletes_is_judged_as_by_all_orders_whole_and_on_the_way
 
 
 def test_a_false_for_nil_is_wrong_only_if_no_order_has_a_value_there():
-    rng, blamed = Random(2), 0
+    rng = Random(2)
+    blamed = 0
     for _ in range(300):
         miss = did("miss", ["r", [None, 3]], *span(rng))
         ops = [it for it in on_a_register(rng) if it.f != "read"]
@@ -98,7 +101,8 @@ def test_a_cas_must_find_a_deleted_key_empty():
 
 def test_a_removed_element_is_judged_as_by_all_orders():
     """Where reads may be late, only the final read counts."""
-    rng, verdicts = Random(3), Counter()
+    rng = Random(3)
+    verdicts = Counter()
     for _ in range(300):
         ops = [add(1, 0, 1), did("remove", 1, *span(rng, 2), type=rng.choice(["ok", "info", "fail"]))]
         reads = [seen("read", rng.choice([[], [1]]), *span(rng, 1.5)) for _ in range(3)]

@@ -16,7 +16,10 @@ from crosswind.checkers.linear.operations import UNKNOWN as UNKNOWN_VALUE
 from crosswind.checkers.verdict import Validity
 from tests.checkers.build import Did, fault, history, ops
 
-YES, NO, UNKNOWN, VACUOUS = Validity.YES, Validity.NO, Validity.UNKNOWN, Validity.VACUOUS
+YES = Validity.YES
+NO = Validity.NO
+UNKNOWN = Validity.UNKNOWN
+VACUOUS = Validity.VACUOUS
 
 
 def one_by_one(*calls: tuple[Any, ...]) -> History:
@@ -58,7 +61,8 @@ def test_the_answer_of_a_fetch_add_is_no_argument() -> None:
 
 @pytest.mark.parametrize(("model", "f", "seen"), [("register", "write", 7), ("set-full", "add", [5, 7])])
 def test_a_crashed_operation_without_an_argument_may_explain_anything(model: str, f: str, seen: Any) -> None:
-    told, crashed = (f, None, 5), (f, None, "info", "timeout")
+    told = (f, None, 5)
+    crashed = (f, None, "info", "timeout")
     assert judge(one_by_one(told, crashed, ("read", None, seen)), model).valid is UNKNOWN
     expected = 5 if model == "register" else [5]
     assert judge(one_by_one(told, crashed, ("read", None, expected)), model).valid is YES
@@ -70,7 +74,8 @@ def test_a_crashed_operation_without_an_argument_may_explain_anything(model: str
 
 def test_the_holder_of_a_fenced_lock_may_acquire_it_again() -> None:
     """As in Hazelcast, which then returns the same token."""
-    acquired, released = ("acquire", None, 3), ("release", None)
+    acquired = ("acquire", None, 3)
+    released = ("release", None)
 
     def judged(*calls: tuple[Any, ...]) -> Validity:
         run = one_by_one(*calls, ("acquire", None, 4))
@@ -216,11 +221,14 @@ def test_a_read_of_nil_after_a_write_is_a_warning_where_nil_may_mean_not_recorde
         assert verdict.valid is YES
         return any("1 read returned nil after a write had completed" in each for each in verdict.warnings)
 
-    write, read, nothing = ("write", "1", "1"), ("read", "nil", "1"), ("read", "nil", "nil")
+    write = ("write", "1", "1")
+    read = ("read", "nil", "1")
+    nothing = ("read", "nil", "nil")
     assert warned(write, read, nothing)
     assert not warned(nothing, write, read)
     assert not warned(write, read, ("write", "nil", "nil"), nothing)
-    of_x, of_y = [(f, *(f"[:x {value}]" for value in values)) for f, *values in (write, read)], "[:y nil]"
+    of_x = [(f, *(f"[:x {value}]" for value in values)) for f, *values in (write, read)]
+    of_y = "[:y nil]"
     assert not warned(*of_x, ("read", of_y, of_y))
     assert warned(*of_x, ("read", "[:x nil]", "[:x nil]"))
 

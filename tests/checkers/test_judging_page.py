@@ -118,7 +118,8 @@ def test_arrays() -> None:
     example: dict[str, Any] = {}
     exec(dedent(explained_by_log.__doc__.partition("shows both:")[2]), example)
     assert example["found"].validity is Validity.YES
-    calls, lost = example["calls"], example["np"].array([0, 0, 0, 0])
+    calls = example["calls"]
+    lost = example["np"].array([0, 0, 0, 0])
     found = example["explained_by_log"](
         lambda: [calls._replace(first=lost, contents=calls.contents[:0])], 1, 2
     )

@@ -41,9 +41,14 @@ def applied(rows, micros, *, checks=True):
 
 def generated(rng, *, concurrent):
     """Return transactions that each ran on a recent state of the table, with a few wrong reads."""
-    states, unused, removed, transactions = [set()], rng.sample(range(20), 20), set(), []
+    states = [set()]
+    unused = rng.sample(range(20), 20)
+    removed = set()
+    transactions = []
     for number in range(rng.randint(2, 5)):
-        rows, micros, outcome = rng.choice(states[-3:]), [], rng.choice(["ok"] * 6 + ["fail", "info"])
+        rows = rng.choice(states[-3:])
+        micros = []
+        outcome = rng.choice(["ok"] * 6 + ["fail", "info"])
         for _ in range(rng.randint(1, 3)):
             if rng.random() < 0.5:
                 low, high = rng.choice([(0, 9), (10, 19), (0, 19), (0, 19)])

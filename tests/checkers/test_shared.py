@@ -19,7 +19,8 @@ class Written:
     """A history in which each line takes a second."""
 
     def __init__(self):
-        self.ops, self._steps = [], count()
+        self.ops = []
+        self._steps = count()
 
     def line(self, *fields):
         self.ops.append(Op(len(self.ops), len(self.ops) * S, *fields))

@@ -11,7 +11,9 @@ from crosswind.clusters.machine.addresses import Pair, lease
 from crosswind.clusters.proxies.network import Network
 from tests.clusters.punctual import now_s
 
-A, B, C = "cp-aws-1", "cp-gcp-1", "cp-aws-2"
+A = "cp-aws-1"
+B = "cp-gcp-1"
+C = "cp-aws-2"
 ONE_WAY_S = 0.025
 POLL_S = 0.005
 

@@ -15,7 +15,8 @@ from pathlib import Path
 from crosswind.clusters.machine.scratch import temporary
 from crosswind.clusters.machine.supervisor_client import Supervision
 
-A, B = "cp-aws-1", "cp-gcp-1"
+A = "cp-aws-1"
+B = "cp-gcp-1"
 STUBBORN = """
 import signal
 signal.signal(signal.SIGINT, signal.SIG_IGN)

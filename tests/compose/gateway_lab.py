@@ -102,7 +102,8 @@ class Lab:
             self.run(name, ["ip", "route", "add", "default", "via", f"{address.rpartition('.')[0]}.1"])
 
     def _connect(self, name: str, address: str, leg: str) -> None:
-        here, there = self._namespace(name), self._namespace("gateway")
+        here = self._namespace(name)
+        there = self._namespace("gateway")
         _ip("-n", here, "link", "add", "eth0", "type", "veth", "peer", "name", leg, "netns", there)
         for namespace, device, own in (
             (here, "eth0", address),

@@ -56,7 +56,8 @@ def test_nine_healthy_containers_with_these_names(cluster: Cluster) -> None:
 def test_every_container_has_a_health_check_and_limits(cluster: Cluster) -> None:
     for name in NINE:
         found = cluster.inspect(name)
-        config, host = found["Config"], found["HostConfig"]
+        config = found["Config"]
+        host = found["HostConfig"]
         assert isinstance(config, dict)
         assert isinstance(host, dict)
         assert config["Healthcheck"]["Test"], name
@@ -125,7 +126,8 @@ def test_no_way_by_the_host_s_bridge(cluster: Cluster) -> None:
     mac = Path(f"/sys/class/net/br-{bridge}/address")
     if not mac.exists() or os.geteuid() != 0:
         pytest.skip("only root of the engine's own machine can change a worker's routes")
-    to, by = cluster.address(20, 21), cluster.address(10, 254)
+    to = cluster.address(20, 21)
+    by = cluster.address(10, 254)
     cluster.enter(
         "worker-aws-1", "ip", "neigh", "replace", by, "lladdr", mac.read_text().strip(), "dev", "eth0"
     )
@@ -144,7 +146,8 @@ def test_no_way_by_a_foreign_leg(cluster: Cluster) -> None:
 
 
 def test_no_way_with_a_foreign_source(cluster: Cluster) -> None:
-    to, foreign = cluster.address(20, 11), cluster.address(20, 111)
+    to = cluster.address(20, 11)
+    foreign = cluster.address(20, 111)
     interfaces = json.loads(cluster.run("cp-aws-1", "ip", "-json", "-4", "address"))
     device = next(i["ifname"] for i in interfaces if i["addr_info"][0]["local"] == foreign)
     assert cluster.lost_percent("cp-aws-1", to) == 0
@@ -165,7 +168,8 @@ def test_no_way_while_the_gateway_s_process_stands_still(cluster: Cluster) -> No
 
 
 def test_routes_can_be_made_again_after_a_reconnection(cluster: Cluster) -> None:
-    network, node = f"{cluster.project}_net-gcp", f"{cluster.prefix}cp-aws-1"
+    network = f"{cluster.project}_net-gcp"
+    node = f"{cluster.prefix}cp-aws-1"
     docker("network", "disconnect", network, node)
     docker("network", "connect", f"--ip={cluster.address(20, 111)}", network, node)
     for _ in range(2):

@@ -254,14 +254,16 @@ def test_without_a_gateway_the_health_check_says_so_in_one_line(tmp_path: Path) 
 def test_the_client_waits_for_a_gateway_that_is_starting(
     ask: Asked, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    waits, sleep = threading.Event(), time.sleep
+    waits = threading.Event()
+    sleep = time.sleep
 
     def noticed(seconds: float) -> None:
         waits.set()
         sleep(seconds)
 
     monkeypatch.setattr("compose.gateway.control.time.sleep", noticed)
-    asked, answered = tmp_path / "asked", tmp_path / "answered"
+    asked = tmp_path / "asked"
+    answered = tmp_path / "answered"
     asked.write_text('{"id": 1, "verb": "status"}\n')
     path = tmp_path / "gateway.sock"
     with asked.open() as source, answered.open("w") as sink:

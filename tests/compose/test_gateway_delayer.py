@@ -18,7 +18,8 @@ from compose.gateway.tun import flip_bit
 
 CONFIG: Config = from_env({"SITES": "a=10.10.0.11,b=10.20.0.11"})
 BASE_NS = 5 * NS_PER_MS
-A, B = IPv4Address("10.10.0.11"), IPv4Address("10.20.0.11")
+A = IPv4Address("10.10.0.11")
+B = IPv4Address("10.20.0.11")
 
 
 class Enough(Exception):
@@ -29,7 +30,8 @@ class Deadline:
     """Ends the loop when it is idle after as many packets have come back as wanted, or much too late."""
 
     def __init__(self, device: Device, wanted: int) -> None:
-        self._device, self._wanted = device, wanted
+        self._device = device
+        self._wanted = wanted
         self._end_s = time.monotonic() + 20
 
     def waited_for(self) -> tuple[list[int], list[int]]:

@@ -87,7 +87,8 @@ def test_a_loss_of_1_cuts_one_way_only_is_counted_and_heals(lab: Lab) -> None:
     lab.ask("shape", links=[[AWS, GCP]], how={"loss": 1.0})
     assert lab.ping(AWS, GCP, count=5, timeout_s=0.3) == []
     assert lab.ping(GCP, AWS, count=5, timeout_s=0.3) == []
-    there, back = lab.counts(AWS, GCP), lab.counts(GCP, AWS)
+    there = lab.counts(AWS, GCP)
+    back = lab.counts(GCP, AWS)
     # Five requests one way and five answers to requests the other way: the requests of gcp did arrive.
     assert there["dropped"] - before[0]["dropped"] == there["packets"] - before[0]["packets"] == 10
     assert back["packets"] - before[1]["packets"] == 5

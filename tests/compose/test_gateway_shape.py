@@ -79,7 +79,8 @@ def test_what_is_in_force_elsewhere_moves_no_draw_here(
     how: dict[str, float], elsewhere: dict[str, float]
 ) -> None:
     alone = fates(shaped(how), 100)
-    other, here = shaped(elsewhere, name="b->a"), shaped(how)
+    other = shaped(elsewhere, name="b->a")
+    here = shaped(how)
     together = []
     for number in range(100):
         other.fate(number * EVERY_NS, 100)
@@ -209,7 +210,9 @@ def test_what_comes_faster_than_the_rate_waits_and_what_would_wait_too_long_is_d
     st.floats(1e4, 1e6),
 )
 def test_no_interval_carries_more_than_the_rate(arrivals: list[tuple[int, int]], rate_bytes_s: float) -> None:
-    shape, now_ns, sent = shaped({"rate_bytes_s": rate_bytes_s}), 0, []
+    shape = shaped({"rate_bytes_s": rate_bytes_s})
+    now_ns = 0
+    sent = []
     for gap_ns, size_bytes in arrivals:
         now_ns += gap_ns
         fate = shape.fate(now_ns, size_bytes)

@@ -145,7 +145,9 @@ def test_requests_and_answers() -> None:
 
 def test_following_goes_to_the_named_leader_by_its_own_address_book() -> None:
     async def body() -> None:
-        a, b, c = Script(fail(grpc.StatusCode.FAILED_PRECONDITION, "c")), Script(DONE), Script(DONE)
+        a = Script(fail(grpc.StatusCode.FAILED_PRECONDITION, "c"))
+        b = Script(DONE)
+        c = Script(DONE)
         async with serving(a=a, b=b, c=c) as addresses:
             client = Client(addresses, cluster_id="c", client_id="k", attempt_timeout_s=5.0)
             assert await client.submit(Append("l", "1")) == Answer("c", 17)
@@ -181,7 +183,8 @@ def test_following_tries_all_nodes_until_its_deadline() -> None:
 
 def test_pinned_is_refused_at_once() -> None:
     async def body() -> None:
-        a, b = Script(fail(grpc.StatusCode.FAILED_PRECONDITION, "b")), Script(DONE)
+        a = Script(fail(grpc.StatusCode.FAILED_PRECONDITION, "b"))
+        b = Script(DONE)
         async with serving(a=a, b=b) as addresses:
             with pytest.raises(Refused) as caught:
                 await submit(addresses, Append("l", "1"), pinned="a")
@@ -194,7 +197,8 @@ def test_pinned_is_refused_at_once() -> None:
 @pytest.mark.parametrize("code", REFUSALS)
 def test_refusals(code: grpc.StatusCode) -> None:
     async def body() -> None:
-        a, b = Script(fail(code)), Script(DONE)
+        a = Script(fail(code))
+        b = Script(DONE)
         async with serving(a=a, b=b) as addresses:
             with pytest.raises(Refused, match=code.name):
                 await submit(addresses, Append("l", "1"), retry=True)
@@ -206,7 +210,8 @@ def test_refusals(code: grpc.StatusCode) -> None:
 @pytest.mark.parametrize("code", UNPROVEN)
 def test_what_proves_nothing_is_unresolved(code: grpc.StatusCode) -> None:
     async def body() -> None:
-        a, b = Script(fail(code)), Script(DONE)
+        a = Script(fail(code))
+        b = Script(DONE)
         async with serving(a=a, b=b) as addresses:
             for request in (Append("l", "1"), Read("l")):
                 with pytest.raises(Unresolved) as caught:
@@ -241,7 +246,8 @@ def test_a_timeout_is_unresolved_and_in_time() -> None:
 @pytest.mark.slow
 def test_retry_sends_the_same_command_and_stays_unresolved() -> None:
     async def body() -> None:
-        a, b = Script(silence), Script(DONE)
+        a = Script(silence)
+        b = Script(DONE)
         async with serving(a=a, b=b) as addresses:
             with pytest.raises(
                 Unresolved, match="a did not answer in time; answered on retry with index 17"

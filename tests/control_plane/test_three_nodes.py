@@ -130,7 +130,8 @@ def test_a_client_without_session_is_refused(three: Nodes) -> None:
 
 
 def test_a_follower_names_the_leader_and_appends_nothing(three: Nodes) -> None:
-    leader, other = three.leader(), follower(three)
+    leader = three.leader()
+    other = follower(three)
 
     async def body() -> None:
         async with stubs(three, other) as stub:
@@ -210,7 +211,8 @@ def test_sizes_are_bounded(three: Nodes) -> None:
 
 
 def test_hostile_raft_messages_change_nothing(three: Nodes) -> None:
-    leader, other = three.leader(), follower(three)
+    leader = three.leader()
+    other = follower(three)
     votes = [
         {"term": 2**64 - 1, "candidate_id": leader},
         {"term": 2**63, "candidate_id": leader},
@@ -319,7 +321,8 @@ def workers_at(nodes: Nodes, name: str) -> dict[str, dict[str, Any]]:
 
 @pytest.mark.slow
 def test_workers_come_and_go(three: Nodes) -> None:
-    leader, other = three.leader(), follower(three)
+    leader = three.leader()
+    other = follower(three)
 
     async def body() -> None:
         async with stubs(three, leader) as stub:

@@ -133,7 +133,8 @@ class Peer:
 @asynccontextmanager
 async def pair() -> AsyncIterator[tuple[Peer, Peer, dict[str, str]]]:
     addresses = {name: f"127.0.0.1:{port}" for name, port in zip("ab", free_ports(2), strict=True)}
-    a, b = await Peer("a", addresses).start(), await Peer("b", addresses).start()
+    a = await Peer("a", addresses).start()
+    b = await Peer("b", addresses).start()
     try:
         yield a, b, addresses
     finally:

@@ -42,7 +42,8 @@ def image(frames: list[list[Record]] = FRAMES) -> bytes:
 
 def state_after(frames: list[list[Record]]) -> tuple[HardState, list[LogEntry]]:
     """What the records say, worked out in the most obvious way."""
-    state, entries = HardState(0, None), list[LogEntry]()
+    state = HardState(0, None)
+    entries = list[LogEntry]()
     for record in (record for frame in frames for record in frame):
         match record:
             case HardState():
@@ -95,7 +96,8 @@ class Durable:
 
 
 def test_what_was_written_is_read_back(tmp_path: Path) -> None:
-    wal, durable = open_wal(tmp_path), Durable()
+    wal = open_wal(tmp_path)
+    durable = Durable()
     assert held(wal.recovered) == (HardState(0, None), [])
     wal.start(durable.on_durable, durable.on_failure)
     mark = 0
@@ -162,7 +164,8 @@ def test_a_log_cut_anywhere_in_its_last_frames_keeps_the_complete_ones(tmp_path:
 
 def test_writing_goes_on_after_a_torn_frame(tmp_path: Path) -> None:
     put(tmp_path, image()[:-5])
-    wal, durable = open_wal(tmp_path), Durable()
+    wal = open_wal(tmp_path)
+    durable = Durable()
     wal.start(durable.on_durable, durable.on_failure)
     wal.write(FRAMES[4], 1)
     durable.wait(lambda: durable.marks == [1])
@@ -239,14 +242,16 @@ def test_a_second_process_is_kept_out(tmp_path: Path) -> None:
 
 def test_nothing_counts_as_durable_before_its_sync(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Also: whatever is queued while one sync runs goes to disk as one frame."""
-    entered, leave = threading.Semaphore(0), threading.Semaphore(0)
+    entered = threading.Semaphore(0)
+    leave = threading.Semaphore(0)
 
     def slow_sync(_fd: int) -> None:
         entered.release()
         assert leave.acquire(timeout=DEADLINE_S)
 
     monkeypatch.setattr(os, "fdatasync", slow_sync)
-    wal, durable = open_wal(tmp_path), Durable()
+    wal = open_wal(tmp_path)
+    durable = Durable()
     header_bytes = int.from_bytes((tmp_path / "wal.synced").read_bytes(), "little")
     wal.start(durable.on_durable, durable.on_failure)
     wal.write(FRAMES[0], 1)
@@ -271,7 +276,8 @@ def test_a_failed_sync_is_reported_once_and_never_retried(
         calls.append(fd)
         raise OSError(errno.EIO, "Input/output error")
 
-    wal, durable = open_wal(tmp_path), Durable()
+    wal = open_wal(tmp_path)
+    durable = Durable()
     monkeypatch.setattr(os, "fdatasync", broken_sync)
     wal.start(durable.on_durable, durable.on_failure)
     wal.write(FRAMES[0], 1)
@@ -289,7 +295,8 @@ def test_sync_is_the_one_method_that_makes_it_true(tmp_path: Path) -> None:
         def sync(self, length_bytes: int) -> None:
             pass
 
-    wal, durable = open_wal(tmp_path, Hasty), Durable()
+    wal = open_wal(tmp_path, Hasty)
+    durable = Durable()
     before = (tmp_path / "wal.synced").read_bytes()
     wal.start(durable.on_durable, durable.on_failure)
     wal.write(FRAMES[0], 1)

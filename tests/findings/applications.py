@@ -39,7 +39,9 @@ FEED = "<rss version='2.0'><channel><title>News</title><item><guid>1</guid><titl
 
 class Site:
     def __init__(self, app, headers):
-        self.app, self.headers, self.cookies = app, headers, CookieJar()
+        self.app = app
+        self.headers = headers
+        self.cookies = CookieJar()
         self.db = psycopg.connect(f"postgresql://postgres@{app.address('db')}", autocommit=True)
         app.wait_for("web")
         app.spread_s = 0.01
@@ -79,7 +81,8 @@ def shows(race, tries=40):
 
 @pytest.fixture(scope="module")
 def healthchecks():
-    checkout, python = os.environ["HEALTHCHECKS"], os.environ["HEALTHCHECKS_PYTHON"]
+    checkout = os.environ["HEALTHCHECKS"]
+    python = os.environ["HEALTHCHECKS_PYTHON"]
     with plain_app() as app:
         (app.directory / "trial_settings.py").write_text(SETTINGS)
         env = {"DB": "postgres", "DB_NAME": "postgres", "DB_HOST": "127.0.0.1"}

@@ -67,7 +67,8 @@ def test_rq(queues):
 def dbos_job(app, key):
     from dbos import DBOSClient
 
-    done, client = app.directory / key, DBOSClient(system_database_url=url(app))
+    done = app.directory / key
+    client = DBOSClient(system_database_url=url(app))
     client.enqueue({"workflow_name": "job", "queue_name": "default"}, str(done))
     client.destroy()
     app.eventually(done.exists, within_s=20)
@@ -155,7 +156,8 @@ def test_celery_publisher(confirms):
     from tests.systems.protocols.test_bugs_by_name import Shop
 
     def order(app, key):
-        invoice, broker = app.directory / key, f"amqp://guest:guest@{app.address('mq')}"
+        invoice = app.directory / key
+        broker = f"amqp://guest:guest@{app.address('mq')}"
         with Celery(broker=broker, broker_transport_options={"confirm_publish": confirms}) as celery:
             celery.send_task("invoice", [str(invoice)])
         app.eventually(invoice.exists, within_s=10)

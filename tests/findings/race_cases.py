@@ -124,7 +124,8 @@ def _two_checkouts(app, rows, key, twin, in_stock):
     """Let two customers order one product. Return the orders that were placed."""
     from oscar.core.loading import get_class
 
-    strategy, free = get_class("partner.strategy", "Default"), get_class("shipping.methods", "Free")()
+    strategy = get_class("partner.strategy", "Default")
+    free = get_class("shipping.methods", "Free")()
     book = rows.Product.create(title=key, product_class=rows.ProductClass.create(name=key))
     record = rows.StockRecord.create(
         product=book, partner=rows.Partner.create(name=key), price=Decimal(20), num_in_stock=in_stock

@@ -21,7 +21,8 @@ coupon, cache, job, django, seats = (
     importlib.import_module(f"test_{name}") for name in ("coupon", "cache", "job", "django", "seats")
 )
 
-MOST_TRIALS, REPLAYS = 30, 10
+MOST_TRIALS = 30
+REPLAYS = 10
 
 
 class Servers(crosswind.System):

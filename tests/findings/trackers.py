@@ -134,7 +134,8 @@ def test_a_comment_erases_a_resolution(desk):
 def test_an_acknowledged_comment_is_missing_from_the_feed():
     user = "nobody" if os.geteuid() == 0 else None  # Gitea refuses to run as root
     with plain_app() as app:
-        ini, env = app.directory / "app.ini", {"HOME": str(app.directory)}
+        ini = app.directory / "app.ini"
+        env = {"HOME": str(app.directory)}
         ini.write_text(INI.format(user=app.directory.owner(), web=app.address("web"), db=app.address("db")))
         os.chown(ini, app.directory.stat().st_uid, -1)
         gitea = [os.environ["GITEA"], "-w", app.directory, "-c", ini]

@@ -118,7 +118,8 @@ def test_the_phases_of_a_run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) ->
     assert Pretended.made["mutant"] == "local-reads" and Pretended.made["nodes"] == 3
 
     history = load(result.directory).history
-    facts, phases = history.facts, history.facts["phases"]
+    facts = history.facts
+    phases = history.facts["phases"]
     assert list(phases) == ["start", "load", "heal", "recovered", "final", "end"]
     assert sorted(phases.values()) == list(phases.values())
     assert phases["load"] >= Pretended.leads_ns

@@ -79,8 +79,12 @@ class FakeCluster:
         self.skewed: dict[str, float] = {}
         self.gains = 1.0
         self.listed = set(self.nodes)
-        self.clock_reads, self.true_reads = 7, 3
-        self.files, self.starts_empty, self.expels_alone, self.leader_deadline_s = 2, True, False, 2.0
+        self.clock_reads = 7
+        self.true_reads = 3
+        self.files = 2
+        self.starts_empty = True
+        self.expels_alone = False
+        self.leader_deadline_s = 2.0
 
     def actions(self):
         return {"compact": (lambda node: None, ["node"])}

@@ -62,7 +62,8 @@ def test_one_table_of_names_is_left_outside_the_package():
 
 @pytest.mark.parametrize("name", NEMESES)
 def test_a_declaration_fits_what_the_fault_needs(name):
-    needs, does = NEMESES[name].needs, declared(NEMESES[name])
+    needs = NEMESES[name].needs
+    does = declared(NEMESES[name])
     assert does is not UNDECLARED, "add `does` to its class"
     assert ("processes" in does.harms) == bool(needs & {"kill", "pause", "members", "trigger"})
     assert does.restarts == bool(needs & {"kill", "members", "maintenance", "trigger"})
@@ -72,7 +73,8 @@ def test_a_declaration_fits_what_the_fault_needs(name):
 def test_the_table_for_earlier_runs_agrees_with_the_declarations():
     known = [name for name in NEMESES if released(name)["harms"] != ["unknown"] and name != "maintenance"]
     for name in known:
-        then, now = released(name), vars(declared(NEMESES[name]))
+        then = released(name)
+        now = vars(declared(NEMESES[name]))
         assert then | {"harms": {*then["harms"]}} == {field: now[field] for field in Declared._fields}, name
     assert {*having("deposes")} & {*known} == {"partition", "pause", "kill", "stop", "cloud"}
 

@@ -25,7 +25,8 @@ def no_time_down(monkeypatch):
 
 def carry_out(way, method, cluster=None):
     """Return the evidence of one action or one fault, and the cluster."""
-    cluster, calls = cluster or FakeCluster(), Calls()
+    cluster = cluster or FakeCluster()
+    calls = Calls()
     cluster.call = calls.call
     cluster.actions = lambda: actions_of(SimpleNamespace(maintenance=["act"], act=method))
     nemesis = NEMESES[way] if way == "maintenance" else OwnFault("own", SimpleNamespace(inject=method))
@@ -58,7 +59,8 @@ def test_the_node_is_a_new_process(way, method, said):
 
 
 def test_a_bug_while_the_node_is_down_is_told_and_the_node_starts():
-    cluster, states = FakeCluster(), []
+    cluster = FakeCluster()
+    states = []
 
     def broken():
         states.append(cluster.states[NODES[0]])

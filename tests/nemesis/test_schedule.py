@@ -64,7 +64,8 @@ def test_sorted_paired_and_healed_in_time(name: str, time_limit_s: float) -> Non
 
 @pytest.mark.parametrize("name", FAULTS)
 def test_a_few_short_bursts_that_straddle_the_election_timeout(name: str) -> None:
-    lengths, counts = [], []
+    lengths = []
+    counts = []
     for seed in range(200):
         schedule = drawn([name], seed)
         counts.append(len(schedule) // 2)
@@ -228,7 +229,8 @@ def test_each_fault_that_can_force_a_failover_begins_with_one() -> None:
     for seed in range(400):
         rng = Random(seed)
         words = [name + rng.choice(("", ":db")) for name in rng.sample(FAULTS, rng.randint(1, 4))]
-        nodes, time_limit_s = [f"n{n}" for n in range(rng.choice((2, 3, 5)))], rng.choice((3, 4, 8, 30))
+        nodes = [f"n{n}" for n in range(rng.choice((2, 3, 5)))]
+        time_limit_s = rng.choice((3, 4, 8, 30))
         can = CAPABILITIES + FURTHER_CUTS * rng.randrange(2)
         schedule = draw(words, seed, nodes, (), time_limit_s, capabilities=can, fail_over=words)
         assert from_json(to_json(schedule)) == schedule

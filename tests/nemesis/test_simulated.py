@@ -159,7 +159,8 @@ def test_a_node_that_starts_from_a_flipped_log_is_no_proof() -> None:
     refusing = cluster.start_nodes
 
     async def careless(nodes: Sequence[str]) -> Any:
-        cluster.flipped, flipped = {}, cluster.flipped
+        flipped = cluster.flipped
+        cluster.flipped = {}
         try:
             return await refusing(nodes)
         finally:
@@ -183,7 +184,8 @@ def test_the_isolated_leader_s_answers_are_held_before_and_released_before_the_r
     cluster = FakeCluster()
     play(cluster, step("slow-ack", "isolated", **SLOW_ACK))
     done = [(call[0], call[2]) for call in cluster.calls if call[0] in ("hold", "release")]
-    answers, others = ("append-reply",), ("append", "vote", "vote-reply")
+    answers = ("append-reply",)
+    others = ("append", "vote", "vote-reply")
     assert done == [("hold", answers), ("hold", others), ("release", answers), ("release", others)]
 
 
@@ -310,7 +312,9 @@ def test_a_clock_never_jumps_and_never_goes_back() -> None:
 
 
 def test_a_swarm_is_a_schedule_of_real_nemeses_and_reads_back() -> None:
-    kinds, counts, noisy = set(), [], 0
+    kinds = set()
+    counts = []
+    noisy = 0
     for seed in range(200):
         schedule = draw(["swarm"], seed, NODES, WORKERS, 12)
         assert from_json(to_json(schedule)) == schedule

@@ -161,7 +161,8 @@ def test_the_isolated_leader_is_not_paused_as_the_leader_where_it_leads_no_more(
 
 def test_no_node_is_removed_while_another_one_is_missing() -> None:
     """The last one would have no majority."""
-    cluster, removal = FakeCluster(), step("membership", "one", 4)
+    cluster = FakeCluster()
+    removal = step("membership", "one", 4)
     inject(cluster, KILL)
     begun = inject(cluster, removal)
     assert not begun.took_effect
@@ -173,7 +174,8 @@ def test_no_node_is_removed_while_another_one_is_missing() -> None:
 
 @pytest.mark.parametrize(("node", "asked"), [(A, (B, C)), (B, (A,))])
 def test_during_a_partition_the_other_side_is_asked_to_remove_a_node(node, asked) -> None:
-    cluster, removal = FakeCluster(), replace(step("membership", "one", 4), aim=node)
+    cluster = FakeCluster()
+    removal = replace(step("membership", "one", 4), aim=node)
     assert inject(cluster, CUT).nodes == (A,)
     assert inject(cluster, removal).took_effect
     assert cluster.calls[-1] == ("ask", node, asked)
@@ -184,7 +186,8 @@ def test_during_a_partition_the_other_side_is_asked_to_remove_a_node(node, asked
 
 @pytest.mark.parametrize("size", [3, 5])
 def test_a_minority_that_agrees_is_asked_until_it_is_a_majority_of_the_rest(size) -> None:
-    cluster, change = FakeCluster([f"n-{it}" for it in range(size)]), step("membership-partition", "majority")
+    cluster = FakeCluster([f"n-{it}" for it in range(size)])
+    change = step("membership-partition", "majority")
     cluster.expels_alone = True
     minority = inject(cluster, change).nodes
     assert heal(cluster, change).took_effect
@@ -204,7 +207,8 @@ def test_only_a_minority_is_ever_wiped(size) -> None:
 
 
 def test_a_node_keeps_its_files_unless_the_others_serve_without_it() -> None:
-    cluster, wipe = FakeCluster(), step("wipe", "one", pick=0.5)
+    cluster = FakeCluster()
+    wipe = step("wipe", "one", pick=0.5)
     in_force(cluster).succeeded = lambda: 0
     inject_in_virtual_time(cluster, wipe)
     assert "so it kept its files" in heal(cluster, wipe).summary
@@ -213,7 +217,8 @@ def test_a_node_keeps_its_files_unless_the_others_serve_without_it() -> None:
 
 @pytest.mark.parametrize("can_join", [False, True])
 def test_a_wiped_node_that_refuses_is_added_again_or_ends_the_faults(can_join) -> None:
-    cluster, wipe = FakeCluster(), step("wipe", "one", pick=0.5)
+    cluster = FakeCluster()
+    wipe = step("wipe", "one", pick=0.5)
     cluster.starts_empty = False
     cluster.capabilities -= set() if can_join else {"members"}
     inject(cluster, wipe)

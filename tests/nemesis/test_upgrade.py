@@ -18,7 +18,9 @@ class Versioned(FakeCluster):
     def __init__(self, count=2, goes_back=False, programs=()):
         super().__init__()
         self.versions = dict.fromkeys(self.nodes, "123"[:count])
-        self.now, self.goes_back, self.programs = dict.fromkeys(self.nodes, "1"), goes_back, list(programs)
+        self.now = dict.fromkeys(self.nodes, "1")
+        self.goes_back = goes_back
+        self.programs = list(programs)
 
     def version(self, node):
         return self.now[node]
@@ -48,7 +50,8 @@ async def move(cluster, one):
     ("count", "goes_back", "time_s"), [*itertools.product((2, 3), (False, True, "while-mixed"), (3, 200))]
 )
 def test_all_nodes_reach_the_newest_version_one_at_a_time(count, goes_back, time_s):
-    cluster, states = Versioned(count, goes_back), []
+    cluster = Versioned(count, goes_back)
+    states = []
     planned = pairs(Upgrade(count, goes_back).plan(Random(count), Setting(NODES, time_s), 0))
     times = [one.at_s for pair in planned for one in pair]
     assert times == sorted({*times}) and times[-1] < time_s

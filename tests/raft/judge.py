@@ -67,7 +67,9 @@ class Judge:
     def _on_boot(self, node: str, view: NodeView, fields: Mapping[str, Any]) -> None:
         if fields["term"] < view.term:
             raise BrokenError("term", f"{node} starts in term {fields['term']} after {view.term}")
-        view.term, view.commit, view.applied = fields["term"], 0, 0
+        view.term = fields["term"]
+        view.commit = 0
+        view.applied = 0
         view.log = self.committed[: fields["base_index"]]
 
     def _on_term(self, node: str, view: NodeView, fields: Mapping[str, Any]) -> None:
@@ -141,7 +143,8 @@ class Judge:
             raise BrokenError("durability", f"{leader} commits {index}@{term}, which only {holders} hold")
 
     def _on_apply(self, node: str, view: NodeView, fields: Mapping[str, Any]) -> None:
-        index, entry = fields["index"], (fields["term"], fields["digest"])
+        index = fields["index"]
+        entry = (fields["term"], fields["digest"])
         if index != view.applied + 1 or index > view.commit:
             raise BrokenError("apply", f"{node} applies {index} after {view.applied}, commit {view.commit}")
         view.applied = index
@@ -165,7 +168,8 @@ class Judge:
     def check_end(self) -> None:
         """Once all is calm: event logs tell the disks' truth, and the clients' history is linearizable."""
         for name, actor in self.actors.items():
-            base, last = actor.disk.log.base_index, actor.disk.log.last_index
+            base = actor.disk.log.base_index
+            last = actor.disk.log.last_index
             on_disk = [(entry.term, entry.digest) for entry in actor.disk.log.slice(base + 1, last)]
             if self.views[name].log[base:last] != on_disk or self.views[name].term != actor.disk.state.term:
                 raise BrokenError("event log", f"{name}'s event log does not show what its disk holds")
@@ -178,7 +182,8 @@ class Judge:
         for op in done:
             self._check_answer(op)
         by_completion = sorted(done, key=lambda op: op.completed_ns or 0)
-        highest, position = 0, 0
+        highest = 0
+        position = 0
         for op in sorted(done, key=lambda op: op.invoked_ns):
             while (by_completion[position].completed_ns or 0) < op.invoked_ns:
                 highest = max(highest, by_completion[position].index or 0)

@@ -152,9 +152,11 @@ class KeepsDurableIndex(RaftNode):
     """Forgets that a truncation takes durable entries away."""
 
     def truncate_from(self, index: int) -> None:
-        durable_index, unsynced = self.durable_index, self._unsynced.copy()
+        durable_index = self.durable_index
+        unsynced = self._unsynced.copy()
         super().truncate_from(index)
-        self.durable_index, self._unsynced = durable_index, unsynced
+        self.durable_index = durable_index
+        self._unsynced = unsynced
 
 
 class AcknowledgesBeforeSync(Replica):

@@ -61,7 +61,8 @@ def perform(script: str, replica_class: type[Replica] = Replica) -> str:
         for line in directions.splitlines():
             if not line.startswith("#"):
                 stage.direct(line)
-        told, stage.told = stage.told or ["nothing"], []
+        told = stage.told or ["nothing"]
+        stage.told = []
         scenes.append("\n".join([directions, "----", *told]))
     return "\n\n".join(scenes) + "\n"
 

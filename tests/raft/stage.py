@@ -69,7 +69,8 @@ class MemoryDisk:
     def saved(self) -> Snapshot:
         """The snapshot that was being saved is durable now."""
         assert self.saving is not None
-        self.snapshot, self.saving = self.saving, None
+        self.snapshot = self.saving
+        self.saving = None
         return self.snapshot
 
     def crash(self) -> None:
@@ -99,7 +100,8 @@ class MemoryEvents:
         self.unflushed.append((event, fields))
 
     def flush(self) -> None:
-        lines, self.unflushed = self.unflushed, []
+        lines = self.unflushed
+        self.unflushed = []
         self.lines += lines
         for event, fields in lines:
             self._on_event(event, fields)
@@ -109,7 +111,9 @@ class Wire:
     """One node's transport. Nothing may leave before the events that explain it."""
 
     def __init__(self, src: str, events: MemoryEvents, sink: Sink) -> None:
-        self._src, self._events, self._sink = src, events, sink
+        self._src = src
+        self._events = events
+        self._sink = sink
 
     def send(self, to: str, message: Message) -> None:
         assert not self._events.unflushed, "a message left before the events that explain it"
@@ -132,9 +136,12 @@ class Actor:
         self.name = config.node_id
         self.disk = MemoryDisk()
         self.boots: list[MemoryEvents] = []
-        self._config, self._send, self._draw = config, send, draw_election_timeout_ns
+        self._config = config
+        self._send = send
+        self._draw = draw_election_timeout_ns
         self._replica_class = replica_class
-        self._on_event, self._on_transition = on_event, on_transition
+        self._on_event = on_event
+        self._on_transition = on_transition
         self._replica: Replica | None = None
 
     @property

@@ -139,7 +139,8 @@ class Storm:
         )
 
     def _send(self, src: str, to: str, message: Message) -> None:
-        rng, weather = self.rng, self.weather
+        rng = self.rng
+        weather = self.weather
         copies = 1
         if not self.calm:
             copies = 0 if rng.random() < weather.loss else 2 if rng.random() < weather.double else 1
@@ -158,7 +159,8 @@ class Storm:
         if node.syncing or not node.actor.disk.written:
             return
         node.syncing = True
-        mark, generation = node.actor.disk.mark, node.generation
+        mark = node.actor.disk.mark
+        generation = node.generation
         delay_ns = int(self.weather.sync_ns * self.rng.uniform(0.2, 2.0))
         self.after(delay_ns, lambda: self._synced(name, mark, generation))
 
@@ -189,7 +191,8 @@ class Storm:
     def _arm_timer(self, name: str) -> None:
         """One lazy timer a node: a firing that is no longer the newest does nothing."""
         node = self.nodes[name]
-        due_ns, generation = node.actor.replica.next_deadline_ns, node.generation
+        due_ns = node.actor.replica.next_deadline_ns
+        generation = node.generation
         if due_ns == node.timer_ns:
             return
         node.timer_ns = due_ns
@@ -222,7 +225,8 @@ class Storm:
     def _resume(self, name: str) -> None:
         node = self.nodes[name]
         node.paused = False
-        backlog, node.backlog = node.backlog, []
+        backlog = node.backlog
+        node.backlog = []
         self.rng.shuffle(backlog)
         for action in backlog:
             action()
@@ -287,7 +291,8 @@ class Client:
         self.op: Op | None = None
         self.last_done_ns = 0
         self.stop_at_ns = STORM_NS + CALM_NS
-        self._storm, self._rng = storm, storm.rng
+        self._storm = storm
+        self._rng = storm.rng
         self._sequence = 0
         self._silent: str | None = None
         self._opened = False
@@ -313,7 +318,9 @@ class Client:
 
     def _ask(self) -> None:
         self._attempt += 1
-        op, attempt, storm = self.op, self._attempt, self._storm
+        op = self.op
+        attempt = self._attempt
+        storm = self._storm
         assert op is not None
 
         def answered(outcome: Any) -> None:
@@ -338,12 +345,14 @@ class Client:
         return EntryKind.COMMAND, {**command, "value": op.value}
 
     def _on_answer(self, attempt: int, outcome: Any) -> None:
-        op, storm = self.op, self._storm
+        op = self.op
+        storm = self._storm
         if attempt != self._attempt or op is None:
             return
         match outcome:
             case ReadDone(value, applied_index):
-                op.value, op.index = value, applied_index
+                op.value = value
+                op.index = applied_index
             case Applied(_, "applied" | "duplicate", result):
                 op.index = result["index"]
             case Applied(_, how):

@@ -263,7 +263,8 @@ def test_a_leaders_snapshot_is_decoded_by_the_disks_thread(monkeypatch: pytest.M
     """Decoding 100,000 registers takes longer than an election timeout, and heartbeats wait for `flush`."""
     machine = StateMachine()
     machine.registers["r"] = "1"
-    it, decoded = Stage(), list[bytes]()
+    it = Stage()
+    decoded = list[bytes]()
     restore = StateMachine.restore
 
     def note(self: StateMachine, data: bytes) -> None:

@@ -135,7 +135,8 @@ def test_a_restored_state_goes_on_like_the_original() -> None:
     it = Applier()
 
     def step(to: list[StateMachine]) -> list[Applied]:
-        client, key = rng.choice("ab"), rng.choice(["k", "\ud800\n\u2028", ""])
+        client = rng.choice("ab")
+        key = rng.choice(["k", "\ud800\n\u2028", ""])
         command = {"client": client, "seq": rng.randrange(40), "key": key, "value": str(rng.random())}
         op = rng.choice(["append", "append", "put", "cas", "session", "worker", "tick"])
         fields = {"session": {"client": client}, "tick": {"op": "tick"}}.get(op, command | {"op": op})

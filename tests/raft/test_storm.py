@@ -35,6 +35,7 @@ def run(seed: int, voters: int) -> Judge:
 
 
 def test_same_seed_same_storm() -> None:
-    first, second = run(7, 3), run(7, 3)
+    first = run(7, 3)
+    second = run(7, 3)
     assert [vars(op) for op in first.ops] == [vars(op) for op in second.ops]
     assert first.committed == second.committed

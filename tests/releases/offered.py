@@ -64,7 +64,8 @@ def lacking(line):
     }
     kinds = {it.kind.name for it in today.values()}
     if inspect.isclass(thing):  # some fields are no arguments, and some are inherited
-        keywords, needed = [name for name in keywords if not hasattr(thing, name)], set()
+        keywords = [name for name in keywords if not hasattr(thing, name)]
+        needed = set()
     else:
         needed = {name for name, it in today.items() if it.default is it.empty and "VAR" not in it.kind.name}
     in_order = [*today][: len(positional)] == positional or "VAR_POSITIONAL" in kinds

@@ -169,7 +169,8 @@ def test_a_line_of_48d5406_repeats_the_same_failure(stored, pytester, monkeypatc
     pytester.runpytest_subprocess(was["command"].removeprefix("pytest ")).assert_outcomes(failed=1)
     [file] = Path().glob("reports/explorations/*/exploration.json")
     now = json.loads(file.read_text())
-    failed, again = was["trials"][-1], now["trials"][-1]
+    failed = was["trials"][-1]
+    again = now["trials"][-1]
     assert was.keys() <= now.keys() and failed.keys() <= again.keys()
     assert line.endswith(again["order"] or str(Point(**again["point"])))
     for field in ("outcome", "error", "notes", "order", "steps"):

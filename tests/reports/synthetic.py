@@ -173,17 +173,21 @@ def ops(how_many: int = 2000, seed: int = 7) -> list[Op]:
 
 def _clients(writer: _Writer, rng: Random, how_many: int) -> None:
     processes = 12
-    start, end = PHASES_S["load"], PHASES_S["heal"]
+    start = PHASES_S["load"]
+    end = PHASES_S["heal"]
     busy_until = [start + i * 0.02 for i in range(processes)]
     pace_s = (end - start) * processes / how_many
-    witness, names, slot = 1, list(range(processes)), 0
+    witness = 1
+    names = list(range(processes))
+    slot = 0
     while min(busy_until) < end:
         slot = min(range(processes), key=busy_until.__getitem__)
         began = busy_until[slot]
         witness += 1
         took, kind, error = _fate(rng, began)
         append = rng.random() < 0.6
-        key, node = rng.randrange(8), rng.choice(NODES)
+        key = rng.randrange(8)
+        node = rng.choice(NODES)
         asked = [key, witness] if append else [key, None]
         got = asked if append or kind != "ok" else [key, list(range(max(1, witness - 14), witness))]
         f = "append" if append else "read"

@@ -16,7 +16,8 @@ HISTORIES = Path(__file__).parent.parent / "histories"
 
 def test_any_history_gets_a_report(tmp_path: Path) -> None:
     """One without times or nodes: a cycle of transactions as a graph, and no empty sections."""
-    page, file = tmp_path / "report.html", HISTORIES / "list-append-invalid.edn"
+    page = tmp_path / "report.html"
+    file = HISTORIES / "list-append-invalid.edn"
     assert main(["judge", str(file), "--model=list-append", f"--html={page}"]) == 1
     said = Page(page.read_text(encoding="utf-8"))
     assert "Broken rule: Transactions are strict-serializable" in said.sections[""]

@@ -26,8 +26,10 @@ PROTOCOLS = [
 @pytest.mark.parametrize("forms", PROTOCOLS, ids=["redis", "http"])
 def test_a_trap_cuts_a_pipeline_within_its_exchange(kind, forms):
     async def check(seed):
-        rng, taps = Random(seed), Tapping()._open_taps(print, seed, naming=True)
-        chosen, tap = rng.randrange(5), Tap(taps, LINK, print)
+        rng = Random(seed)
+        taps = Tapping()._open_taps(print, seed, naming=True)
+        chosen = rng.randrange(5)
+        tap = Tap(taps, LINK, print)
         taps.armed[0] = Trap(kind, [LINK], f"key-{chosen}", exact=False, nth=1)
         for side, form in zip(("request", "reply"), forms, strict=True):
             sent = b"".join(form % number for number in range(5))
@@ -43,9 +45,12 @@ def test_a_trap_cuts_a_pipeline_within_its_exchange(kind, forms):
 @pytest.mark.parametrize("forms", PROTOCOLS, ids=["redis", "http"])
 def test_a_late_reply_and_all_behind_it_come_whole_with_the_next_request(forms):
     async def check(seed):
-        rng, taps, late = Random(seed), Tapping()._open_taps(print, seed, naming=True), []
+        rng = Random(seed)
+        taps = Tapping()._open_taps(print, seed, naming=True)
+        late = []
         wire = SimpleNamespace(resume=lambda side, data, fate: late.append(data))
-        chosen, tap = rng.randrange(5), Tap(taps, LINK, print, wire)
+        chosen = rng.randrange(5)
+        tap = Tap(taps, LINK, print, wire)
         trap = taps.armed[0] = Trap("late-reply", [LINK], f"key-{chosen}", exact=False, nth=1)
         requests, replies = (b"".join(form % number for number in range(5)) for form in forms)
         tap.sift("request", requests)

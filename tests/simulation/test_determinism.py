@@ -88,7 +88,8 @@ def test_a_fault_left_out_leaves_the_other_draws_alone() -> None:
     )
     last = max(step.number for step in schedule)
     fewer = [step for step in schedule if step.number != last]
-    whole, less = probe(PLAN, schedule=schedule), probe(PLAN, schedule=fewer)
+    whole = probe(PLAN, schedule=schedule)
+    less = probe(PLAN, schedule=fewer)
     assert whole.trace_hash != less.trace_hash
     again = probe(PLAN, schedule=fewer)
     assert again.trace_hash == less.trace_hash

@@ -87,7 +87,8 @@ def needs_one_more(right: Method) -> Method:
 
 def ignores_the_window(right: Method) -> Method:
     def replicate(self: RaftNode) -> None:
-        config, self.config = self.config, replace(self.config, max_inflight=1_000)
+        config = self.config
+        self.config = replace(self.config, max_inflight=1_000)
         right(self)
         self.config = config
 

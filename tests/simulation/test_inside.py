@@ -98,9 +98,13 @@ def test_whoever_stood_before_it_gave_away_its_vote_was_not_impatient() -> None:
     assert objected == ["needless-election"]
 
 
-on_append_entries, on_request_vote = RaftNode.on_append_entries, RaftNode.on_request_vote
-on_append_entries_reply, become_leader = RaftNode.on_append_entries_reply, RaftNode.become_leader
-refusal, rewrite, broadcast_heartbeat = RaftNode._refusal, RaftNode._rewrite, RaftNode.broadcast_heartbeat
+on_append_entries = RaftNode.on_append_entries
+on_request_vote = RaftNode.on_request_vote
+on_append_entries_reply = RaftNode.on_append_entries_reply
+become_leader = RaftNode.become_leader
+refusal = RaftNode._refusal
+rewrite = RaftNode._rewrite
+broadcast_heartbeat = RaftNode.broadcast_heartbeat
 
 
 def obeys_old_leaders(self: RaftNode, now_ns: int, src: str, message: AppendEntries) -> None:
@@ -231,7 +235,8 @@ def test_every_request_is_answered_once(
 
 @pytest.mark.slow
 def test_a_run_in_which_time_stands_still_comes_to_an_end(monkeypatch: pytest.MonkeyPatch) -> None:
-    right, times = RaftNode.start_pre_vote, count()
+    right = RaftNode.start_pre_vote
+    times = count()
 
     def again_at_once(self: RaftNode, now_ns: int) -> None:
         right(self, now_ns)

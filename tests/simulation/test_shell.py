@@ -239,7 +239,8 @@ async def failure(call: Any) -> grpc.aio.AioRpcError:
 def test_the_services_check_what_they_are_asked() -> None:
     async def body(bench: Bench) -> None:
         leader = await bench.leader()
-        stub, here = bench.stub(leader), bench.cluster.cluster_id
+        stub = bench.stub(leader)
+        here = bench.cluster.cluster_id
         other = await failure(stub.Read(ReadRequest(cluster_id="another", key="k"), timeout=1.0))
         assert other.code() is grpc.StatusCode.INVALID_ARGUMENT
         assert "this node is not of cluster 'another'" in (other.details() or "")
@@ -317,9 +318,11 @@ def test_timers_go_by_the_clock_of_their_node(share: float, after_ms: float) -> 
     """One of 1 s, whose node's clock goes at another rate after 200 ms."""
 
     async def body(bench: Bench) -> None:
-        node, loop = await bench.leader(), bench.cluster.loop
+        node = await bench.leader()
+        loop = bench.cluster.loop
         assert node._process is not None
-        began_ns, fired_ns = loop.now_ns, list[int]()
+        began_ns = loop.now_ns
+        fired_ns = list[int]()
         node._process.call_later(1.0, lambda: fired_ns.append(loop.now_ns))
         await asyncio.sleep(0.2)
         await bench.cluster.skew(node.name, share)

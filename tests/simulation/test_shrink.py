@@ -61,7 +61,8 @@ def shrunk(mutant: str) -> Shrunk:
 @pytest.mark.parametrize("mutant", ["figure-eight", "trusting-follower", "half-quorum"])
 @pytest.mark.slow
 def test_few_faults_are_left(mutant: str) -> None:
-    was, found = failing(mutant), shrunk(mutant)
+    was = failing(mutant)
+    found = shrunk(mutant)
     assert found.before == len(was.schedule) // 2
     assert found.after == len(found.saved.schedule) // 2 <= min(3, found.before)
     assert found.saved.kinds[0] in was.kinds

@@ -171,7 +171,8 @@ def test_bytes_are_promised_once_they_are_synced() -> None:
 
 def sync_times_ms(**knobs: Any) -> list[float]:
     """Of 300 syncs, the shortest first."""
-    of, took_ms = Machine(**knobs), list[float]()
+    of = Machine(**knobs)
+    took_ms = list[float]()
     for index in range(1, 301):
         began_ns = of.loop.now_ns
         of.write(index)

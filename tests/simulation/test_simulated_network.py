@@ -88,7 +88,8 @@ def test_harms_take_their_share(harm: str, counted: str, share: float) -> None:
     came = wire.later()
     struck = wire.network.packets([(AWS, GCP)], harm)[f"{AWS}->{GCP}"][counted]
     assert struck == pytest.approx(2000 * share, abs=90)
-    lost, doubled = harm in ("loss", "corrupt"), harm == "duplicate"
+    lost = harm in ("loss", "corrupt")
+    doubled = harm == "duplicate"
     assert len(came) == 2000 - lost * struck + doubled * struck
     assert len(dict.fromkeys(came)) == 2000 - lost * struck
     assert (came != sorted(came)) == (harm in ("duplicate", "reorder"))

@@ -85,7 +85,8 @@ def test_sleepers_wake_in_the_order_of_their_times() -> None:
 
 
 def test_a_cancelled_timer_does_nothing() -> None:
-    loop, seen = VirtualLoop(), list[int]()
+    loop = VirtualLoop()
+    seen = list[int]()
     handle = loop.call_later(0.001, seen.append, 1)
     loop.call_at(loop.time() + 0.001, seen.append, 2)
     handle.cancel()
@@ -105,7 +106,8 @@ def test_nothing_left_to_happen_is_a_standstill() -> None:
 
 def test_tasks_that_wake_each_other_without_end_come_to_one(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("crosswind.clusters.machine.loop.MOST_EVENTS", 1_000)
-    loop, turns = VirtualLoop(), list[int]()
+    loop = VirtualLoop()
+    turns = list[int]()
 
     async def restless() -> None:
         while len(turns) < 100_000:
@@ -130,7 +132,8 @@ def test_far_more_events_a_second_than_a_load_explains_end_the_run() -> None:
 
 
 def test_halt_cancels_what_runs_at_that_very_moment() -> None:
-    loop, seen = VirtualLoop(), list[str]()
+    loop = VirtualLoop()
+    seen = list[str]()
 
     async def long() -> None:
         try:

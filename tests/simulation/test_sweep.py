@@ -135,7 +135,8 @@ def test_keep_0_saves_no_run(tmp_path: Path, capsys: pytest.CaptureFixture[str])
 @pytest.mark.slow
 def test_two_processes_count_what_one_does(mutant: str | None) -> None:
     campaign = Campaign(first=1, seeds=5, mutant=mutant, count_all=True)
-    one, two = swept(campaign), swept(campaign, jobs=2)
+    one = swept(campaign)
+    two = swept(campaign, jobs=2)
     assert figures(one) == figures(two)
     assert [p.plan.seed for p in one.found] == sorted(p.plan.seed for p in two.found)
     assert bool(one.found) == (mutant is not None)
@@ -209,7 +210,8 @@ class Leftover:
     """Garbage that waits for a thread when it is collected, as gRPC's is."""
 
     def __init__(self) -> None:
-        self.itself, self.owner = self, os.getpid()
+        self.itself = self
+        self.owner = os.getpid()
 
     def __del__(self) -> None:
         if os.getpid() != self.owner:

@@ -11,7 +11,8 @@ from crosswind.clusters.orchestrator.simulator import SimCluster
 from crosswind.system.orchestrator.control_plane.registry import Registry
 from tests.checkers.build import fault, history, ops
 
-STOP_S, END_S = 6, 46
+STOP_S = 6
+END_S = 46
 
 
 class Forgiving(Registry):
@@ -27,7 +28,8 @@ class Forgiving(Registry):
 def watched(target, up_s, down_s):
     """Stop the first worker, and kill the target again and again. Return the history of the leaders' answers."""
     cluster = SimCluster(3, knobs=knobs.Knobs(snapshot_entries=20), workers=True)
-    states, observations = [], []
+    states = []
+    observations = []
 
     async def harm():
         await asyncio.sleep(STOP_S - cluster.now_ns() / 1e9)

@@ -11,7 +11,9 @@ from tests.systems.stores.described import Connection, ask
 
 
 class Session(socketserver.StreamRequestHandler):
-    log, oldest, lock = [], 0, Lock()
+    log = []
+    oldest = 0
+    lock = Lock()
 
     def handle(self):
         for line in self.rfile:
@@ -28,14 +30,16 @@ class Session(socketserver.StreamRequestHandler):
         Session.oldest = len(self.log)
 
     def watch(self, position):
-        self.position, self.oldest_then = position, self.oldest
+        self.position = position
+        self.oldest_then = self.oldest
 
     def poll(self):
         if "stalls" in sys.argv and self.oldest != self.oldest_then:
             return []
         if self.position < self.oldest:
             return self.oldest
-        events, self.position = self.log[self.position :], len(self.log)
+        events = self.log[self.position :]
+        self.position = len(self.log)
         return events
 
 

@@ -23,7 +23,8 @@ class State:
     """What the service keeps. bugs: the workloads whose promise it breaks at every third opportunity."""
 
     def __init__(self, bugs: Sequence[str]) -> None:
-        self._bugs, self._chances = bugs, Counter[str]()
+        self._bugs = bugs
+        self._chances = Counter[str]()
         self._values: dict[str, int] = {}
         self._lists: defaultdict[str, list[int]] = defaultdict(list)
         self._accounts = dict.fromkeys(range(5), 100)
@@ -203,7 +204,8 @@ class Connection(socketserver.StreamRequestHandler):
 
 
 if __name__ == "__main__":
-    STATE, LOCK = State(sys.argv[2:]), Lock()
+    STATE = State(sys.argv[2:])
+    LOCK = Lock()
     host, port = sys.argv[1].split(":")
     socketserver.ThreadingTCPServer.allow_reuse_address = True
     socketserver.ThreadingTCPServer((host, int(port)), Connection).serve_forever()

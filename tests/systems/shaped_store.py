@@ -126,7 +126,10 @@ class SetOfKeys(Sound):
 
 class Store:
     def __init__(self, bug):
-        self.bug, self.data, self.lock, self.asked_s = bug, {}, threading.Lock(), time.monotonic()
+        self.bug = bug
+        self.data = {}
+        self.lock = threading.Lock()
+        self.asked_s = time.monotonic()
         self.log = Path("log").open("a+", buffering=1)  # noqa: SIM115
         self.log.seek(0)
         records = []
@@ -172,7 +175,8 @@ def serve(bug, listen):
                 self.wfile.write(json.dumps(store.answer(*json.loads(line))).encode() + b"\n")
 
     class Server(socketserver.ThreadingTCPServer):
-        allow_reuse_address, request_queue_size = True, 128
+        allow_reuse_address = True
+        request_queue_size = 128
 
     host, port = listen.split(":")
     Server((host, int(port)), Connection).serve_forever()

@@ -20,7 +20,8 @@ from tests.systems import feed
 from tests.systems.stores import described as stores
 from tests.systems.stores import operated, replaced, snapshots
 
-INJECT_S, HEAL_S = 1.0, 3.0
+INJECT_S = 1.0
+HEAL_S = 3.0
 FIRST = {"pick": 0.0}  # chooses node-1
 
 
@@ -80,7 +81,9 @@ RESET = Scene("set", "reset", "callers", {"every_ms": 10}, nodes=1)
 
 # Which contradiction of a stale replica is the smallest depends on the timing.
 STALE = {"stale-read", "two-values-at-once", "not-linearizable"}
-LOST, UNEXPECTED, STUCK = {"lost-element"}, {"unexpected-element"}, {"node-stuck"}
+LOST = {"lost-element"}
+UNEXPECTED = {"unexpected-element"}
+STUCK = {"node-stuck"}
 
 # (scene, correct store, broken store, its anomaly)
 BROKEN = [

@@ -42,7 +42,8 @@ def test_a_nats_subclass_may_write_to_the_socket():
 
 def test_a_redis_subclass_may_use_the_socket():
     with client_of(redis.Redis, lambda _: b"$2\r\nhi") as client:
-        connection, ping = client.connection, b"*1\r\n$4\r\nPING\r\n"
+        connection = client.connection
+        ping = b"*1\r\n$4\r\nPING\r\n"
         connection.socket.sendall(ping)
         assert connection.answer() == "hi"
         connection.socket.sendall(ping)

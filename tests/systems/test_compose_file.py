@@ -154,7 +154,8 @@ def test_commands_and_files_reach_a_container(tmp_path):
     (tmp_path / "compose.yml").write_text(json.dumps({"services": {"a": service}}))
 
     class WithShell(Ways):
-        compose, nodes = tmp_path / "compose.yml", ("a",)
+        compose = tmp_path / "compose.yml"
+        nodes = ("a",)
 
     def use(node):
         (tmp_path / "sent").write_text("a 'b")
@@ -183,8 +184,10 @@ def test_the_log_files_of_a_container_are_read_and_judged(line, tmp_path):
     (tmp_path / "compose.yml").write_text(json.dumps({"services": {"a": service}}))
 
     class Logging(Ways):
-        compose, nodes = tmp_path / "compose.yml", ("a",)
-        log_files, log_patterns = ("/var/log/db/*.log",), ("panic",)
+        compose = tmp_path / "compose.yml"
+        nodes = ("a",)
+        log_files = ("/var/log/db/*.log",)
+        log_patterns = ("panic",)
 
     fails = pytest.raises(crosswind.Crashed, match=r"a logged `panic`.*: a panic")
     with fails if "panic" in line else contextlib.nullcontext(), crosswind.start(Logging) as app:

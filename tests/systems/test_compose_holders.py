@@ -124,7 +124,8 @@ def test_a_held_port_is_refused_and_gets_no_call(tmp_path, address):
         port = own.getsockname()[1]
 
         class Held:
-            compose, keep_ports = file_with(tmp_path, cache=f"ports: ['{port}:6379']"), True
+            compose = file_with(tmp_path, cache=f"ports: ['{port}:6379']")
+            keep_ports = True
 
         with pytest.raises(ClusterError, match=f"^port {port}, which cache publishes, is in use; stop"):
             crosswind.start(Held).__enter__()

@@ -23,7 +23,9 @@ def at(harm, point, phase="load"):
     return replace(CRASH_POINT, nemesis=f"crash-point-{harm}", options=options)
 
 
-TRIMMED, CREATED, LOST = "after truncate log", "after create snapshot.new", "lost-element"
+TRIMMED = "after truncate log"
+CREATED = "after create snapshot.new"
+LOST = "lost-element"
 # (scene, correct store, broken store, its anomaly)
 ROWS = [
     (at("power", "before sync log"), snapshots.LongLog, snapshots.AnswersFirst, LOST),

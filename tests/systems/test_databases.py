@@ -67,7 +67,8 @@ def test_a_database_keeps_only_what_its_settings_promise(
     if nemesis == "isolate-leader":  # a run that is sure to draw this fault would take much longer
         cut = Step(0, 1.0, "partition", "inject", nemesis, {"pick": 0.0, "of": "leader", "cannot": "hear"})
         write([cut, replace(cut, at_s=9.0, action="heal")], tmp_path / "schedule.json")
-        nemeses, options = (), options | {"schedule": str(tmp_path / "schedule.json")}
+        nemeses = ()
+        options = options | {"schedule": str(tmp_path / "schedule.json")}
     try:
         plan = Plan(workload, nemeses, 2, system=system, network="hosts", **options)
     except PlanError as missing:

@@ -63,11 +63,13 @@ def test_a_cluster_reads_what_the_constructors_set(tmp_path):
         start = method
 
         def __init__(self):
-            self.ports, self.leads = {"sql": 5432}, method
+            self.ports = {"sql": 5432}
+            self.leads = method
 
     class Db:
         def __init__(self):
-            self.roles, self.failover_s = {"db": Role}, 3
+            self.roles = {"db": Role}
+            self.failover_s = 3
 
     for given in (Db, Db(), Description.of(Db)):
         cluster = SystemCluster(given, 1, (), data_dir=tmp_path)

@@ -91,7 +91,8 @@ def test_every_fault_takes_effect_and_ends(
 
     async def test() -> dict[str, str]:
         """Return {fault: what was not proven}."""
-        cluster, unproven = cluster_of(plan, tmp_path / "cluster"), {}
+        cluster = cluster_of(plan, tmp_path / "cluster")
+        unproven = {}
         await cluster.start()
         try:
             await until_online(cluster)

@@ -38,7 +38,8 @@ async def carried_out(plans: Sequence[Plan], folder: Path, length_s: float) -> d
     cluster: Any = system.cluster(plans[0], folder)
 
     async def one(plan: Plan) -> History:
-        recorder, stop = Recorder(), asyncio.Event()
+        recorder = Recorder()
+        stop = asyncio.Event()
         load = Load(plan, system.workload(plan.workload, None), cluster, recorder)
         await load.rehearse(10)
         # On a busy machine, the time alone may give too few operations for a bug to show.

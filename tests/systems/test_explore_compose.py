@@ -86,7 +86,8 @@ def test_a_server_that_only_the_code_names_gets_calls_only_with_consent(consents
         mine.setsockopt(socket.SOL_IP, 15, 1)  # IP_FREEBIND, since that network does not exist yet
         mine.bind(("10.213.7.1", 0))
         mine.listen()
-        code, address = shop / "app/store.py", "{}:{}".format(*mine.getsockname())
+        code = shop / "app/store.py"
+        address = "{}:{}".format(*mine.getsockname())
         code.write_text(
             f"import socket; socket.socket().connect_ex({mine.getsockname()})\n{code.read_text()}"
         )

@@ -26,7 +26,8 @@ from tests.systems.stores import described as stores
 
 def primary_and_standbys(lag):
     """Return a set whose real nodes elect the primary. A new primary lacks the last `lag` elements of the old one."""
-    state, lock = SimpleNamespace(primary="node-1", elements=[]), threading.Lock()
+    state = SimpleNamespace(primary="node-1", elements=[])
+    lock = threading.Lock()
 
     class Store(stores.Led):
         catch_up_s = 3
@@ -40,7 +41,8 @@ def primary_and_standbys(lag):
                     raise Fail("not the primary")
                 with lock:
                     if state.primary != self.at.name:
-                        state.primary, state.elements = self.at.name, state.elements[: -lag or None]
+                        state.primary = self.at.name
+                        state.elements = state.elements[: -lag or None]
                     state.elements.append(element)
 
             def members(self):

@@ -33,7 +33,9 @@ class Store:
 @pytest.mark.skipif(sys.platform != "linux", reason="a user's own system needs Linux")
 @pytest.mark.parametrize(("loses", "code"), [(False, 2), (True, 1)])
 def test_every_request_is_on_record_and_the_run_never_passes(loses, code, tmp_path):
-    received, values, lock = [], {}, threading.Lock()
+    received = []
+    values = {}
+    lock = threading.Lock()
 
     class Handler(socketserver.StreamRequestHandler):
         def handle(self):

@@ -66,7 +66,8 @@ def test_a_wrong_list_is_refused_before_the_run(names, said):
 
 @pytest.mark.parametrize("killed", [False, True])
 def test_any_error_is_excused_only_if_the_node_was_down(killed):
-    cluster, nemesis = FakeCluster(), NEMESES["maintenance"]
+    cluster = FakeCluster()
+    nemesis = NEMESES["maintenance"]
 
     def compact(node):
         in_force(cluster).silence([node] * killed, "down")

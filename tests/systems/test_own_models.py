@@ -8,7 +8,8 @@ import pytest
 import crosswind
 
 pytestmark = pytest.mark.slow
-GUARD, STATE = threading.Lock(), {}
+GUARD = threading.Lock()
+STATE = {}
 
 
 class InMemory:

@@ -93,7 +93,8 @@ def test_pause_stops_every_process_and_every_operation(tmp_path, monkeypatch):
     assert any(len(each) > 5 and set(each) == {"T"} for each in seen)
     assert states(tmp_path / "pid") == []
     history = record.load(result.directory).history
-    calls, pauses = list(history.calls()), list(history.faults())
+    calls = list(history.calls())
+    pauses = list(history.faults())
     begun = [
         (call, pause)
         for call in calls

@@ -68,7 +68,8 @@ def variants(tmp_path):
 
 def test_a_trial_that_is_stopped_in_a_fault_heals_and_reads(tmp_path):
     trial = trial_until(lambda now: now.harm and now.harm.now, tmp_path, "register", str(SERVICE), "pause")
-    facts, faults = trial.facts, list(History(trial.recorder.ops).faults())
+    facts = trial.facts
+    faults = list(History(trial.recorder.ops).faults())
     assert (facts["stopped_early"], facts["still_harmed"], facts["recovered"]) == ("enough", [], True)
     assert faults[-1].healed_ns is not None
     assert facts["final_reads"]["answered"] == facts["final_reads"]["wanted"] > 0

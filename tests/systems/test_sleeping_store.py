@@ -37,7 +37,8 @@ class Sleepers:
 
     def __init__(self):
         self.running = {}
-        self.voters, elements = {"node-1", "node-2", "node-3"}, set()
+        self.voters = {"node-1", "node-2", "node-3"}
+        elements = set()
 
         class Client:
             def __init__(self, node, nodes): ...

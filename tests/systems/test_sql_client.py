@@ -84,7 +84,8 @@ def test_a_wrong_class_is_refused_before_the_run(wrong):
 def test_only_a_row_that_was_not_read_may_be_missing():
     client = Mocked(None, ())
     cursor = client.db.cursor()
-    cursor.rowcount, cursor.fetchall.return_value = 0, [(3,)]
+    cursor.rowcount = 0
+    cursor.fetchall.return_value = [(3,)]
     client.range_txn([["r", [0, 9], None], ["delete", 3, None]])
     cursor.execute.assert_called_with("COMMIT")
     with pytest.raises(crosswind.Fail, match="missing"):

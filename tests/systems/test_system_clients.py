@@ -116,7 +116,8 @@ def test_a_lost_reply_is_uncertain_and_the_request_is_sent_once(system):
 @pytest.mark.slow
 @pytest.mark.parametrize("system", PROTOCOLS)
 def test_a_request_is_not_sent_again_after_a_timeout(system, monkeypatch):
-    requests, ended = [], threading.Event()
+    requests = []
+    ended = threading.Event()
 
     def stay_silent(request):
         requests.append(request)
@@ -196,7 +197,8 @@ def test_a_late_nats_reply_answers_no_other_request():
 
 
 def test_nats_members_come_from_all_pages_and_only_from_a_leader():
-    elements, cluster = list("23456"), {"leader": "node-1"}
+    elements = list("23456")
+    cluster = {"leader": "node-1"}
 
     def page(body):
         listed = elements[json.loads(body)["offset"] :][:2]

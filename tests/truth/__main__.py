@@ -15,7 +15,8 @@ parser = argparse.ArgumentParser(prog="python -m tests.truth", description=__doc
 parser.add_argument("seeds", nargs="+", type=seeds, help="such as 17 or 0-299")
 parser.add_argument("--processes", type=int, default=3)
 parser.add_argument("--jobs", type=int, default=1, help="of each exploration")
-arguments, comparisons = parser.parse_args(), []
+arguments = parser.parse_args()
+comparisons = []
 with shared_servers() as servers:
     for it in compare_seeds(
         [seed for each in arguments.seeds for seed in each], servers, arguments.processes, jobs=arguments.jobs

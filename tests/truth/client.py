@@ -54,7 +54,9 @@ class Client:
     """
 
     def __init__(self, wire, *, greets, is_open=False):
-        self._wire, self._greets, self.is_open = wire, greets, is_open
+        self._wire = wire
+        self._greets = greets
+        self.is_open = is_open
         self._log = []
 
     def run(self, function):

@@ -85,11 +85,13 @@ def explored(program, servers, bug=None, **options):
         warnings.catch_warnings(action="ignore", category=crosswind.IncompleteExploration),
     ):
         Path("outcomes").touch()
-        system, alarm = roles(program, servers[program.server], options.get("jobs", 1)), ""
+        system = roles(program, servers[program.server], options.get("jobs", 1))
+        alarm = ""
         try:
             result = crosswind.explore(system, scenario, faults, budget_s=600, **options)
         except crosswind.ExplorationFailed as error:
-            result, alarm = error.result, str(error)
+            result = error.result
+            alarm = str(error)
         return result, alarm, {*Path("outcomes").read_text().splitlines()}
 
 

@@ -117,7 +117,8 @@ def required(program, *, undisturbed=False):
 def possible(program):
     found = set()
     for names in program.parts:
-        interpreter, memories = Interpreter(program, names, strict=False), [0]
+        interpreter = Interpreter(program, names, strict=False)
+        memories = [0]
         for memory in memories:
             runs = interpreter.runs(memory, program.depth)
             found |= {it for it, _ in runs}
@@ -129,7 +130,9 @@ class Interpreter:
     """The runs of some functions of a program: at the same time if it has switches, or else one after another."""
 
     def __init__(self, program, names, *, strict):
-        self._program, self._names, self._strict = program, names, strict
+        self._program = program
+        self._names = names
+        self._strict = strict
         self._functions = functions(program.source)
         self._is_redis = program.server == "redis"
         self._next = functools.cache(self._replay)
@@ -144,7 +147,9 @@ class Interpreter:
             faults_left=faults,
             switches_left=switches,
         )
-        found, seen, stack = set(), {first}, [first]
+        found = set()
+        seen = {first}
+        stack = [first]
         while stack:
             state = stack.pop()
             following = {*self._moves(state)}
@@ -296,7 +301,8 @@ class Interpreter:
 
     def _serve(self, state, place, request):
         """Return the next state and the answer, which is None while the statement still runs."""
-        actor, verb = state.actors[place], request.verb
+        actor = state.actors[place]
+        verb = request.verb
         if verb in ("hello", "submit", "cancel"):
             return self._queue(state, verb)
         if verb == "begin":
@@ -321,7 +327,8 @@ class Interpreter:
 
     def _access(self, state, place, request):
         """Read or write a cell. In PostgreSQL this is READ COMMITTED: a write waits for the row, and looks again."""
-        actor, cell = state.actors[place], request.cell
+        actor = state.actors[place]
+        cell = request.cell
         own = dict(actor.pending or ())
         old = own.get(cell, state.cell(cell))
         answer, new = VERBS[request.verb](old, request.value)
@@ -330,7 +337,8 @@ class Interpreter:
         if self._is_locked(state, place, cell):
             return state.with_actor(place, is_blocked=True), None
         # A statement that has waited keeps the row locked, even if the row no longer matches.
-        changed, state = {cell: old if new is None else new}, state.with_actor(place, is_blocked=False)
+        changed = {cell: old if new is None else new}
+        state = state.with_actor(place, is_blocked=False)
         if actor.pending is None:
             return state.with_cells(changed), answer
         return state.with_actor(place, pending=tuple((own | changed).items())), answer

@@ -63,9 +63,11 @@ class Writer:
     """The random choices of one program. Statements are lists of lines, and `n` holds the last answer."""
 
     def __init__(self, seed):
-        self.rng, self._values = Random(seed), itertools.count(2)
+        self.rng = Random(seed)
+        self._values = itertools.count(2)
         self.server = self.rng.choice(["redis", "redis", "postgres"])
-        self.faults, self.cells = (), "xxy"
+        self.faults = ()
+        self.cells = "xxy"
         # Whether handlers leave a mark in the process, and whether the client looks at idle connections.
         self.marks = self.looks = False
 
@@ -84,7 +86,8 @@ class Writer:
         return Program(source, self.server, self.faults, **settings)
 
     def write(self, cell=None):
-        cell, value = cell or self.rng.choice(self.cells), next(self._values)
+        cell = cell or self.rng.choice(self.cells)
+        value = next(self._values)
         calls = [f"set({cell!r}, {value})", f"set({cell!r}, n + {value})", f"add({cell!r}, {value})"]
         calls += [f"claim({cell!r}, {value})", f"clear({cell!r})"]
         calls += [f"swap('x', {value})"] * (self.server == "redis" and cell == "x")
@@ -177,7 +180,8 @@ def damage(w):
 def later_runs(w):
     w.pick_faults(2, BREAKS)
     shares_names = w.chance(0.3)
-    w.server, w.cells = w.server if shares_names else "redis", "x"
+    w.server = w.server if shares_names else "redis"
+    w.cells = "x"
     usual = w.work(1, transactions=0) + w.request()
     w.cells = "x" if shares_names else "y"
     excuse = "a later run has more exchanges of a usual name" * shares_names
@@ -188,7 +192,8 @@ def later_runs(w):
 
 def killed(w):
     if w.chance(0.3):
-        w.server, w.faults = "redis", ("restart",)
+        w.server = "redis"
+        w.faults = ("restart",)
         return w.program({"A": w.work(1, transactions=0)}, greets=False)
     w.pick_faults(1, [*BREAKS, "crash", "crash", "error-reply"])
     trigger = w.rng.choice(["pop", "block"]) if w.server == "redis" else "pop"
@@ -213,7 +218,8 @@ def race_with_polls(w):
             "B": ["db.await_flag()", *w.requests(2)],
         }
     else:
-        tries, bodies = w.rng.choice([None, 2, 4, 5]), {}
+        tries = w.rng.choice([None, 2, 4, 5])
+        bodies = {}
         for name in "AB":
             locked = [*w.requests(w.rng.choice([1, 2])), "db.clear('lock')"]
             bodies[name] = [f"if db.acquire({tries}):", *indent(locked), "else:", *indent(w.request())]
@@ -266,7 +272,8 @@ def race_out_of_reach(w):
 
 def retry_budget(w):
     """The process has one retry in its whole life."""
-    w.server, lines = "redis", []
+    w.server = "redis"
+    lines = []
     w.pick_faults(1, BREAKS[:2])
     for write in [w.write() for _ in range(w.rng.choice([2, 3]))]:
         retry = ["if not db.kept():", *indent(["db.keep(1)", *write])]

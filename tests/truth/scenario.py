@@ -33,7 +33,8 @@ def roles(program, address, jobs=1):
         system["db"] = crosswind.Redis() if program.server == "redis" else Postgres(fsync="off")
     if program.trigger not in ("", "push"):
         is_service = program.trigger == "call"
-        trigger, block_s = "{listen}" if is_service else program.trigger, "0" if program.switches else "0.01"
+        trigger = "{listen}" if is_service else program.trigger
+        block_s = "0" if program.switches else "0.01"
         arguments = [program.server, "{db}", program.source, "yes" * program.greets, trigger, block_s]
         system["worker"] = crosswind.Program(
             ["{python}", "-S", "-m", "tests.truth.worker", *arguments],
@@ -50,7 +51,9 @@ class Scenario:
     """
 
     def __init__(self, program, path, bug=None):
-        self._program, self._path, self._bug = program, path, bug
+        self._program = program
+        self._path = path
+        self._bug = bug
         self._processes = weakref.WeakKeyDictionary()
 
     def __call__(self, app, key):
@@ -70,10 +73,15 @@ class Process:
     """The state of a program that lasts from run to run on one cluster: its memory and its connections."""
 
     def __init__(self, program, app):
-        self.program, self.app, self.memory = program, weakref.proxy(app), 0
-        self._functions, self._runs, self._heard = functions(program.source), 0, 0
+        self.program = program
+        self.app = weakref.proxy(app)
+        self.memory = 0
+        self._functions = functions(program.source)
+        self._runs = 0
+        self._heard = 0
         self._reports = Path(app.directory, "reports")
-        queue, wire = str(self._reports.parent.resolve()), WIRES[program.server]
+        queue = str(self._reports.parent.resolve())
+        wire = WIRES[program.server]
         is_withheld = self._is_withheld if {"hang", "late-reply"} & {*program.faults} else None
         self._direct = wire(str(app.address("db", direct=True)), queue)
         self._wires = {
@@ -132,7 +140,8 @@ class Process:
         return 1
 
     def _part(self, app, names, run):
-        program, actors = self.program, [it for it in names if it != "worker"]
+        program = self.program
+        actors = [it for it in names if it != "worker"]
         self.await_server()
         for wire in (self._direct, *(self._wires[it].real for it in actors)):
             wire.run = run
@@ -201,7 +210,10 @@ class _Local:
     """A wire that answers the requests that do not go to the server, and passes on the others."""
 
     def __init__(self, process, real):
-        self._process, self.real, self.close, self.pause = process, real, real.close, real.pause
+        self._process = process
+        self.real = real
+        self.close = real.close
+        self.pause = real.pause
 
     def connect(self):
         self._process.await_server()

@@ -27,11 +27,16 @@ class Wire:
 
     def __init__(self, address, queue="", is_withheld=None):
         host, _, port = address.partition(":")
-        self._address, self.queue, self._is_withheld = (host, int(port)), queue, is_withheld
-        self.run, self._socket, self._buffer = "", None, b""
+        self._address = (host, int(port))
+        self.queue = queue
+        self._is_withheld = is_withheld
+        self.run = ""
+        self._socket = None
+        self._buffer = b""
 
     def connect(self):
-        self._socket, self._buffer = socket.socket(), b""
+        self._socket = socket.socket()
+        self._buffer = b""
         self._socket.connect(self._address)
 
     def close(self):
@@ -60,7 +65,8 @@ class Wire:
             if not (data := self._socket.recv(65536)):
                 raise _Failed("closed")
             self._buffer += data
-        data, self._buffer = self._buffer[:size], self._buffer[size:]
+        data = self._buffer[:size]
+        self._buffer = self._buffer[size:]
         return data
 
 
@@ -131,7 +137,8 @@ class RedisWire(Wire):
         line = b""
         while not line.endswith(b"\r\n"):
             line += self._read(1)
-        kind, text = line[:1], line[1:-2].decode()
+        kind = line[:1]
+        text = line[1:-2].decode()
         if kind == b"-":
             raise _Failed("refused")
         if kind in b"$*" and text == "-1":
@@ -196,7 +203,8 @@ class PostgresWire(Wire):
 
     def _message(self, kind, body):
         self._socket.sendall(kind + struct.pack("!i", len(body) + 4) + body)
-        rows, has_failed = [], False
+        rows = []
+        has_failed = False
         while kind != b"Z":
             kind, size = struct.unpack("!ci", self._read(5))
             body = self._read(size - 4)

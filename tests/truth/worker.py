@@ -47,7 +47,8 @@ def called(listen):
 def main(server, address, source, greets, trigger, block_s):
     directory = os.path.realpath("..")
     wire = WIRES[server](address, queue=directory)
-    client, work = Client(wire, greets=bool(greets)), functions(source)["worker"]
+    client = Client(wire, greets=bool(greets))
+    work = functions(source)["worker"]
     with contextlib.suppress(Broken):
         client.open()
     print("ready", flush=True)

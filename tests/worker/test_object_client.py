@@ -47,7 +47,8 @@ def own_bucket(monkeypatch: pytest.MonkeyPatch) -> None:
 @asynccontextmanager
 async def _workers(**stores: Any) -> AsyncIterator[dict[str, str]]:
     """The task service of each worker with its store; {worker: address}."""
-    servers, addresses = [], {}
+    servers = []
+    addresses = {}
     for worker, store in stores.items():
         server = grpc.aio.server(options=rpc.SERVER_OPTIONS)
         service = TaskService(CLUSTER_ID, store)
@@ -77,8 +78,11 @@ async def _client(addresses: Mapping[str, str], **how: Any) -> AsyncIterator[Obj
 @pytest.mark.slow
 def test_objects_of_a_real_store(s3_server: str) -> None:
     async def scenario() -> None:
-        prefix, store = f"{uuid4()}/", ObjectStore(s3_server)
-        first, second, third = PutObject("k", 1, 10), ReplaceObject("k", "", 2, 262_144), PutObject("j", 3, 1)
+        prefix = f"{uuid4()}/"
+        store = ObjectStore(s3_server)
+        first = PutObject("k", 1, 10)
+        second = ReplaceObject("k", "", 2, 262_144)
+        third = PutObject("j", 3, 1)
         etags = [expected_etag(request) for request in (first, second, third)]
         assert etags[0] == md5(content(1, 10)).hexdigest()
         async with (
@@ -167,7 +171,9 @@ def test_a_body_is_told_apart_from_its_etag() -> None:
     assert fate(torn, GetObject("k")) == ObjectAnswer("a", "whole", md5(b"half").hexdigest())
 
 
-PUT, REPLACE, CREATE = PutObject("k", 1, 1), ReplaceObject("k", "e", 1, 1), ReplaceObject("k", None, 1, 1)
+PUT = PutObject("k", 1, 1)
+REPLACE = ReplaceObject("k", "e", 1, 1)
+CREATE = ReplaceObject("k", None, 1, 1)
 
 
 @pytest.mark.parametrize("request_", [PUT, REPLACE, CREATE, GetObject("k")])

@@ -65,7 +65,8 @@ def test_the_checksum_of_an_object(s3_server: str, aws_credentials: Mapping[str,
 @pytest.mark.slow
 def test_heartbeats_go_on_while_a_task_waits_for_its_object(aws_credentials: Mapping[str, str]) -> None:
     async def scenario() -> None:
-        asked, go_on = asyncio.Event(), asyncio.Event()
+        asked = asyncio.Event()
+        go_on = asyncio.Event()
 
         async def slow(request: web.Request) -> web.StreamResponse:
             response = web.StreamResponse(headers={"ETag": '"e"', "Content-Length": "10"})

@@ -40,7 +40,8 @@ def run(workload, client, *, seed=1, seconds=3.0, catch_up_s=3.0, before_the_end
             """Tell Crosswind to call the methods in the event loop."""
 
     options = SimpleNamespace(uncertain=(), failed=(), timeout_s=2, timeout_of=lambda _: 2)
-    calls, routes = Calls(), ClientRoutes(NODES)
+    calls = Calls()
+    routes = ClientRoutes(NODES)
     clients = SimpleNamespace(
         has_sessions=False,
         blocking=False,
@@ -54,7 +55,8 @@ def run(workload, client, *, seed=1, seconds=3.0, catch_up_s=3.0, before_the_end
         return ""
 
     async def phases():
-        loop, stop = asyncio.get_running_loop(), asyncio.Event()
+        loop = asyncio.get_running_loop()
+        stop = asyncio.Event()
         recorder = Recorder(lambda: int(loop.time() * 1e9))
         plan = Plan("append", ("none",), seed, rate=100, concurrency=6)
         load = Load(plan, workload, None, recorder, clients)

@@ -10,7 +10,8 @@ from tests.workloads.test_register import outcome
 
 def test_one_seed_one_load() -> None:
     def draws(seed: int) -> list[object]:
-        workload, rng = Lists(), Random(seed)
+        workload = Lists()
+        rng = Random(seed)
         return [workload.draw(rng) for _ in range(500)]
 
     assert draws(7) == draws(7)
@@ -18,7 +19,8 @@ def test_one_seed_one_load() -> None:
 
 
 def test_a_share_of_appends_of_unique_elements_to_a_few_short_lists() -> None:
-    workload, rng = Lists(), Random(7)
+    workload = Lists()
+    rng = Random(7)
     ops = [workload.draw(rng) for _ in range(5000)]
     appends = [value for f, value in ops if f == "append"]
     elements = [element for _, element in appends]
@@ -34,7 +36,8 @@ def test_a_share_of_appends_of_unique_elements_to_a_few_short_lists() -> None:
 
 def test_final_reads_cover_every_list_ever_written() -> None:
     """After any number of operations, so that the newest list is among them."""
-    workload, rng = Lists(), Random(7)
+    workload = Lists()
+    rng = Random(7)
     written: dict[str, None] = {}
     for _ in range(1500):
         f, (key, _) = workload.draw(rng)
@@ -51,6 +54,7 @@ def test_what_was_never_written_stays_as_it_was_read() -> None:
 
 
 def test_who_only_reads_draws_reads() -> None:
-    workload, rng = Lists(), Random(3)
+    workload = Lists()
+    rng = Random(3)
     assert {workload.draw(rng, reads_only=True)[0] for _ in range(200)} == {"read"}
     assert workload.final_reads() == []

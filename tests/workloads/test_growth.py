@@ -18,14 +18,17 @@ class Store(list):
 
 def test_reads_of_a_set_thin_out_but_go_on():
     async def sizes(operations):
-        workload, rng, store = Sets(), Random(1), Store()
+        workload = Sets()
+        rng = Random(1)
+        store = Store()
         drawn = (workload.draw(rng, reads_only=n % 4 == 3) for n in range(operations))
         answers = [await workload.call(store, *operation) for operation in drawn]
         assert workload.is_complete(store)
         assert not workload.is_complete(store[1:])
         return [len(answer) for answer in answers if isinstance(answer, list)]
 
-    short, long = asyncio.run(sizes(2000)), asyncio.run(sizes(20_000))
+    short = asyncio.run(sizes(2000))
+    long = asyncio.run(sizes(20_000))
     assert sum(long) < 10 * sum(short)
     assert long[-1] > 18_000
 
@@ -33,7 +36,8 @@ def test_reads_of_a_set_thin_out_but_go_on():
 def test_numbers_behave_as_a_set():
     rng = Random(2)
     for _ in range(300):
-        numbers, added = Numbers(), rng.choices(range(6), k=rng.randrange(4))
+        numbers = Numbers()
+        added = rng.choices(range(6), k=rng.randrange(4))
         for element in added:
             numbers.add(element)
         others = rng.sample([*range(-2, 8), "1", None], 8)

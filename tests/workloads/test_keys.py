@@ -15,7 +15,8 @@ from crosswind.workloads import WORKLOADS
 @pytest.mark.parametrize("keys", [1, 2, 7])
 @pytest.mark.slow
 def test_no_more_keys_are_in_use_than_asked_for(name: str, keys: int) -> None:
-    workload, rng = WORKLOADS[name](keys), Random(7)
+    workload = WORKLOADS[name](keys)
+    rng = Random(7)
     drawn = [workload.draw(rng)[1][0] for _ in range(2000)]
     assert len(set(drawn[:50])) <= keys + 1
     assert len(set(drawn)) > keys, "old ones are retired all the same"

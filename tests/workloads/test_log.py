@@ -13,7 +13,9 @@ from crosswind.workloads.log import Logs
 from tests.systems.stores.broker import Broker, InGroup, Plain, Transactional
 from tests.workloads.rig import run
 
-EXACTLY, AT_LEAST, AT_MOST = "exactly-once", "at-least-once", "at-most-once"
+EXACTLY = "exactly-once"
+AT_LEAST = "at-least-once"
+AT_MOST = "at-most-once"
 
 
 class AutoCommit(Plain):
@@ -22,7 +24,8 @@ class AutoCommit(Plain):
 
 def history_of(kind, broker, *, lost=0.0, seed=1, **how):
     """lost: the share of replies that are lost during the load"""
-    rng, losing = Random(seed), [lost]
+    rng = Random(seed)
+    losing = [lost]
 
     class Client(kind):
         def __init__(self, node, nodes):
@@ -94,7 +97,9 @@ class Dealer(Broker):
 
     def __init__(self, again_s):
         super().__init__()
-        self.again_s, self.due_s, self.dealt = again_s, {}, {}
+        self.again_s = again_s
+        self.due_s = {}
+        self.dealt = {}
 
     def subscribe(self, who, *_):
         self.dealt[who] = []

@@ -18,7 +18,8 @@ class Client:
     """Every seventh call fails, in one of the two ways."""
 
     def __init__(self, node, nodes):
-        self.user, self.calls = None, 0
+        self.user = None
+        self.calls = 0
 
     def login(self, user):
         self.user = user
@@ -71,7 +72,8 @@ def test_each_new_client_gets_its_own_state_and_its_first_step():
 
 def test_final_reads_go_on_until_done_at_every_node_and_begin_anew_after_a_failure():
     history = history_of(Steps())
-    operations, pages = Operations(history), defaultdict(list)
+    operations = Operations(history)
+    pages = defaultdict(list)
     for op in operations.final("page"):
         pages[op.node, op.process].append(op.value)
     assert sorted(node for (node, _), got in pages.items() if got == [*range(PAGES + 1)]) == ["a", "a", "b"]

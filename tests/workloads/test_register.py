@@ -58,7 +58,9 @@ class Store:
 
 def drive(workload: Registers, seed: int, count: int, concurrency: int) -> list[tuple[str, Value, str]]:
     """(f, value, completion's type), with so many operations on their way, which end in any order."""
-    rng, store, ending = Random(seed), Store(), Random(f"{seed}/ending")
+    rng = Random(seed)
+    store = Store()
+    ending = Random(f"{seed}/ending")
     on_the_way: list[tuple[str, Value]] = []
     done: list[tuple[str, Value, str]] = []
     for _ in range(count):
@@ -113,7 +115,8 @@ def test_what_clients_use_outlasts_a_time_without_a_leader(workload: Workload) -
 
 
 def test_final_reads_cover_every_register_ever_written() -> None:
-    workload, rng = Registers(), Random(7)
+    workload = Registers()
+    rng = Random(7)
     written: dict[str, None] = {}
     for _ in range(1500):
         f, (key, _) = workload.draw(rng)
@@ -163,6 +166,7 @@ def test_an_old_answer_is_no_news() -> None:
 
 
 def test_who_only_reads_draws_reads() -> None:
-    workload, rng = Registers(), Random(3)
+    workload = Registers()
+    rng = Random(3)
     assert {workload.draw(rng, reads_only=True)[0] for _ in range(200)} == {"read"}
     assert workload.final_reads() == []

@@ -20,7 +20,8 @@ def store(validated):
             pass
 
         async def register_txn(self, operations):
-            before, written = dict(data), {}
+            before = dict(data)
+            written = {}
             await asyncio.sleep(0.02)
             for operation in operations:
                 f, key, value = operation

@@ -38,7 +38,9 @@ class Store:
 
 def drive(workload: Objects, seed: int, count: int, concurrency: int = 1) -> list[tuple[str, Value, str]]:
     """(f, value, completion's type), with so many operations on their way, which end in any order."""
-    rng, store, ending = Random(seed), Store(), Random(f"{seed}/ending")
+    rng = Random(seed)
+    store = Store()
+    ending = Random(f"{seed}/ending")
     on_the_way: list[tuple[str, Value]] = []
     done: list[tuple[str, Value, str]] = []
     for _ in range(count):
@@ -85,7 +87,9 @@ BOUNDS: Sequence[tuple[int, int]] = ((0, 4096), (4096, 65_536), (65_536, 262_144
 
 
 def test_a_request_puts_the_body_whose_etag_was_drawn() -> None:
-    workload, rng, kinds = Objects(), Random(7), Counter[str]()
+    workload = Objects()
+    rng = Random(7)
+    kinds = Counter[str]()
     for _ in range(200):
         f, (key, what) = workload.draw(rng)
         request = workload.request(f, [key, what])
@@ -103,7 +107,9 @@ def test_a_request_puts_the_body_whose_etag_was_drawn() -> None:
 
 def test_outcomes() -> None:
     workload = Objects()
-    read, write, cas = ["o0", None], ["o0", "e1"], ["o0", ["e1", "e2"]]
+    read = ["o0", None]
+    write = ["o0", "e1"]
+    cas = ["o0", ["e1", "e2"]]
     assert workload.outcome("write", write, ObjectAnswer("w", "e1")) == ("ok", write)
     assert workload.outcome("cas", cas, ObjectAnswer("w", "e2")) == ("ok", cas)
     assert workload.outcome("cas", cas, ObjectAnswer("w")) == ("fail", cas)
@@ -121,7 +127,8 @@ def test_what_a_store_alters_is_a_value_that_nobody_wrote() -> None:
 
 
 def test_who_replaces_expects_what_was_last_seen() -> None:
-    workload, rng = Objects(), Random(7)
+    workload = Objects()
+    rng = Random(7)
     workload.outcome("read", ["o0", None], ObjectAnswer("w", "e1", "e1"))
     workload.outcome("read", ["o0", None], ObjectAnswer("w", "e2", "e2"))
     expected = [v[1][0] for f, v in (workload.draw(rng) for _ in range(200)) if f == "cas" and v[0] == "o0"]
@@ -130,7 +137,8 @@ def test_who_replaces_expects_what_was_last_seen() -> None:
 
 
 def test_final_reads_cover_every_object_ever_written() -> None:
-    workload, rng = Objects(), Random(7)
+    workload = Objects()
+    rng = Random(7)
     written: dict[str, None] = {}
     for _ in range(600):
         f, (key, _) = workload.draw(rng)
@@ -141,6 +149,7 @@ def test_final_reads_cover_every_object_ever_written() -> None:
 
 
 def test_who_only_reads_draws_reads() -> None:
-    workload, rng = Objects(), Random(3)
+    workload = Objects()
+    rng = Random(3)
     assert {workload.draw(rng, reads_only=True)[0] for _ in range(200)} == {"read"}
     assert workload.final_reads() == []

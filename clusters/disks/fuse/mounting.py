@@ -150,7 +150,8 @@ def remove_dead(lives: Callable[[Path], bool]) -> list[Path]:
     Root unmounts the disks of all users. Other users unmount only their own.
     lives(directory): returns whether the disk's process still answers
     """
-    removed, uid = [], os.geteuid()
+    removed = []
+    uid = os.geteuid()
     for line in Path("/proc/self/mounts").read_text(encoding="utf-8").splitlines():
         _, directory, kind, options, *_ = line.split()
         path = Path(

@@ -17,9 +17,12 @@ MOST_BYTES = 1 << 20  # in one write
 # For the kernel's caches: nobody but the kernel changes a file here.
 FOREVER_S = 1_000_000_000
 # Flags of RENAME2, of FSYNC and of FALLOCATE.
-NO_REPLACE, EXCHANGE = 1, 2
+NO_REPLACE = 1
+EXCHANGE = 2
 DATA_ONLY = 1
-KEEP_SIZE, PUNCH_HOLE, ZERO_RANGE = 1, 2, 16
+KEEP_SIZE = 1
+PUNCH_HOLE = 2
+ZERO_RANGE = 16
 # A flag of WRITE: the kernel writes pages of its cache back.
 FROM_CACHE = 1
 # A flag of WRITE: the file loses its setuid and setgid bits.

@@ -112,7 +112,8 @@ class Server:
 
     def serve(self, device: int, stop: int) -> None:
         """Answer requests from `device` until the file system is unmounted or the descriptor `stop` is readable."""
-        self._nodes, self._listings = {protocol.ROOT: self.tree.root}, {}
+        self._nodes = {protocol.ROOT: self.tree.root}
+        self._listings = {}
         poll = select.poll()
         poll.register(device, select.POLLIN)
         poll.register(stop, select.POLLIN)
@@ -145,13 +146,16 @@ class Server:
     def harm(self, how: Harm, delay_s: float = 0.0) -> int:
         """Set the disk's fault: "slow", "fail", "full", or "" for none. Return how many requests the old fault hit."""
         with self.lock:
-            harmed, self._harmed = self._harmed, 0
-            self.how, self._delay_s = how, delay_s
+            harmed = self._harmed
+            self._harmed = 0
+            self.how = how
+            self._delay_s = delay_s
         self._release_slow()
         return harmed
 
     def _release_slow(self) -> None:
-        changed, self._changed = self._changed, threading.Event()
+        changed = self._changed
+        self._changed = threading.Event()
         changed.set()
 
     def _handle(self, device: int, request: memoryview) -> None:
@@ -214,7 +218,8 @@ class Server:
                     self.lacked.add(str(error.strerror))
                 return error.errno or errno.EIO
             except Exception:
-                self.bug, self.is_off = traceback.format_exc(), True
+                self.bug = traceback.format_exc()
+                self.is_off = True
                 return errno.EIO
 
     def _forget(self, op: int, of: int, body: memoryview) -> None:
@@ -297,7 +302,8 @@ class Server:
         return self._move(folder, self._nodes[into], flags, *protocol.names(body[protocol.RENAME2.size :]))
 
     def _move(self, folder: Node, into: Node, flags: int, old: bytes, new: bytes) -> bytes:
-        node, there = _find(folder, old), into.entries.get(new)
+        node = _find(folder, old)
+        there = into.entries.get(new)
         if flags == protocol.EXCHANGE:
             self.tree.change((folder, old, _find(into, new)), (into, new, node))
         elif flags not in (0, protocol.NO_REPLACE):
@@ -436,7 +442,8 @@ def _content(node: Node) -> Content:
 
 
 def _attributes(node: Node) -> bytes:
-    size_bytes, times = node.size_bytes, node.times_ns
+    size_bytes = node.size_bytes
+    times = node.times_ns
     return protocol.ATTRIBUTES.pack(
         node.number,
         size_bytes,

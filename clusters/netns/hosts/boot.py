@@ -15,7 +15,9 @@ from crosswind.clusters.machine import namespaces
 from crosswind.clusters.machine.namespaces import IPC, MOUNTS, NAMES, NODEV, NOEXEC, NOSUID, PIDS
 from crosswind.clusters.netns.hosts.client_host import overlay
 
-TMP, RUN, SHARED_MEMORY = Path("/tmp"), Path("/run"), Path("/dev/shm")
+TMP = Path("/tmp")
+RUN = Path("/run")
+SHARED_MEMORY = Path("/dev/shm")
 RESOLVER = Path("/etc/resolv.conf")
 
 

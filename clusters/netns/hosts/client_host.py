@@ -22,7 +22,8 @@ from crosswind.clusters.machine import namespaces
 from crosswind.clusters.machine.environment import WEB_PROXIES
 
 HOSTS = Path("/etc/hosts")
-_SIOCSIFFLAGS, _IFF_UP = 0x8914, 1
+_SIOCSIFFLAGS = 0x8914
+_IFF_UP = 1
 
 
 def command(program: Sequence[str], *, as_child: bool = True) -> list[str]:

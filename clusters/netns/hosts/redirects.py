@@ -16,8 +16,11 @@ from crosswind.clusters.netns.shaper import rules
 TABLE = "crosswind-relays"
 # {chain: (hook, priority)}: prerouting and postrouting, where addresses are usually translated
 CHAINS = {"ports": (0, -100), "callers": (4, 100)}
-_SOURCE_ADDRESS, _DESTINATION_PORT = 12, 2  # offsets in their headers
-_DNS_PORT, _CLOSED_PORT = 53, 65_535
+# offsets in their headers
+_SOURCE_ADDRESS = 12
+_DESTINATION_PORT = 2
+_DNS_PORT = 53
+_CLOSED_PORT = 65_535
 _OUTPUT = (3, -100)
 EVERY_PORT = 0
 

@@ -13,8 +13,10 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 
 # The shortest pause between two looks, and their largest share of a core.
-PAUSE_S, SHARE = 0.01, 0.02
-_LISTENS, _DATAGRAMS = "00010000", "0002"
+PAUSE_S = 0.01
+SHARE = 0.02
+_LISTENS = "00010000"
+_DATAGRAMS = "0002"
 
 
 class UnixSockets:
@@ -29,7 +31,9 @@ class UnixSockets:
     def __init__(
         self, tables: Mapping[str, int], private: Sequence[Path], harmless: Callable[[str], bool]
     ) -> None:
-        self._tables, self._private, self._harmless = tables, private, harmless
+        self._tables = tables
+        self._private = private
+        self._harmless = harmless
         self.seen: dict[str, str] = {}
 
     async def watch(self) -> None:

@@ -8,7 +8,8 @@ from socket import IPPROTO_ICMP, IPPROTO_ICMPV6, IPPROTO_IGMP, IPPROTO_TCP, IPPR
 
 # The payload of the shaper's own pings.
 PROBE = b"crosswind probe."
-SYN, RST = 0x02, 0x04
+SYN = 0x02
+RST = 0x04
 # {protocol: the types of an echo request and of its reply}
 ECHO = {IPPROTO_ICMP: (8, 0), IPPROTO_ICMPV6: (128, 129)}
 
@@ -23,18 +24,27 @@ class Headers:
 
     def __init__(self, data: bytes, size: int) -> None:
         if data[0] >> 4 == 4:
-            start, protocol, self._addresses = 4 * (data[0] & 0x0F), data[9], data[12:20]
+            start = 4 * (data[0] & 0x0F)
+            protocol = data[9]
+            self._addresses = data[12:20]
         else:
-            start, protocol, self._addresses = 40, data[6], data[8:40]
+            start = 40
+            protocol = data[6]
+            self._addresses = data[8:40]
         self._segment = segment = data[start : start + 24].ljust(24, b"\0")
-        self.flow, self.flags, self.is_probe, self.is_control = b"", 0, False, protocol == IPPROTO_IGMP
+        self.flow = b""
+        self.flags = 0
+        self.is_probe = False
+        self.is_control = protocol == IPPROTO_IGMP
         if protocol == IPPROTO_TCP:
-            self.flow, self.flags = self._addresses + segment[:4], segment[13]
+            self.flow = self._addresses + segment[:4]
+            self.flags = segment[13]
             start += 4 * (segment[12] >> 4)
         elif protocol == IPPROTO_UDP:
             start += 8
         elif protocol in ECHO:
-            self.is_probe, self.is_control = segment[8:] == PROBE, segment[0] not in ECHO[protocol]
+            self.is_probe = segment[8:] == PROBE
+            self.is_control = segment[0] not in ECHO[protocol]
         self.payload = max(0, size - start)
 
     @property

@@ -14,7 +14,8 @@ from crosswind.clusters.netns.shaper.queues import Packet
 # Faults that need packets of the size that a wire carries.
 EXACT = frozenset({"loss", "duplicate", "reorder", "rate_bytes_s"})
 # A link with a rate drops what would wait longer. A wait below NOTICED_S proves nothing.
-BACKLOG_S, NOTICED_S = 1.0, 0.001
+BACKLOG_S = 1.0
+NOTICED_S = 0.001
 # How long a packet waits for another one to overtake it.
 OVERTAKEN_WITHIN_S = 0.25
 MOST_KEPT = 4096
@@ -37,7 +38,9 @@ class Link:
     ) -> None:
         self.faults: dict[str, Any] = {}
         self.counts: dict[str, Counter[str]] = {}
-        self._seed, self._delay_s, self._polled = seed, delay_s, polled
+        self._seed = seed
+        self._delay_s = delay_s
+        self._polled = polled
         self._listens = listens
         self._answered: dict[bytes, bytes] = {}  # {flow: how far its requests have been answered}
         self._loop = asyncio.get_running_loop()
@@ -78,7 +81,8 @@ class Link:
         if "lose-reply" in ended:
             self._answered.clear()
         if "cut" in ended:
-            kept, self._kept = self._kept, {}
+            kept = self._kept
+            self._kept = {}
             for packet in kept.values():
                 self.take(packet)
 
@@ -145,7 +149,8 @@ class Link:
         """Return how many seconds the rate limit delays a packet, or None if the backlog is full."""
         if "rate_bytes_s" not in self.faults:
             return 0.0
-        counts, now_s = self.counts["rate_bytes_s"], self._loop.time()
+        counts = self.counts["rate_bytes_s"]
+        now_s = self._loop.time()
         counts["packets"] += headers.says_something
         if self._busy_until_s > now_s + BACKLOG_S:
             counts["dropped"] += headers.says_something
@@ -187,7 +192,8 @@ class Link:
         """Return whether `lose-reply` is active and this packet has the server's first data after a request."""
         if "lose-reply" not in self.faults or not (headers.flow and headers.payload):
             return False
-        before, self._answered[headers.flow] = self._answered.get(headers.flow), headers.acknowledged
+        before = self._answered.get(headers.flow)
+        self._answered[headers.flow] = headers.acknowledged
         return before != headers.acknowledged and self._listens(headers.source_port)
 
     def _draw_request_delay(self, headers: Headers) -> float:
@@ -197,7 +203,8 @@ class Link:
         """
         if "delay-request" not in self.faults or not (headers.flow and headers.payload):
             return 0.0
-        (share, max_ms), draws = self.faults["delay-request"], self._draws["delay-request"]
+        (share, max_ms) = self.faults["delay-request"]
+        draws = self._draws["delay-request"]
         if self._listens(headers.source_port) or draws.random() >= share:
             return 0.0
         self.counts["delay-request"]["delayed_requests"] += 1

@@ -18,11 +18,24 @@ from crosswind.clusters.netns.shaper.headers import Headers
 from crosswind.clusters.netns.shaper.namespace import Namespace
 from crosswind.clusters.netns.shaper.rules import REFUSED_MARK
 
-PACKET, VERDICT, CONFIG = 0x300, 0x301, 0x302
-ID, VERDICT_HEADER, MARK, PAYLOAD, FULL_LENGTH = 1, 2, 3, 10, 13
-COMMAND, PARAMETERS, MAX_LENGTH, MASK, FLAGS = 1, 2, 3, 4, 5
-BIND, COPY_PACKET, UNSEGMENTED = 1, 2, 4
-DROP, ACCEPT = 0, 1
+PACKET = 0x300
+VERDICT = 0x301
+CONFIG = 0x302
+ID = 1
+VERDICT_HEADER = 2
+MARK = 3
+PAYLOAD = 10
+FULL_LENGTH = 13
+COMMAND = 1
+PARAMETERS = 2
+MAX_LENGTH = 3
+MASK = 4
+FLAGS = 5
+BIND = 1
+COPY_PACKET = 2
+UNSEGMENTED = 4
+DROP = 0
+ACCEPT = 1
 SO_RCVBUFFORCE = 33
 BUFFER_BYTES = 2**24
 HEADER_BYTES = 128
@@ -40,12 +53,15 @@ class Packet:
     __slots__ = ("_id", "_queue", "_queues", "data", "size")
 
     def __init__(self, queues: Queues, message: bytes) -> None:
-        found, offset = {}, 20
+        found = {}
+        offset = 20
         while offset < len(message):
             length, kind = _ATTRIBUTE.unpack_from(message, offset)
             found[kind] = message[offset + 4 : offset + length]
             offset += (length + 3) & ~3
-        self._queues, self._queue, self._id = queues, message[18:20], found[ID][:4]
+        self._queues = queues
+        self._queue = message[18:20]
+        self._id = found[ID][:4]
         self.data = found[PAYLOAD]
         self.size = int.from_bytes(found.get(FULL_LENGTH, b""), "big") or len(self.data)
 

@@ -25,9 +25,16 @@ HOOKS = {"input": 1, "output": 3}
 PRIORITY = -150  # before address translation and filters
 PROTOCOLS = {"tcp": socket.IPPROTO_TCP, "udp": socket.IPPROTO_UDP, "sctp": 132}
 # From linux/netfilter/nf_tables.h and its neighbours.
-NFPROTO_INET, NF_ACCEPT, TABLE_OWNER, BATCH_BEGIN, BATCH_END = 1, 1, 2, 16, 17
-NETWORK_HEADER, TRANSPORT_HEADER = 1, 2
-REJECT_RESET, REJECT_ICMP, PORT_UNREACHABLE = 1, 2, 1
+NFPROTO_INET = 1
+NF_ACCEPT = 1
+TABLE_OWNER = 2
+BATCH_BEGIN = 16
+BATCH_END = 17
+NETWORK_HEADER = 1
+TRANSPORT_HEADER = 2
+REJECT_RESET = 1
+REJECT_ICMP = 2
+PORT_UNREACHABLE = 1
 LOOPBACK = struct.pack("I", 1)
 
 Expressions = list[Any]
@@ -165,7 +172,8 @@ def _sparing(ports: Spared) -> bytes:
 def _encoded(rule: Rule, native: bool) -> bytes:
     outgoing = rule.chain == "output"  # in all headers, the destination follows the source
     if isinstance(rule.peer, str):
-        address, ipv6 = ip_address(rule.peer).packed, ":" in rule.peer
+        address = ip_address(rule.peer).packed
+        ipv6 = ":" in rule.peer
         match = field(NETWORK_HEADER, (8 if ipv6 else 12) + outgoing * len(address), address)
     else:
         protocol, port, ipv6 = rule.peer

@@ -32,7 +32,8 @@ class _Entered:
     """A link endpoint, with the rules and queues that the shaper has installed in its network namespace."""
 
     def __init__(self, name: str, end: End, namespace: Namespace) -> None:
-        self.end, self.namespace = end, namespace
+        self.end = end
+        self.namespace = namespace
         self.connections = Connections(namespace)
         self.queues = Queues(namespace, list(end.addresses))
         try:
@@ -55,7 +56,8 @@ class Shaper:
     """All links of one cluster. A link keeps its faults while the node at one of its ends is down."""
 
     def __init__(self) -> None:
-        self._seed, self._delay_s = 0, 0.0
+        self._seed = 0
+        self._delay_s = 0.0
         self._places: dict[str, End] = {}
         self._ends: dict[str, _Entered] = {}  # those with a namespace
         self._links: dict[tuple[str, str], Link] = {}
@@ -64,7 +66,8 @@ class Shaper:
         self._spared: list[Spared] = []
 
     async def configure(self, seed: int, delay_ms: float) -> None:
-        self._seed, self._delay_s = seed, delay_ms / 1e3
+        self._seed = seed
+        self._delay_s = delay_ms / 1e3
 
     async def callers(self, node: str, port: int) -> list[int]:
         """Return the source ports of the connections to a node's port."""
@@ -131,7 +134,8 @@ class Shaper:
         if a not in self._ends or b not in self._ends:
             return None
         within_s = self._link(a, b).delay_s + self._link(b, a).delay_s + PING_MARGIN_S
-        source, addresses = self._ends[a].namespace, self._ends[b].end.addresses
+        source = self._ends[a].namespace
+        addresses = self._ends[b].end.addresses
         # Containers may have addresses in networks that they do not share.
         for trip in asyncio.as_completed([round_trip_ms(source, address, within_s) for address in addresses]):
             if (trip_ms := await trip) is not None:

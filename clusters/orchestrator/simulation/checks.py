@@ -81,7 +81,8 @@ class Checks:
 
         asked_ns: when the oldest unanswered request arrived
         """
-        node, replica = self._node, self._node.replica
+        node = self._node
+        replica = self._node.replica
         if replica is None:
             return
         state = Snapshot(replica.applied_index, replica.applied_term, replica.machine.freeze()())
@@ -248,7 +249,8 @@ class Checks:
         committed: the index of the last committed entry at the time when the request arrived
         """
         self.answered()
-        name, now_ns = self._node.name, self._now_ns
+        name = self._node.name
+        now_ns = self._now_ns
         if isinstance(response, ReadResponse):
             value = response.value if response.HasField("value") else None
             seen = value, tuple(response.items)

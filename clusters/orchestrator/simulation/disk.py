@@ -104,7 +104,9 @@ class SimDisk:
         on_snapshot: called with each snapshot once it is durable
         """
         self._on_snapshot = on_snapshot
-        self._on_synced, self._on_records, self._on_failure = on_synced, on_records, on_failure
+        self._on_synced = on_synced
+        self._on_records = on_records
+        self._on_failure = on_failure
 
     def write(self, records: Sequence[Record], mark: int) -> None:
         self._queue.records.extend(records)
@@ -119,7 +121,8 @@ class SimDisk:
         are made slow, to imitate a large state.
         """
         self.saves = True
-        drawn, at_ns = self._saves.bits(), self._loop.now_ns + self._sync_takes_ns()
+        drawn = self._saves.bits()
+        at_ns = self._loop.now_ns + self._sync_takes_ns()
         if drawn % SLOW_SAVE_EVERY == 0:
             at_ns += (drawn >> 32) * SLOWEST_SAVE_NS >> 32
         if drawn & 1:
@@ -143,7 +146,8 @@ class SimDisk:
         if self.fails:
             self._on_failure()
             return
-        self._named, self.saves = snapshot, False
+        self._named = snapshot
+        self.saves = False
         self._on_snapshot(snapshot)
 
     def recover(self) -> tuple[Recovered, str]:
@@ -154,7 +158,8 @@ class SimDisk:
         self._boot += 1
         path = PurePath(self.node, "wal.jsonl")
         if self._is_whole and self._draws.below(READ_EVERY):
-            recovered, torn = self._remembered(), ""
+            recovered = self._remembered()
+            torn = ""
         else:
             data = self.data() if self.exists else None
             found = wal.recover(path, data, self.promised_bytes(), self._cluster, self.node, self.snapshot)
@@ -163,10 +168,12 @@ class SimDisk:
             recovered, torn = (found.recovered, found.torn) if found else (Recovered(), "")
             self._tail = b""
         # The real log syncs what it has read back.
-        self.synced, self._named = len(self.frames), self.snapshot
+        self.synced = len(self.frames)
+        self._named = self.snapshot
         rewrite = wal.settle(path, recovered, self.snapshot)
         if rewrite is not None:
-            self.frames, self.synced = [Frame([rewrite])], 1
+            self.frames = [Frame([rewrite])]
+            self.synced = 1
         return recovered, torn
 
     def restart_problem(self) -> str:
@@ -211,7 +218,8 @@ class SimDisk:
 
     def create(self) -> None:
         self.exists = True
-        self.frames, self.synced = [], 0
+        self.frames = []
+        self.synced = 0
         self.sync_directory()
 
     def sync_directory(self) -> None:
@@ -226,13 +234,17 @@ class SimDisk:
             return 0
         if not self.directory_is_synced:
             lost_bytes = len(self.data())
-            self.exists, self.frames, self.synced, self._tail = False, [], 0, b""
+            self.exists = False
+            self.frames = []
+            self.synced = 0
+            self._tail = b""
             self.snapshot = self._named = None
             return lost_bytes
         if self.snapshot is not self._named and self._draws.below(2):
             self.snapshot = self._named
         if replaced is not None and self._draws.below(2):
-            self.frames, self.synced = replaced, len(replaced)
+            self.frames = replaced
+            self.synced = len(replaced)
         lost = self.frames[self.synced :]
         kept = self._draws.below(len(lost) + 1) if lost else 0
         del self.frames[self.synced + kept :]
@@ -244,7 +256,9 @@ class SimDisk:
 
     def _forget(self) -> None:
         """Forget the process's queue and its pending sync."""
-        self._queue, self._busy, self._boot = _Batch(), False, self._boot + 1
+        self._queue = _Batch()
+        self._busy = False
+        self._boot = self._boot + 1
         self.fails = self.saves = False
         self._replaced = None
 
@@ -291,7 +305,9 @@ class SimDisk:
 
     def _begin(self) -> None:
         """Write the queued records and start a sync."""
-        batch, self._queue, self._busy = self._queue, _Batch(), True
+        batch = self._queue
+        self._queue = _Batch()
+        self._busy = True
         self.unsynced = batch.records
         batch.mark = self._put(batch.records, batch.mark)
         self._loop.at(self._loop.now_ns + self._sync_takes_ns(), self._end, self._boot, batch)
@@ -304,7 +320,8 @@ class SimDisk:
             self._on_failure()
             return
         self._note_synced()
-        self._busy, self.unsynced = False, ()
+        self._busy = False
+        self.unsynced = ()
         self._on_records(batch.records)
         if self._queue.records:
             self._begin()
@@ -318,14 +335,16 @@ class SimDisk:
         rewrites = [place for place, record in enumerate(records) if isinstance(record, Rewrite)]
         if rewrites:
             self._replaced = self.frames
-            self.frames, self.synced = [Frame(records[rewrites[-1] :])], 1
+            self.frames = [Frame(records[rewrites[-1] :])]
+            self.synced = 1
         else:
             self.frames.append(Frame(records))
         return mark
 
     def _note_synced(self) -> None:
         """Mark everything in the file as synced."""
-        self.synced, self._replaced = len(self.frames), None
+        self.synced = len(self.frames)
+        self._replaced = None
 
     def _sync_takes_ns(self) -> int:
         """Draw the duration of a sync: from half to twice the usual duration, and sometimes ten times as long."""

@@ -88,7 +88,9 @@ class Duties:
         # {peer: when the oldest requests that the node has not answered arrived}
         self._owed: dict[str, deque[int]] = {}
         # The last entry that was looked at for a tick; when the last tick was found; whether there was one.
-        self._seen, self._ticked_ns, self._has_ticked = 0, now_ns, False
+        self._seen = 0
+        self._ticked_ns = now_ns
+        self._has_ticked = False
         # The kinds of violations that were reported: most of them last.
         self._said: set[str] = set()
 
@@ -124,7 +126,8 @@ class Duties:
                 return
             if now_ns - follower.answered_ns > SECOND_NS:
                 follower.since_ns = now_ns
-            follower.answered_ns, follower.unanswered = now_ns, 0
+            follower.answered_ns = now_ns
+            follower.unanswered = 0
             if message.success:
                 follower.acknowledged = max(follower.acknowledged, message.match_index)
             else:
@@ -162,7 +165,8 @@ class Duties:
         core = self._look_at_core()
         if core is None or core.snapshot is None:
             return
-        index, log = core.snapshot.index, core.log
+        index = core.snapshot.index
+        log = core.log
         if core.commit_index < index and log.term_at(index) != core.snapshot.term:
             self._ignored(core.snapshot)
         if core.state is State.LEADER and self._leads is None:
@@ -207,7 +211,8 @@ class Duties:
             for peer, follower in self._followers.items():
                 self._check_silence(peer, follower, now_ns)
             return
-        waited_ns, due_ns = now_ns - self._content_ns, core.election_due_ns - now_ns
+        waited_ns = now_ns - self._content_ns
+        due_ns = core.election_due_ns - now_ns
         if due_ns > self._longest_ns or waited_ns > 2 * self._longest_ns + SLACK_NS:
             when = f"and will in {_s(due_ns)}" if due_ns > self._longest_ns else "though it could"
             self._object(
@@ -227,7 +232,8 @@ class Duties:
             if isinstance(message, RequestVoteReply):
                 self._check_support(to, message)
         elif not isinstance(message, RequestVote) and message.term == self._leads:
-            follower, now_ns = self._followers[to], self._node.local_ns()
+            follower = self._followers[to]
+            now_ns = self._node.local_ns()
             self._check_silence(to, follower, now_ns)
             follower.sent_ns = now_ns
             if isinstance(message, InstallSnapshot):
@@ -242,9 +248,11 @@ class Duties:
         replica = self._node.replica
         if replica is None:
             return None
-        core, now_ns = replica.node, self._node.local_ns()
+        core = replica.node
+        now_ns = self._node.local_ns()
         if core.ballot is not None and core.ballot is not self._ballot:
-            self._ballot, self._content_ns = core.ballot, now_ns
+            self._ballot = core.ballot
+            self._content_ns = now_ns
         # A leader sends nothing before its term is durable, as its event log says.
         leads = core.state is State.LEADER and self._node.led_since_ns is not None
         term = core.current_term if leads else None
@@ -253,7 +261,8 @@ class Duties:
             if self._elected is None or self._elected[1] != core.current_term:
                 self._elected = now_ns, core.current_term
         elif self._elected is not None:
-            (since_ns, led_term), self._elected = self._elected, None
+            (since_ns, led_term) = self._elected
+            self._elected = None
             if led_term == core.current_term and now_ns - since_ns < 0.9 * self._longest_ns:
                 self._object(
                     "needless-step-down",
@@ -262,7 +271,9 @@ class Duties:
                 )
         if term != self._leads:
             self._leads = term
-            self._seen, self._ticked_ns, self._has_ticked = core.log.last_index, now_ns, False
+            self._seen = core.log.last_index
+            self._ticked_ns = now_ns
+            self._has_ticked = False
             self._followers = {peer: _Follower(now_ns, now_ns) for peer in core.peers} if leads else {}
         return core
 
@@ -276,7 +287,8 @@ class Duties:
             self._object(
                 "leader-ignored", f"is still a candidate after it heard from {src}, the leader (Raft, 5.2)"
             )
-        previous, log = message.prev_log_index, core.log
+        previous = message.prev_log_index
+        log = core.log
         if previous >= log.base_index and log.term_at(previous) != message.prev_log_term:
             return
         due = min(message.leader_commit, previous + len(message.entries))
@@ -333,7 +345,8 @@ class Duties:
             said = f"the snapshot up to entry {index}, though {peer} has acknowledged {follower.acknowledged}"
             self._object("sent-too-much", f"as the leader it sent {peer} {said}")
         follower.installs = follower.installs or index
-        now_ns, latest = self._node.local_ns(), follower.snapshots
+        now_ns = self._node.local_ns()
+        latest = follower.snapshots
         latest.append((now_ns, index))
         if len(latest) > SNAPSHOTS and now_ns - latest[0][0] < SECOND_NS and latest[0][1] == index:
             self._object(
@@ -343,7 +356,8 @@ class Duties:
 
     def _check_entries(self, core: RaftNode, peer: str, follower: _Follower, message: AppendEntries) -> None:
         """Check that a leader obeys the batch and in-flight limits, and resends only refused entries."""
-        entries, config = message.entries, core.config
+        entries = message.entries
+        config = core.config
         follower.unanswered += 1
         size_bytes = sum(len(entry.command) for entry in entries)
         said = ""
@@ -373,12 +387,16 @@ class Duties:
 
     def _check_ticks(self, core: RaftNode) -> None:
         """Check that a leader appends tick entries, which advance the state machine's time, at the right interval."""
-        log, tick_ns, now_ns = core.log, core.config.tick_ns, self._node.local_ns()
-        first, self._seen = max(self._seen, log.base_index) + 1, log.last_index
+        log = core.log
+        tick_ns = core.config.tick_ns
+        now_ns = self._node.local_ns()
+        first = max(self._seen, log.base_index) + 1
+        self._seen = log.last_index
         for entry in log.slice(first, log.last_index + 1 - first):
             if entry.command != TICK:
                 continue
-            passed_ns, self._ticked_ns = now_ns - self._ticked_ns, now_ns
+            passed_ns = now_ns - self._ticked_ns
+            self._ticked_ns = now_ns
             if self._has_ticked and passed_ns < tick_ns - MS:
                 message = f"told the state machine after {_s(passed_ns)} that {_s(tick_ns)} have passed"
                 self._object("wrong-ticks", message)

@@ -161,7 +161,8 @@ class Handling:
 
     def _check_match(self, of: _Tenure, follower: str, match: int) -> None:
         """Check the leader's match index for a follower: the last entry that it believes the follower has."""
-        before, acknowledged = of.matches.get(follower, 0), of.acknowledged.get(follower, 0)
+        before = of.matches.get(follower, 0)
+        acknowledged = of.acknowledged.get(follower, 0)
         of.matches[follower] = match
         if match < before:
             message = f"as the leader it takes {follower} to have {match} entries, after it knew of {before}"
@@ -179,7 +180,8 @@ class Handling:
 
 def _state(core: RaftNode, src: str) -> tuple[object, ...]:
     """Return the parts of the node's state that must not change when a message from an earlier term arrives."""
-    log, leads = core.log, core.state is State.LEADER
+    log = core.log
+    leads = core.state is State.LEADER
     return (
         *(core.state, core.current_term, core.voted_for, core.commit_index, log.last_index, log.last_term),
         core.progress[src].match_index if leads else core.election_due_ns,

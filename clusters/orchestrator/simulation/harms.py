@@ -79,7 +79,8 @@ class Harms:
     def leads(self, node: str, term: int) -> None:
         """Note that a node has won an election."""
         self._elected = node, term
-        waiting, self._waiting = self._waiting, []
+        waiting = self._waiting
+        self._waiting = []
         for one in waiting:
             if not one.done():
                 one.set_result(None)
@@ -179,7 +180,8 @@ class Harms:
         """Multiply the duration of the node's disk syncs by `times`."""
         self._changed()
         disk = self._nodes[node].disk
-        disk.slow, disk.slow_syncs = times, 0
+        disk.slow = times
+        disk.slow_syncs = 0
         self._harmed()
         return {node: {"slow_syncs": 0}}
 
@@ -196,7 +198,8 @@ class Harms:
     async def mend_disk(self, node: str) -> Facts:
         """End all disk faults of a node, and return the number of slow syncs as {node: {"slow_syncs": count}}."""
         disk = self._nodes[node].disk
-        disk.slow, disk.fails = 1.0, False
+        disk.slow = 1.0
+        disk.fails = False
         self._changed()
         return {node: {"slow_syncs": disk.slow_syncs}}
 
@@ -236,7 +239,8 @@ class Harms:
         """End a node's clock skew. Return how long the skew lasted, and how much time the clock gained."""
         of = self._nodes[node]
         since_ns, local_ns = self._skewed.pop(node)
-        true_ns, went_ns = self.loop.now_ns - since_ns, of.local_ns() - local_ns
+        true_ns = self.loop.now_ns - since_ns
+        went_ns = of.local_ns() - local_ns
         of.skew(0.0)
         usual_ns = true_ns * of.usual_rate
         return {node: {"true_ms": round(true_ns / MS, 3), "gained_ms": round((went_ns - usual_ns) / MS, 3)}}

@@ -39,7 +39,8 @@ class Claims:
         core = self._look_at_core()
         if core is None or not isinstance(message, AppendEntries):
             return
-        log, previous = core.log, message.prev_log_index
+        log = core.log
+        previous = message.prev_log_index
         asked = src, max(message.term, core.current_term), previous
         matches = previous < log.base_index or log.term_at(previous) == message.prev_log_term
         self._is_welcome = matches and message.term >= core.current_term
@@ -137,7 +138,8 @@ class Claims:
     def _check_candidate(self, message: RequestVote) -> None:
         """Check that a candidate's vote request gives the true index and term of its last log entry."""
         log_ends = self._log_ends.get((message.term, message.pre_vote), [])
-        said_term, said_index = message.last_log_term, message.last_log_index
+        said_term = message.last_log_term
+        said_index = message.last_log_index
         if log_ends and (said_term, said_index) not in log_ends:
             term, index = log_ends[-1]
             self._object(

@@ -137,7 +137,9 @@ class Network:
         Return True if the message was lost or reordered. The caller must then not deliver it.
         """
         drawn = bits(link.key, -link.number)
-        harms, counts, now_ns = link.harms, link.packets, self._loop.now_ns
+        harms = link.harms
+        counts = link.packets
+        now_ns = self._loop.now_ns
         for harm in ("loss", "corrupt"):  # a checksum detects a corrupt message, which is dropped
             if _falls(harms.get(harm), drawn):
                 setattr(counts, HARMS[harm], getattr(counts, HARMS[harm]) + 1)
@@ -163,7 +165,8 @@ class Network:
 
     def _let_go(self, link: Link) -> None:
         """Choose at random whether to deliver a link's held messages late, or to drop them like a connection reset."""
-        held, link.held = link.held, []
+        held = link.held
+        link.held = []
         link.number += 1
         drawn = bits(link.key, link.number)
         if drawn & 1:
@@ -188,7 +191,8 @@ class Network:
 
     def mend(self, links: Sequence[Pair]) -> None:
         for src, dst in links:
-            link, back = self.link(src, dst), self.link(dst, src)
+            link = self.link(src, dst)
+            back = self.link(dst, src)
             link.cut = max(0, link.cut - 1)
             if not link.cut:
                 back.stalls_ns = None
@@ -286,7 +290,8 @@ class Network:
         return {f"{a}->{b}": _counted(self.link(a, b), harm) for a, b in links}
 
     def round_trip_ms(self, a: str, b: str) -> float:
-        there, back = self.link(a, b), self.link(b, a)
+        there = self.link(a, b)
+        back = self.link(b, a)
         extra_ns = sum(extra for extra, _ in there.extra + back.extra)
         return (there.base_ns + back.base_ns + extra_ns) / MS
 
@@ -296,7 +301,9 @@ class Network:
             link.cut_ns = link.passed_ns = self._loop.now_ns
 
     def _bytes(self, link: Link) -> Facts:
-        traffic, pings_bytes, silent = link.traffic, self._pings_bytes(link), self._is_silent(link)
+        traffic = link.traffic
+        pings_bytes = self._pings_bytes(link)
+        silent = self._is_silent(link)
         return {
             "held_bytes": traffic.held_bytes + (pings_bytes if silent else 0),
             "passed_bytes": traffic.passed_bytes + (0 if silent else pings_bytes),

@@ -36,7 +36,8 @@ from crosswind.system.orchestrator.raft.records import Record, Snapshot
 HEARTBEAT_NS = 150 * MS
 # Sooner than in a real cluster, since a run is short.
 OFFLINE_AFTER_S = 7.5
-MESSAGE_BYTES, ENTRY_BYTES = 60, 120
+MESSAGE_BYTES = 60
+ENTRY_BYTES = 120
 KINDS = {
     RequestVote: "vote",
     RequestVoteReply: "vote-reply",
@@ -81,7 +82,8 @@ class SimNode:
     def __init__(self, world: World, name: str, number: int, seed: int, knobs: Knobs) -> None:
         self.world = world
         self.loop = world.loop
-        self.name, self.nodes = name, world.nodes
+        self.name = name
+        self.nodes = world.nodes
         self.number = number
         self.disk = SimDisk(world.loop, seed, world.cluster_id, name, knobs)
         self.replica: Replica | None = None
@@ -123,7 +125,8 @@ class SimNode:
 
     def skew(self, share: float) -> None:
         """Set the rate of the node's clock to its usual rate times 1 + `share`."""
-        self._rated_local_ns, self._rated_ns = self.local_ns(), self.loop.now_ns
+        self._rated_local_ns = self.local_ns()
+        self._rated_ns = self.loop.now_ns
         self._rate = self.usual_rate * (1.0 + share)
         if self.replica is not None:
             self._timer_ns = self._armed_ns = NEVER
@@ -200,7 +203,8 @@ class SimNode:
         self.paused = False
         self._inbox.clear()
         self.led_since_ns = None
-        gone, self._unanswered = self._unanswered, {}
+        gone = self._unanswered
+        self._unanswered = {}
         for _, reply in gone.values():
             if self.checks is not None:
                 self.checks.answered()
@@ -223,7 +227,8 @@ class SimNode:
         self.paused = False
         if self.checks is not None:
             self.checks.resumed()
-        waiting, self._inbox = self._inbox, []
+        waiting = self._inbox
+        self._inbox = []
         for place in range(len(waiting) - 1, 0, -1):
             other = self._draws.below(place + 1)
             waiting[place], waiting[other] = waiting[other], waiting[place]
@@ -233,7 +238,8 @@ class SimNode:
 
     def _wake(self) -> None:
         """Let the timer fire if it became due during the pause."""
-        self._timer_ns, self._armed_ns = self.loop.now_ns, 0
+        self._timer_ns = self.loop.now_ns
+        self._armed_ns = 0
         self.loop.at(self._timer_ns, self._on_timer, self.boot, self._timer_ns)
 
     # Inputs.
@@ -263,7 +269,8 @@ class SimNode:
         self.world.trace(self.number, 5, len(method))
         self.world.asks()
         self._requests += 1
-        number, boot = self._requests, self.boot
+        number = self._requests
+        boot = self.boot
         self._unanswered[number] = self.loop.now_ns, reply
         checks = self.checks
         committed = checks.committed if checks is not None else 0

@@ -74,7 +74,8 @@ class Probes:
                 self._answered_ns[src] = self._node.loop.now_ns
         elif isinstance(message, RequestVote) and not message.pre_vote:
             self._watching.asks_for_votes(message.term, src)
-            log, asked = core.log, (src, message.term)
+            log = core.log
+            asked = (src, message.term)
             last = message.last_log_term, message.last_log_index
             fit = last >= (log.last_term, log.last_index)
             self._fit[asked] = self._fit.get(asked, False) or fit
@@ -97,7 +98,8 @@ class Probes:
 
     def votes(self, term: int, candidate: str) -> None:
         """Check a granted vote when it leaves the node."""
-        now_ns, name = self._node.loop.now_ns, self._node.name
+        now_ns = self._node.loop.now_ns
+        name = self._node.name
         self._watching.sends_vote(name, now_ns, term, candidate)
         if not self._fit.get((candidate, term), False):
             message = f"voted for {candidate} in term {term}, whose log is less up to date (Raft, 5.4.1)"
@@ -150,7 +152,8 @@ class Probes:
         if node.replica is None:
             return
         core = node.replica.node
-        leads, tenure = core.state is State.LEADER, (node.boot, core.current_term)
+        leads = core.state is State.LEADER
+        tenure = (node.boot, core.current_term)
         if not leads:
             if self._led == tenure:
                 self._check_reason(core.current_term)
@@ -166,7 +169,8 @@ class Probes:
     def _check_patience(self, ballot: Ballot | None, timeout_ns: int) -> None:
         """Check that the node waited long enough before it started an election."""
         node = self._node
-        known, self._ballot = self._ballot, ballot
+        known = self._ballot
+        self._ballot = ballot
         if ballot is None or ballot is known or not ballot.pre_vote:
             return
         self._watching.waits(node.name, node.loop.now_ns, timeout_ns)
@@ -182,7 +186,8 @@ class Probes:
 
     def _check_reason(self, term: int) -> None:
         """Check that a leader which stepped down without a term change had really lost contact with the majority."""
-        node, now_ns = self._node, self._node.loop.now_ns
+        node = self._node
+        now_ns = self._node.loop.now_ns
         # Half of what it must allow them: its own clock may go faster.
         answered = [at for at in self._answered_ns.values() if now_ns - at < self._election_max_ns // 2]
         if len(answered) + 1 >= self._quorum:
@@ -194,7 +199,8 @@ class Probes:
             self._watching.object("needless-step-down", message, now_ns, node.name)
 
     def _check_alone(self, since_ns: int) -> None:
-        node, now_ns = self._node, self._node.loop.now_ns
+        node = self._node
+        now_ns = self._node.loop.now_ns
         others = sorted(
             (self._heard_ns.get(peer, 0) for peer in node.nodes if peer != node.name), reverse=True
         )
@@ -211,7 +217,8 @@ class Probes:
         replica = node.replica
         if replica is None or node.paused or node.boot != boot:
             return
-        committed, asked_ns = self._watching.committed, node.loop.now_ns
+        committed = self._watching.committed
+        asked_ns = node.loop.now_ns
 
         def done(outcome: ReadOutcome) -> None:
             if isinstance(outcome, ReadDone):

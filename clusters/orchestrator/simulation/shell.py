@@ -139,7 +139,8 @@ class ProcessLoop:
 
     def go_on(self) -> None:
         """Run the callbacks that were held during a pause, in order."""
-        held, self._held = self._held, []
+        held = self._held
+        self._held = []
         for handle in held:
             self._run(handle)
 

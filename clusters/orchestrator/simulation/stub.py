@@ -29,7 +29,8 @@ class SimStub:
         self._node = node
         self._loop = node.loop
         # When the last call began, and whether it has succeeded.
-        self.called_ns, self.has_succeeded = 0, False
+        self.called_ns = 0
+        self.has_succeeded = False
 
     def round_trip_s(self) -> float:
         return self._network.round_trip_ms(self._site, self._node.name) / 1e3
@@ -41,9 +42,13 @@ class SimStub:
 
     def _call(self, method: str, request: Any, *, timeout: float) -> asyncio.Future[Any]:
         """Return a future of the response. Its exception is an AioRpcError, like gRPC's."""
-        loop, network, site, node = self._loop, self._network, self._site, self._node
+        loop = self._loop
+        network = self._network
+        site = self._site
+        node = self._node
         answer: asyncio.Future[Any] = loop.create_future()
-        self.called_ns, self.has_succeeded = loop.now_ns, False
+        self.called_ns = loop.now_ns
+        self.has_succeeded = False
 
         def arrive(response: Any) -> None:
             if answer.done():

@@ -92,9 +92,13 @@ class WalDisk(SimDisk):
         """Flip one bit of the log or of the snapshot. Return the record's number, or None if nothing is synced."""
         if not self.exists:
             return None
-        path, content, header = self._path, self.data()[: self.promised_bytes()], 1
+        path = self._path
+        content = self.data()[: self.promised_bytes()]
+        header = 1
         if self._snapshot_path.exists() and self._draws.below(2):
-            path, content, header = self._snapshot_path, self._snapshot_path.read_bytes(), 0
+            path = self._snapshot_path
+            content = self._snapshot_path.read_bytes()
+            header = 0
         lines = content.splitlines(keepends=True)
         if len(lines) == header:
             return None
@@ -108,7 +112,8 @@ class WalDisk(SimDisk):
     def mend(self, number: int) -> None:
         if self._changed is None:
             return
-        (path, offset, line, flipped), self._changed = self._changed, None
+        (path, offset, line, flipped) = self._changed
+        self._changed = None
         if path.read_bytes()[offset : offset + len(flipped)] == flipped:
             _put_at(path, offset, line)
 

@@ -20,7 +20,11 @@ from crosswind.clusters.proxies.exchanges.parser import Parser, starts_with
 from crosswind.clusters.proxies.exchanges.stream import ById, Parsing, Stream, Unreadable, store
 
 _OPENING = b"AMQP\0\0\x09\x01"
-_METHOD, _HEADER, _BODY, _HEARTBEAT, _FRAME_END = 1, 2, 3, 8, b"\xce"
+_METHOD = 1
+_HEADER = 2
+_BODY = 3
+_HEARTBEAT = 8
+_FRAME_END = b"\xce"
 _MOST_METHOD_BYTES = 128 * 1024
 _CONFIRM_BYTES = 21
 _MOST_CHANNELS = 4096
@@ -135,7 +139,9 @@ class Amqp(Parser):
     def requests(self, stream: Stream) -> Parsing[None]:
         exchange = yield from stream.begin("amqp")
         yield from stream.read(len(_OPENING))
-        exchange.name, exchange.routine, exchange.one_way = "connect", True, True
+        exchange.name = "connect"
+        exchange.routine = True
+        exchange.one_way = True
         while True:
             channel, method = yield from self._message(stream)
             self._request(stream.exchange, channel, method)
@@ -151,7 +157,9 @@ class Amqp(Parser):
         while True:
             exchange = yield from stream.begin("amqp")
             header = yield from stream.read(7)
-            kind, number, size = header[0], int.from_bytes(header[1:3]), int.from_bytes(header[3:])
+            kind = header[0]
+            number = int.from_bytes(header[1:3])
+            size = int.from_bytes(header[3:])
             channel = self._channel(number)
             content = channel.content.get(stream.side)
             if kind not in ((_HEADER, _BODY) if content else (_METHOD, _HEARTBEAT)):
@@ -185,7 +193,8 @@ class Amqp(Parser):
         return self._channels[number]
 
     def _request(self, exchange: Exchange, channel: _Channel, method: Any) -> None:
-        kind, fields = method.name, _fields(method)
+        kind = method.name
+        fields = _fields(method)
         subject = _note_subject(channel, method)
         if kind == "Confirm.Select":
             channel.published = channel.published or 0
@@ -217,17 +226,21 @@ class Amqp(Parser):
 
     def _answers(self, stream: Stream, channel: _Channel, method: Any) -> bool:
         """Pair a method from the server with the requests that it answers. Return whether there are any."""
-        kind, outcome = method.name, "ok"
+        kind = method.name
+        outcome = "ok"
         tags = _confirmed(channel, method) if kind in _SETTLES else []
         if tags:
-            keys, outcome = [*map(channel.unconfirmed.pop, tags)], "ok" if kind == "Basic.Ack" else "nack"
+            keys = [*map(channel.unconfirmed.pop, tags)]
+            outcome = "ok" if kind == "Basic.Ack" else "nack"
         elif kind in ("Channel.Close", "Connection.Close"):
             closed = [channel] if channel.number else self._channels.values()
-            keys, outcome = [key for each in closed for key in _take_waiting(each)], "error"
+            keys = [key for each in closed for key in _take_waiting(each)]
+            outcome = "error"
         elif asked := channel.waiting_for(kind):
             channel.asked.remove(asked)
             key, _, queue = asked
-            keys, outcome = [key], "empty" if kind == "Basic.GetEmpty" else "ok"
+            keys = [key]
+            outcome = "empty" if kind == "Basic.GetEmpty" else "ok"
             if kind in ("Basic.ConsumeOk", "Basic.GetOk"):
                 tag = method.delivery_tag if kind == "Basic.GetOk" else method.consumer_tag
                 store(channel.queues, tag, queue)
@@ -236,7 +249,8 @@ class Amqp(Parser):
             return False
         answered = [self._waiting.pop(key)[0] for key in keys]
         for exchange in answered:
-            exchange.outcome, exchange.harmless = outcome, outcome == "empty"
+            exchange.outcome = outcome
+            exchange.harmless = outcome == "empty"
         for exchange in answered[:-1]:
             stream.also_answer(exchange)
         if answered:
@@ -251,14 +265,17 @@ class Amqp(Parser):
         return bool(answered)
 
     def _push(self, exchange: Exchange, channel: _Channel, method: Any) -> None:
-        kind, subject = method.name, ""
+        kind = method.name
+        subject = ""
         if kind == "Basic.Deliver":
             subject = channel.last_queue = channel.queues.pop(method.consumer_tag, "*")
             store(channel.queues, method.consumer_tag, subject)  # the newest entries are kept
             store(channel.queues, method.delivery_tag, subject)
         elif kind == "Basic.Return":
-            subject, channel.returned = _destination(method), channel.published or 0
-        exchange.name, exchange.outcome = f"{_verb(method)} {subject}".strip(), "pushed"
+            subject = _destination(method)
+            channel.returned = channel.published or 0
+        exchange.name = f"{_verb(method)} {subject}".strip()
+        exchange.outcome = "pushed"
         exchange.routine = not subject
 
     def _close(self, channel: _Channel) -> None:
@@ -269,7 +286,8 @@ class Amqp(Parser):
 
 def _note_subject(channel: _Channel, method: Any) -> str:
     """Return the name of the queue or AMQP exchange that a request targets, and store it for later methods."""
-    kind, fields = method.name, _fields(method)
+    kind = method.name
+    fields = _fields(method)
     if kind == "Basic.Publish":
         return _destination(method)
     if kind in _SETTLES:
@@ -286,7 +304,8 @@ def _note_subject(channel: _Channel, method: Any) -> str:
 
 def _confirmed(channel: _Channel, method: Any) -> list[int]:
     """Return the numbers of the publishes that an ack or a nack answers."""
-    last, waiting = method.delivery_tag, channel.unconfirmed
+    last = method.delivery_tag
+    waiting = channel.unconfirmed
     if _fields(method).get("multiple"):
         return [*takewhile(lambda tag: tag <= last or not last, waiting)]
     return [last] if last in waiting else []
@@ -315,13 +334,16 @@ def _method(payload: bytes) -> Any:
     kind: Any = commands.INDEX_MAPPING.get(int.from_bytes(payload[:4]))
     if kind is None:
         raise Unreadable
-    method, rest, bit = kind.__new__(kind), payload[4:], 0
+    method = kind.__new__(kind)
+    rest = payload[4:]
+    bit = 0
     for name in kind.__slots__:
         form = kind.amqp_type(name)
         if form == "table":
             break
         if bit and form != "bit":
-            rest, bit = rest[1:], 0
+            rest = rest[1:]
+            bit = 0
         value: object
         try:
             if form == "shortstr":  # pamqp refuses bytes that are not UTF-8, and servers do not
@@ -331,7 +353,8 @@ def _method(payload: bytes) -> Any:
         except Exception:
             raise Unreadable from None
         setattr(method, name, value)
-        rest, bit = rest[size:], bit + (form == "bit")
+        rest = rest[size:]
+        bit = bit + (form == "bit")
     return method
 
 

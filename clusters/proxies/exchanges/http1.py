@@ -39,7 +39,8 @@ def error_page(status: HTTPStatus) -> bytes:
 @cache
 def _gateway_error(status: HTTPStatus, is_head: bool) -> Replace:
     """Return a gateway's response."""
-    name, page = f"{status.value} {status.phrase}", error_page(status)
+    name = f"{status.value} {status.phrase}"
+    page = error_page(status)
     head = f"HTTP/1.1 {name}\r\nContent-Type: text/html\r\nContent-Length: {len(page)}\r\nConnection: close\r\n\r\n"
     return Replace(name, head.encode() + (b"" if is_head else page))
 
@@ -64,17 +65,16 @@ class Http(Parser):
 
     def requests(self, stream: Stream) -> Parsing[None]:
         # The name of a request that waits for its body, and that body so far.
-        waiting, body = "", bytearray()
+        waiting = ""
+        body = bytearray()
 
         def name(event: object) -> None:
             nonlocal waiting
             exchange = stream.exchange
             if isinstance(event, h11.Request):
-                method, target, headers = (
-                    event.method[:20],
-                    event.target.decode("latin-1"),
-                    dict(event.headers),
-                )
+                method = event.method[:20]
+                target = event.target.decode("latin-1")
+                headers = dict(event.headers)
                 exchange.operation = operations.in_head(target, headers)
                 exchange.note = _idempotency(
                     b"&".join([event.target, *map(b"=".join, headers.items())]).replace(b'"', b"")
@@ -96,7 +96,8 @@ class Http(Parser):
                 exchange.operation = operations.in_body(bytes(body))
                 exchange.note = exchange.note or _idempotency(bytes(body))
                 body.clear()
-            exchange.name, waiting = waiting or exchange.name, ""
+            exchange.name = waiting or exchange.name
+            waiting = ""
 
         while True:
             yield from stream.begin("http")
@@ -118,12 +119,14 @@ class Http(Parser):
             if isinstance(event, h11.Response):
                 if event.status_code < 400:
                     raise Unreadable
-                stream.exchange.name, stream.exchange.routine = "notice", True
+                stream.exchange.name = "notice"
+                stream.exchange.routine = True
                 name(event)
 
         while True:
             yield from stream.begin("http")
-            on_event, method = name_notice, b"GET"
+            on_event = name_notice
+            method = b"GET"
             if self._in_flight:
                 exchange, method = self._in_flight.popleft()
                 stream.answer(exchange)

@@ -26,9 +26,11 @@ if TYPE_CHECKING:
 
 Headers = list[tuple[bytes, bytes]]
 
-_RST_STREAM, _PUSH_PROMISE = 0x3, 0x5
+_RST_STREAM = 0x3
+_PUSH_PROMISE = 0x5
 _END_STREAM = 0x1
-_NO_ERROR, _CANCEL = 0x0, 0x8
+_NO_ERROR = 0x0
+_CANCEL = 0x8
 _MOST_HEADER_BYTES = 256 * 1024
 # An encoder announces its table's size among the headers, so the limit in SETTINGS need not be followed.
 _MOST_TABLE_BYTES = 1024 * 1024
@@ -77,13 +79,16 @@ class _Messages:
         while at < len(data):
             if len(self._prefix) < 5:
                 more = data[at : at + 5 - len(self._prefix)]
-                self._prefix, at = self._prefix + more, at + len(more)
+                self._prefix = self._prefix + more
+                at = at + len(more)
                 self._left_bytes = int.from_bytes(self._prefix[1:])
             else:
                 size = min(self._left_bytes, len(data) - at)
-                self._left_bytes, at = self._left_bytes - size, at + size
+                self._left_bytes = self._left_bytes - size
+                at = at + size
             if len(self._prefix) == 5 and not self._left_bytes:
-                self._prefix, self.complete = b"", self.complete + 1
+                self._prefix = b""
+                self.complete = self.complete + 1
 
 
 Call = dict[Side, _Messages]
@@ -149,13 +154,18 @@ class Http2(Parser):
         return side in self._between or bool(self._gateway.failed)
 
     def _request(self, stream: Stream, unit: _Unit) -> None:
-        number, exchange = unit.frame.stream_id, stream.exchange
+        number = unit.frame.stream_id
+        exchange = stream.exchange
         if unit.frame.type == _RST_STREAM and (call := self._calls.pop(number, None)):
-            exchange.protocol, exchange.name, exchange.one_way = call[0].protocol, "cancel", True
+            exchange.protocol = call[0].protocol
+            exchange.name = "cancel"
+            exchange.one_way = True
         if unit.headers is None or number <= self._newest:
             return
-        headers, self._newest = dict(unit.headers), number
-        method, path = headers.get(b":method", b""), headers.get(b":path", b"").decode("latin-1")
+        headers = dict(unit.headers)
+        self._newest = number
+        method = headers.get(b":method", b"")
+        path = headers.get(b":path", b"").decode("latin-1")
         if not re.fullmatch(rb"[A-Z-]{1,20}", method):
             raise Unreadable
         if re.match(rb"application/grpc($|[+;])", headers.get(b"content-type", b"")):
@@ -174,10 +184,12 @@ class Http2(Parser):
         )
 
     def _reply(self, stream: Stream, unit: _Unit) -> None:
-        number, kind = unit.frame.stream_id, unit.frame.type
+        number = unit.frame.stream_id
+        kind = unit.frame.type
         if number not in self._calls:
             return
-        (exchange, call), outcome = self._calls[number], None
+        (exchange, call) = self._calls[number]
+        outcome = None
         if kind == _RST_STREAM:
             outcome = "reset"
         elif kind == framing.HEADERS:
@@ -204,7 +216,8 @@ class Http2(Parser):
 
 def _outcome(exchange: Exchange, headers: dict[bytes, bytes], is_last: bool) -> str | None:
     """Return the outcome in a block of headers, such as an HTTP or gRPC status; None if it has none."""
-    status, code = headers.get(b":status", b""), headers.get(b"grpc-status")
+    status = headers.get(b":status", b"")
+    code = headers.get(b"grpc-status")
     if exchange.protocol == "grpc" and code is not None:
         return next((name for at, name in enumerate(_STATUSES) if code == b"%d" % at), "UNKNOWN")
     if exchange.protocol == "grpc" and status in (b"200", b""):  # without a status, the call fails at its end
@@ -231,7 +244,9 @@ def _headers(stream: Stream, frame: Frame, size: int, decoder: Decoder) -> Parsi
     from hyperframe.exceptions import HyperframeError
     from hyperframe.frame import ContinuationFrame, HeadersFrame, PushPromiseFrame
 
-    block, part, total = bytearray(), frame, 0
+    block = bytearray()
+    part = frame
+    total = 0
     try:
         while True:
             total += framing.HEADER_BYTES + size
@@ -250,9 +265,11 @@ def _headers(stream: Stream, frame: Frame, size: int, decoder: Decoder) -> Parsi
 
 def _data(stream: Stream, frame: Frame, size: int, messages: _Messages) -> Parsing[None]:
     """Read a DATA frame of a gRPC call. In a streaming call, each message after the first is a separate exchange."""
-    padding, before = 0, max(messages.complete, 1)
+    padding = 0
+    before = max(messages.complete, 1)
     if "PADDED" in frame.flags:
-        padding, size = (yield from stream.read(1))[0], size - 1
+        padding = (yield from stream.read(1))[0]
+        size = size - 1
     if padding > size:
         raise Unreadable
     while size > padding:
@@ -262,7 +279,8 @@ def _data(stream: Stream, frame: Frame, size: int, messages: _Messages) -> Parsi
         size -= len(data)
     yield from stream.read(padding, 0)
     if messages.complete > before:
-        call, is_reply = stream.exchange, stream.side == "reply"
+        call = stream.exchange
+        is_reply = stream.side == "reply"
         stream.exchange = Exchange(
             "grpc", f"message of {call.name}", "pushed" if is_reply else None, call.routine
         )
@@ -295,7 +313,8 @@ class _Gateway:
         return error, b"" if piece.detail.ends_stream and not is_sending else cancel
 
     def forward(self, piece: Piece) -> tuple[bytes, bytes]:
-        held, unit = self._held[piece.side], piece.detail
+        held = self._held[piece.side]
+        unit = piece.detail
         held += piece.data
         if unit is None and piece.exchange.protocol in ("http2", "grpc"):
             return b"", b""
@@ -344,5 +363,6 @@ def _build_headers(kind: int, number: int, flags: int, prefix: bytes, headers: H
     for at in range(0, len(block), _FRAME_BYTES):
         flags |= framing.END_HEADERS * (at + _FRAME_BYTES >= len(block))
         frames += framing.build(kind, block[at : at + _FRAME_BYTES], flags=flags, stream=number)
-        kind, flags = framing.CONTINUATION, 0
+        kind = framing.CONTINUATION
+        flags = 0
     return frames

@@ -10,8 +10,10 @@ from dataclasses import dataclass, replace
 
 from crosswind.clusters.proxies.exchanges.sql import Statement
 
-SERIALIZABLE, REPEATABLE_READ = "SERIALIZABLE", "REPEATABLE"
-_DEFAULT, _CURRENT = "DEFAULT_TRANSACTION_ISOLATION", "TRANSACTION_ISOLATION"
+SERIALIZABLE = "SERIALIZABLE"
+REPEATABLE_READ = "REPEATABLE"
+_DEFAULT = "DEFAULT_TRANSACTION_ISOLATION"
+_CURRENT = "TRANSACTION_ISOLATION"
 _ASSIGNED = re.compile(rb"""(?i)transaction_isolation"?(?:\s*[=\0]|\s+TO\b)\s*['"]?(\w+)""")
 
 
@@ -39,7 +41,8 @@ class Isolation:
 
     def after(self, statement: Statement, *, is_aborted: bool = False) -> Isolation:
         """Return the levels after a statement has succeeded. is_aborted: whether a COMMIT only rolls back"""
-        verb, words = statement.name, statement.words
+        verb = statement.name
+        words = statement.words
         phrase = " ".join(words).replace('"', "")
         if verb == "ROLLBACK" and "TO" in words:  # the savepoint may be older or newer than a SET
             return self if self.default == self.committed else replace(self, default="")

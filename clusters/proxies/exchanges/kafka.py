@@ -184,7 +184,8 @@ class _Message:
     """A reader of one request or reply, whose size has already been read."""
 
     def __init__(self, stream: Stream, size: int) -> None:
-        self._stream, self._left = stream, size
+        self._stream = stream
+        self._left = size
         self._is_flexible = False
         self._summary = _Summary()
         self._topic = b""
@@ -230,7 +231,8 @@ class _Message:
                 yield from self.read((yield from self._varint()))
 
     def _note_topic(self, name: bytes, topic_id: bytes) -> None:
-        self._topic, topics = name or topic_id, self._summary.topics
+        self._topic = name or topic_id
+        topics = self._summary.topics
         shown = masked(name.decode("latin-1")) if name else _TOPICS.get(topic_id, "*")
         if name and topic_id:
             _TOPICS.pop(topic_id, None)

@@ -19,8 +19,12 @@ from crosswind.clusters.proxies.exchanges.names import masked
 from crosswind.clusters.proxies.exchanges.parser import Parser
 from crosswind.clusters.proxies.exchanges.stream import InFlight, Parsing, Stream, Unreadable, store
 
-_OP_REPLY, _OP_QUERY, _OP_COMPRESSED, _OP_MSG = 1, 2004, 2012, 2013
-_HAS_CHECKSUM, _MORE_TO_COME = 1, 2
+_OP_REPLY = 1
+_OP_QUERY = 2004
+_OP_COMPRESSED = 2012
+_OP_MSG = 2013
+_HAS_CHECKSUM = 1
+_MORE_TO_COME = 2
 _ROUTINE = {
     *("hello", "isMaster", "ismaster", "ping", "buildInfo", "buildinfo", "connectionStatus", "whatsmyuri"),
     *("saslStart", "saslContinue", "authenticate", "getnonce", "logout"),
@@ -139,8 +143,10 @@ class MongoDB(Parser):
         while True:
             exchange = yield from stream.begin("mongodb")
             request = yield from _read(stream)
-            command, transaction = request.command, _transaction(request)
-            exchange.name, exchange.routine = _name(request, transaction), command in _ROUTINE
+            command = request.command
+            transaction = _transaction(request)
+            exchange.name = _name(request, transaction)
+            exchange.routine = command in _ROUTINE
             exchange.one_way = request.more_to_come
             if exchange.one_way:
                 continue
@@ -166,7 +172,8 @@ class MongoDB(Parser):
 
         If the request is part of an open transaction, the error also aborts that transaction on the server.
         """
-        commits, writes = request.command == "commitTransaction", request.command in _WRITES
+        commits = request.command == "commitTransaction"
+        writes = request.command in _WRITES
         if transaction:
             if transaction.has_ended or not (commits or writes):
                 return None
@@ -198,7 +205,8 @@ class MongoDB(Parser):
             exchange = yield from stream.begin("mongodb")
             if streaming:  # the last reply has announced this one
                 first, asked = streaming
-                exchange.name, exchange.routine = first.name, first.routine
+                exchange.name = first.name
+                exchange.routine = first.routine
             elif self._in_flight:  # a server answers in the order of the requests
                 exchange, asked = self._in_flight.popleft()
                 stream.answer(exchange)
@@ -216,7 +224,8 @@ class MongoDB(Parser):
                 exchange.reply = b"empty" if exchange.outcome == "empty" else reply.steady_text()[:TEXT_BYTES]
 
     def _conclude(self, exchange: Exchange, asked: _Asked, reply: _Message) -> None:
-        command, transaction = asked.command, asked.transaction
+        command = asked.command
+        transaction = asked.transaction
         exchange.outcome = outcome = "error" if exchange.refused else _outcome(command, reply)
         if command.lower() in ("hello", "ismaster"):
             self._is_replica_set = "setName" in reply.fields
@@ -325,7 +334,9 @@ class _Reader:
     """Reads the rest of one message into its fields."""
 
     def __init__(self, stream: Stream, message: _Message, size: int) -> None:
-        self._stream, self.message, self.left = stream, message, size
+        self._stream = stream
+        self.message = message
+        self.left = size
         self._room = TEXT_BYTES
 
     def read(self, size: int, keep: int = 256) -> Parsing[bytes]:
@@ -361,7 +372,9 @@ class _Reader:
     def document(self) -> Parsing[None]:
         end = self.left - int.from_bytes((yield from self.read(4)), "little")
         while (kind := (yield from self.read(1))) != b"\0":
-            name, start, size = (yield from self.name()), b"", _SIZES.get(kind[0], 0)
+            name = yield from self.name()
+            start = b""
+            size = _SIZES.get(kind[0], 0)
             self.message.command = self.message.command or name[:-1].decode("latin-1")
             if kind[0] in _LEFT_OUT:
                 start = yield from self.read(4)
@@ -376,7 +389,8 @@ class _Reader:
 
     def _field(self, name: bytes, start: bytes, size: int) -> Parsing[None]:
         """Read the rest of a field and store it. A small field is stored whole even if a large field came before it."""
-        kept, message = (yield from self.read(size, max(self._room, 256))), self.message
+        kept = yield from self.read(size, max(self._room, 256))
+        message = self.message
         self._room -= len(start) + len(kept)
         if len(message.fields) < _MOST_FIELDS:
             message.fields[name[:-1].decode("latin-1")] = start + kept

@@ -25,14 +25,29 @@ from crosswind.clusters.proxies.exchanges.sql_text import error_name, without_va
 from crosswind.clusters.proxies.exchanges.stream import InFlight, Parsing, Stream, Unreadable, store
 
 # Capabilities, which the handshake agrees on.
-_COMPRESS, _PROTOCOL_41, _SSL = 0x20 | 1 << 26, 0x200, 0x800
-_DEPRECATE_EOF, _QUERY_ATTRIBUTES = 1 << 24, 1 << 27
+_COMPRESS = 0x20 | 1 << 26
+_PROTOCOL_41 = 0x200
+_SSL = 0x800
+_DEPRECATE_EOF = 1 << 24
+_QUERY_ATTRIBUTES = 1 << 27
 # The server's status.
-_IN_TRANSACTION, _AUTOCOMMIT, _MORE_RESULTS = 0x1, 0x2, 0x8
-_CURSOR_EXISTS, _NO_BACKSLASH_ESCAPES = 0x40, 0x200
+_IN_TRANSACTION = 0x1
+_AUTOCOMMIT = 0x2
+_MORE_RESULTS = 0x8
+_CURSOR_EXISTS = 0x40
+_NO_BACKSLASH_ESCAPES = 0x200
 # Commands.
-_QUERY, _FIELD_LIST, _CHANGE_USER, _PREPARE, _EXECUTE = 0x03, 0x04, 0x11, 0x16, 0x17
-_QUIT, _LONG_DATA, _CLOSE, _FETCH, _RESET, _BULK_EXECUTE = 0x01, 0x18, 0x19, 0x1C, 0x1F, 0xFA
+_QUERY = 0x03
+_FIELD_LIST = 0x04
+_CHANGE_USER = 0x11
+_PREPARE = 0x16
+_EXECUTE = 0x17
+_QUIT = 0x01
+_LONG_DATA = 0x18
+_CLOSE = 0x19
+_FETCH = 0x1C
+_RESET = 0x1F
+_BULK_EXECUTE = 0xFA
 _ONE_WAY = {_QUIT: "quit", _LONG_DATA: "long data", _CLOSE: "close statement"}
 # Routine commands whose reply is one packet.
 _SIMPLE = {
@@ -46,7 +61,10 @@ _SIMPLE = {
     0x1B: "set option",
     _RESET: "reset connection",
 }
-_OK, _UPLOAD, _END, _ERROR = b"\x00", b"\xfb", b"\xfe", b"\xff"
+_OK = b"\x00"
+_UPLOAD = b"\xfb"
+_END = b"\xfe"
+_ERROR = b"\xff"
 _PROGRESS = b"\xff\xff\xff"  # MariaDB's report looks like an error
 _DEADLOCK = b"\xff\xbd\x04#40001Deadlock found when trying to get lock; try restarting transaction"
 # A packet of this size continues in the next.
@@ -134,10 +152,12 @@ class MySQL(Parser):
     def requests(self, stream: Stream) -> Parsing[None]:
         exchange = yield from stream.begin("mysql")
         self._agree((yield from _packet(stream)))
-        exchange.name, exchange.routine = "login", True
+        exchange.name = "login"
+        exchange.routine = True
         self._in_flight.add(exchange, (_CHANGE_USER, _Statement()))
         while True:
-            before, exchange = exchange, (yield from stream.begin("mysql"))
+            before = exchange
+            exchange = yield from stream.begin("mysql")
             header = yield from stream.read(4)
             if header[3] or self._is_uploading:  # more of a login, or the file of LOAD DATA LOCAL
                 stream.answer(exchange := before)
@@ -158,11 +178,13 @@ class MySQL(Parser):
     def _command(self, exchange: Exchange, packet: bytes) -> None:
         if not packet:
             raise Unreadable
-        command, number = packet[0], packet[1:5]
+        command = packet[0]
+        number = packet[1:5]
         statement = self._last_prepared if number == b"\xff" * 4 else self._prepared.get(number, _Statement())
         exchange.routine = True
         if command in _ONE_WAY:
-            exchange.name, exchange.one_way = _ONE_WAY[command], True
+            exchange.name = _ONE_WAY[command]
+            exchange.one_way = True
             statement.has_long_data |= command == _LONG_DATA
             if command == _CLOSE:
                 self._prepared.pop(number, None)
@@ -177,9 +199,11 @@ class MySQL(Parser):
                 exchange.refusal = None
         elif command == _PREPARE:
             statement = self._last_prepared = self._read(packet, packet[1:])
-            exchange.name, exchange.deferred = "prepare", True
+            exchange.name = "prepare"
+            exchange.deferred = True
         elif command == _FETCH:
-            exchange.name, exchange.routine = f"fetch of {joined(statement.names)}", False
+            exchange.name = f"fetch of {joined(statement.names)}"
+            exchange.routine = False
         elif name := (_SIMPLE | {_CHANGE_USER: "login", _FIELD_LIST: "SHOW"}).get(command):
             exchange.name = name
         else:  # such as replication
@@ -190,7 +214,8 @@ class MySQL(Parser):
         """Return the SQL text of a query, skipping the query attributes that precede it."""
         reader = BytesIO(query[1:])
         if self._capabilities & _QUERY_ATTRIBUTES:
-            count, _ = _integer(reader), _integer(reader)
+            count = _integer(reader)
+            _ = _integer(reader)
             if count > len(query):
                 raise Unreadable
             nulls = int.from_bytes(reader.read((count + 7) // 8), "little")
@@ -215,7 +240,8 @@ class MySQL(Parser):
         hides_writes |= b"/*!" in text or b"/*M!" in text  # the server runs such comments
         del names[_MOST_STATEMENTS:-1]
         hides_writes = hides_writes or sql.has_hidden_writes(inner, dialect)
-        waits, shown = bool(parsed) and parsed[0].waits_for_rows, without_values(inner, dialect)
+        waits = bool(parsed) and parsed[0].waits_for_rows
+        shown = without_values(inner, dialect)
         return _Statement(names, text, hides_writes, hides_work, waits, without_values=shown)
 
     def _name(self, exchange: Exchange, statement: _Statement) -> None:
@@ -225,7 +251,8 @@ class MySQL(Parser):
             work = work if set(work) - {"COMMIT"} else statement.names[:1] or ["long query"]
         commits = work == ["COMMIT"] or (not work and self._commits_implicitly(statement))
         exchange.name = f"COMMIT of {self._touched}" if commits else joined(work or statement.names)
-        exchange.name, exchange.routine = exchange.name or "empty query", not (work or commits)
+        exchange.name = exchange.name or "empty query"
+        exchange.routine = not (work or commits)
         self._is_xa |= "XA" in work and bool(_XA.search(statement.text))
         # A COMMIT gets no deadlock. Only a cluster such as Galera gives one there, and the protocol does not show it.
         if statement.waits_for_rows and not self._is_xa and self._has_row_locks(_table(statement.names[0])):
@@ -250,8 +277,10 @@ class MySQL(Parser):
 
         Clients may send the parameter types only once, so an EXECUTE that brings new types must reach the server.
         """
-        count, known = statement.parameters, statement.types
-        has_long_data, statement.has_long_data = statement.has_long_data, False
+        count = statement.parameters
+        known = statement.types
+        has_long_data = statement.has_long_data
+        statement.has_long_data = False
         if count is None or execute[0] != _EXECUTE or (count and self._capabilities & _QUERY_ATTRIBUTES):
             return False
         bound = execute[10 + (count + 7) // 8 :]
@@ -269,7 +298,8 @@ class MySQL(Parser):
                 if command in (_QUERY, _EXECUTE):
                     exchange.harmless = not self._may_have_written
                 if not self._status & _IN_TRANSACTION:
-                    self._touched, self._may_have_written = "nothing", False
+                    self._touched = "nothing"
+                    self._may_have_written = False
                     self._is_xa &= bool(self._in_flight)
                 continue
             packet = yield from _packet(stream)
@@ -281,7 +311,8 @@ class MySQL(Parser):
                 pushed.name = "greeting"
             else:
                 raise Unreadable
-            pushed.outcome, pushed.routine = "pushed", True
+            pushed.outcome = "pushed"
+            pushed.routine = True
 
     def _reply(self, stream: Stream, command: int, statement: _Statement) -> Parsing[str]:
         """Read one reply, and return its outcome."""
@@ -307,10 +338,12 @@ class MySQL(Parser):
 
     def _results(self, stream: Stream, statement: _Statement) -> Parsing[str]:
         """Read the result of each statement of a query."""
-        outcomes, names = set(), iter(statement.names)
+        outcomes = set()
+        names = iter(statement.names)
         self._may_have_written |= statement.hides_writes
         while True:
-            name, outcome = next(names, None), (yield from self._result(stream))
+            name = next(names, None)
+            outcome = yield from self._result(stream)
             if outcome == "error":
                 self._may_have_written = True  # not every engine undoes the statement
                 return outcome
@@ -379,7 +412,8 @@ class MySQL(Parser):
     def _note_ok(self, packet: bytes) -> int:
         """Record the server's status from an OK packet, and return the number of changed rows."""
         reader = BytesIO(packet[1:])
-        rows, _ = _integer(reader), _integer(reader)
+        rows = _integer(reader)
+        _ = _integer(reader)
         self._status = int.from_bytes(reader.read(2), "little")
         self._may_have_written |= bool(_MATCHED.match(reader.read()[2:]))
         return rows

@@ -57,7 +57,9 @@ class Nats(Parser):
                 if not exchange.one_way:
                     store(self._asked, reply_to[0], exchange)
             elif verb in ("CONNECT", "PING", "PONG", "SUB", "UNSUB"):
-                exchange.name, exchange.routine, exchange.one_way = verb, True, verb != "PING"
+                exchange.name = verb
+                exchange.routine = True
+                exchange.one_way = verb != "PING"
                 if verb == "PING":
                     self._pings.add(exchange, None)
             else:
@@ -74,7 +76,8 @@ class Nats(Parser):
         elif bucket := _BUCKET.fullmatch(subject):
             exchange.name = f"{'kv' if bucket[1] == 'KV' else 'object'} write {masked(bucket[2])}"
         elif subject.startswith("$JS.FC."):
-            exchange.name, exchange.routine = "flow control", True
+            exchange.name = "flow control"
+            exchange.routine = True
         elif subject in self._owed or subject.startswith("_INBOX."):
             exchange.name = "respond"
         else:
@@ -97,7 +100,9 @@ class Nats(Parser):
                 continue
             elif verb not in ("INFO", "PING", "PONG", "+OK", "-ERR"):
                 raise Unreadable
-            pushed.name, pushed.outcome, pushed.routine = name or "notice", "pushed", not name
+            pushed.name = name or "notice"
+            pushed.outcome = "pushed"
+            pushed.routine = not name
 
     def _delivery(self, subject: str, reply_to: str) -> str:
         if ack := _ACK.fullmatch(reply_to):

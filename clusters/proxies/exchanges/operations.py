@@ -53,7 +53,9 @@ def in_body(body: bytes) -> str:
 
 
 def _of_call(call: Mapping[str, object]) -> str:
-    method, query, chosen = call.get("method"), call.get("query"), call.get("operationName")
+    method = call.get("method")
+    query = call.get("query")
+    chosen = call.get("operationName")
     if isinstance(method, str) and ("jsonrpc" in call or {"id", "params"} <= call.keys()):
         return method if _METHOD.fullmatch(method) else ""
     chosen = chosen if isinstance(chosen, str) and re.fullmatch(_NAME, chosen, re.ASCII) else None

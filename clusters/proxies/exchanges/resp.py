@@ -50,7 +50,9 @@ _WHILE_LOADING = re.compile(
     r"|MONITOR|READ(ONLY|WRITE)|REPLCONF|ROLE|SENTINEL|SHUTDOWN|SLOWLOG|AUTH|CLIENT|COMMAND|ECHO|HELLO|INFO|QUIT|SELECT"
 )
 # What the server gets instead of a refused command. A GET without a key fails at once, and so spoils a transaction.
-_PING, _INVALID, _DISCARD = b"*1\r\n$4\r\nPING\r\n", b"*1\r\n$3\r\nGET\r\n", b"*1\r\n$7\r\nDISCARD\r\n"
+_PING = b"*1\r\n$4\r\nPING\r\n"
+_INVALID = b"*1\r\n$3\r\nGET\r\n"
+_DISCARD = b"*1\r\n$7\r\nDISCARD\r\n"
 
 
 @dataclass(slots=True)
@@ -148,7 +150,9 @@ class Redis(Parser):
                         self._offer(stream, _DISCARD, _ABORTED + b": " + _LOADING_TEXT)
                 transaction = None
             elif transaction:
-                exchange.name, exchange.routine, exchange.deferred = "queued command", True, True
+                exchange.name = "queued command"
+                exchange.routine = True
+                exchange.deferred = True
                 exchange.operation = ""
                 if not _WHILE_LOADING.fullmatch(name):
                     first_refusable = self._chunk if first_refusable < 0 else first_refusable
@@ -158,7 +162,9 @@ class Redis(Parser):
                 if name not in queued and len(queued) < _MOST_WORDS:
                     queued.append(name)
             elif name == "MULTI":
-                transaction, queued, first_refusable = Exchange("redis"), [], -1
+                transaction = Exchange("redis")
+                queued = []
+                first_refusable = -1
             elif not (self._subscribed or _WHILE_LOADING.fullmatch(name)):
                 self._offer(stream, _PING)
 
@@ -167,7 +173,8 @@ class Redis(Parser):
 
         The error cannot be injected if the server will run an earlier command that was sent together with this one.
         """
-        exchange, loading = stream.exchange, self._loading
+        exchange = stream.exchange
+        loading = self._loading
         if loading.chunk != self._chunk:
             last = next(reversed(loading.commands), None)
             self._loading = loading = _Loading(self._chunk, is_too_late=bool(last and not last.outcome))
@@ -195,10 +202,8 @@ class Redis(Parser):
                     self._subscribed.clear()
             else:
                 pushed.routine = not {*_MESSAGES, b"invalidate"}.intersection(value.words[:1])
-                pushed.name, pushed.outcome = (
-                    "notice" if pushed.routine else value.words[0].decode(),
-                    "pushed",
-                )
+                pushed.name = "notice" if pushed.routine else value.words[0].decode()
+                pushed.outcome = "pushed"
 
     def _is_reply(self, value: _Value) -> bool:
         """Return whether a value is a reply, and not a pushed message.
@@ -250,7 +255,8 @@ def _describe_script(exchange: Exchange, words: list[bytes]) -> None:
     elif command in _SCRIPTS and len(words) > 2 and words[2].isdigit():
         keys = lua.key_pattern(words[3 : 3 + int(words[2])])
         if "SHA" in command:
-            operation, exchange.note = keys, lua.note(words[1])
+            operation = keys
+            exchange.note = lua.note(words[1])
         else:
             operation = lua.learn(words[1]) or keys
         if (exchange.name or "").split()[-1].encode() not in _VERBS:

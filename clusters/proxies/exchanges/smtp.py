@@ -35,11 +35,13 @@ class Smtp(Parser):
         chunks = bytearray()
         while True:
             exchange = yield from stream.begin("smtp")
-            code, self._code = self._code, b""
+            code = self._code
+            self._code = b""
             is_alone = not self._in_flight
             self._in_flight.add(exchange, data := bytearray())
             if code == b"354":
-                exchange.name, exchange.refusal = _MESSAGE, _CLOSING
+                exchange.name = _MESSAGE
+                exchange.refusal = _CLOSING
                 while (line := (yield from stream.line(_MOST_LINE_BYTES))) != b".":
                     data += (line.removeprefix(b".") + b"\n")[: mails.MOST_BYTES - len(data)]
                 continue
@@ -66,7 +68,8 @@ class Smtp(Parser):
     def replies(self, stream: Stream) -> Parsing[None]:
         recipients: list[str] = []
         while True:
-            exchange, data = (yield from stream.begin("smtp")), None
+            exchange = yield from stream.begin("smtp")
+            data = None
             if self._in_flight:
                 exchange, data = self._in_flight.popleft()
                 stream.answer(exchange)
@@ -76,9 +79,12 @@ class Smtp(Parser):
                 raise Unreadable
             self._code, is_accepted = line[:3], line.startswith(b"2")
             if data is None:
-                exchange.name, exchange.outcome, exchange.routine = "notice", "pushed", True
+                exchange.name = "notice"
+                exchange.outcome = "pushed"
+                exchange.routine = True
                 continue
-            exchange.outcome, exchange.harmless = self._code.decode(), exchange.name != _MESSAGE
+            exchange.outcome = self._code.decode()
+            exchange.harmless = exchange.name != _MESSAGE
             if is_accepted and exchange.name == "MAIL":
                 recipients = []
             elif is_accepted and exchange.name == "RCPT":

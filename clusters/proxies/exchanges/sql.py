@@ -46,7 +46,8 @@ def _mysql(escape: str) -> Dialect:
     )
 
 
-MYSQL, MYSQL_WITHOUT_ESCAPES = _mysql(r"\\.?|"), _mysql("")
+MYSQL = _mysql(r"\\.?|")
+MYSQL_WITHOUT_ESCAPES = _mysql("")
 _MODIFIERS = {"ONLY", "IGNORE", "LOW_PRIORITY", "HIGH_PRIORITY", "DELAYED"}
 COMMENT_MARK = re.compile(r"/\*|\*/")
 # Keywords, and built-in functions that change nothing. Any other word before a bracket may be a function that writes.
@@ -163,7 +164,9 @@ def _statements(text: bytes, dialect: Dialect) -> Iterator[tuple[list[tuple[int,
             end = start + len(decoded[position:after].encode(errors="surrogateescape"))
             if tokens:
                 yield tokens, start, end
-            tokens, start, position = [], end, after
+            tokens = []
+            start = end
+            position = after
         else:
             depth += (token == "(") - (token == ")")
             if tokens or token.isalpha():

@@ -35,10 +35,12 @@ def without_values(query: bytes, dialect: Dialect = POSTGRES) -> str:
 
     Lists of values, rows of one shape and long lists of selected columns are folded.
     """
-    text, parts = query.decode(errors="replace"), []
+    text = query.decode(errors="replace")
+    parts = []
     position = comments = 0
     while found := (COMMENT_MARK if comments else dialect).search(text, position):
-        between, position = "" if comments else text[position : found.start()], found.end()
+        between = "" if comments else text[position : found.start()]
+        position = found.end()
         if comments or found.lastgroup == "comment":
             comments += 1 if found[0] == "/*" else -1
             parts += [between, " "]

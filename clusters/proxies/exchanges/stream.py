@@ -23,7 +23,8 @@ class Unreadable(Exception):
     """Raised if the parser cannot read the rest of the connection. `problem` tells the user why, in one line."""
 
     def __init__(self, protocol: str = "unknown", problem: str = "") -> None:
-        self.protocol, self.problem = protocol, problem
+        self.protocol = protocol
+        self.problem = problem
 
 
 class Stream:
@@ -34,18 +35,24 @@ class Stream:
         self.exchange = Exchange("unknown")
         self.is_within_message = False
         self._begun_at = -1
-        self._data, self._start, self._position = b"", 0, 0
+        self._data = b""
+        self._start = 0
+        self._position = 0
         self._pieces: list[Piece] = []
 
     def feed(self, data: bytes) -> None:
         """Give the parser the next chunk."""
-        self._data, self._start, self._position, self._begun_at = data, 0, 0, -1
+        self._data = data
+        self._start = 0
+        self._position = 0
+        self._begun_at = -1
 
     def pieces(self) -> list[Piece]:
         """Return the pieces of the chunk, once the parser has read it."""
         self.skip_rest()
         self.cut()
-        pieces, self._pieces = self._pieces, []
+        pieces = self._pieces
+        self._pieces = []
         self.feed(b"")
         return pieces
 
@@ -60,7 +67,8 @@ class Stream:
         self._add(b"", exchange)
 
     def _add(self, data: bytes, exchange: Exchange, detail: object = None) -> None:
-        side, label = self.side, exchange.label(self.side)
+        side = self.side
+        label = exchange.label(self.side)
         names = bool(label) and side not in exchange.named
         error = None
         if names:
@@ -75,7 +83,8 @@ class Stream:
 
     def rewind(self) -> None:
         """Move the read position back to the end of the last piece, so that another parser can take over."""
-        self._position, self.is_within_message = self._start, False
+        self._position = self._start
+        self.is_within_message = False
 
     def begin(self, protocol: str) -> Parsing[Exchange]:
         """End the last message, wait for the next, and return a new exchange for it."""

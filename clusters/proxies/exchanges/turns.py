@@ -17,7 +17,8 @@ PAUSE_S = 0.02
 
 class Turns(Parser):
     def __init__(self, protocol: str = "unknown", problem: str = "") -> None:
-        self._protocol, self._problem = protocol, problem
+        self._protocol = protocol
+        self._problem = problem
         self._turn: Exchange | None = None
         self._last_s = 0.0
 
@@ -40,5 +41,6 @@ class Turns(Parser):
             stream.skip_rest()
 
     def _paused(self) -> bool:
-        before_s, self._last_s = self._last_s, monotonic()
+        before_s = self._last_s
+        self._last_s = monotonic()
         return self._last_s - before_s > PAUSE_S

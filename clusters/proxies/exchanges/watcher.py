@@ -42,7 +42,8 @@ class Watcher:
     """
 
     def __init__(self, parser: type[Parser] | None = None) -> None:
-        self._requests, self._replies = Stream("request"), Stream("reply")
+        self._requests = Stream("request")
+        self._replies = Stream("reply")
         self._parsing: dict[Stream, Parsing[None]] = {}
         self._candidates: list[type[Parser] | str] = [*([parser] if parser else []), *PARSERS]
         self._parser: type[Parser] = Turns
@@ -99,7 +100,8 @@ class Watcher:
     def _choose(self, stream: Stream, data: bytes) -> bool:
         """Choose the parser, or return False if more bytes are needed."""
         before = self._opening[stream]
-        first, undecided = before + data, False
+        first = before + data
+        undecided = False
         if any(passed for other, passed in self._opening.items() if other is not stream):
             raise Unreadable
         for candidate in self._candidates:

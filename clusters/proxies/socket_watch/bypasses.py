@@ -21,7 +21,8 @@ from crosswind.clusters.proxies.socket_watch.owners import Owners
 
 SURVEY_S = 0.25
 # While a link is harmed, and otherwise: the shortest pause between samples, and their largest share of a core.
-CLOSELY, LOOSELY = (0.001, 0.2), (0.1, 0.02)
+CLOSELY = (0.001, 0.2)
+LOOSELY = (0.1, 0.02)
 # Nodes may use a new port for each transfer; more sentences than these tell nothing new.
 MOST_SENTENCES = 8
 # A setuid helper that ends sooner than this is not taken for a server.
@@ -38,7 +39,8 @@ class Bypasses:
         self, owners: Owners, harmless: Harmless, external: dict[Address, str] | None = None
     ) -> None:
         self._external = external or {}
-        self._owners, self._harmless = owners, harmless
+        self._owners = owners
+        self._harmless = harmless
         self._seen: dict[str, str] = {}  # {the entry of `harmless` that would allow it: sentence}
         self._listeners: dict[Address, str] = {}
         self._named: dict[str, str] = {}  # {Unix socket's name: node}
@@ -98,7 +100,9 @@ class Bypasses:
 
     def _survey(self) -> None:
         self._note_hidden()
-        listeners, udp, unix = sockets.tcp(sockets.LISTENING), list(sockets.udp()), list(sockets.unix())
+        listeners = sockets.tcp(sockets.LISTENING)
+        udp = list(sockets.udp())
+        unix = list(sockets.unix())
         self._holders = {}
         holders = self._find([each.inode for each in listeners + udp] + [each.inode for each in unix])
         self._listeners = {each.local: node for each in listeners if (node := holders[each.inode])}
@@ -129,7 +133,8 @@ class Bypasses:
         ]
         holders = self._find([each.inode for each, _ in calls])
         for each, listener in calls:
-            caller, node = holders[each.inode], self._listeners[listener]
+            caller = holders[each.inode]
+            node = self._listeners[listener]
             if caller not in (None, node):
                 said = f"{caller} dials {node} directly at {address_text(each.remote)}"
                 self._note_tcp(node, listener, f"{said}; {self._remedy(node, listener)}")

@@ -37,8 +37,10 @@ class Escapes:
         exits: Mapping[str, Collection[tuple[str, int | None]]],
         refused: Callable[[str, str], None] | None,
     ) -> None:
-        self._exits, self._refused = exits, refused
-        self._owners, self._harmless = owners, harmless
+        self._exits = exits
+        self._refused = refused
+        self._owners = owners
+        self._harmless = harmless
         self.strangers: dict[Pair, None] = {}
         self.said: dict[str, None] = {}
 

@@ -11,9 +11,11 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 # From linux/netlink.h and linux/netfilter/nfnetlink.h.
-_NETLINK_NETFILTER, _NEW_FLOWS = 12, 1
+_NETLINK_NETFILTER = 12
+_NEW_FLOWS = 1
 # An event begins with its original tuple. The addresses come after the headers of the message and of three attributes.
-_FAMILY_AT, _SOURCE_AT = 16, 32
+_FAMILY_AT = 16
+_SOURCE_AT = 32
 
 
 class Flow(NamedTuple):

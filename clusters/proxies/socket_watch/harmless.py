@@ -26,7 +26,8 @@ class Harmless:
                 raise ClusterError(
                     f"harmless has {entry!r}; expected a port's name ({', '.join(names)}), {FORMS}"
                 )
-        self._entries, self._ports = set(entries), ports
+        self._entries = set(entries)
+        self._ports = ports
 
     def names(self, node: str, port: int) -> list[str]:
         """Return the names that a node has for a port."""

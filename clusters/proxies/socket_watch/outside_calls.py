@@ -39,7 +39,10 @@ class Strangers:
     def __init__(
         self, members: Callable[[], Mapping[int, str]], harmless: Harmless, known: Collection[Address]
     ) -> None:
-        self._members, self._owners, self._harmless, self._known = members, Owners(members), harmless, known
+        self._members = members
+        self._owners = Owners(members)
+        self._harmless = harmless
+        self._known = known
         self._seen: dict[Pair, None] = {}
         self._judged: set[int] = set()  # the inodes of the last sample
         # {(node, a listener that its settings name): the ended connections that were there before}

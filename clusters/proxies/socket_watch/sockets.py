@@ -17,12 +17,19 @@ CONNECTED = 1 << 1 | 1 << 4 | 1 << 5 | 1 << 8
 ENDED = 1 << 5 | 1 << 6
 
 # linux/netlink.h, linux/sock_diag.h, linux/inet_diag.h and linux/unix_diag.h
-_NETLINK_SOCK_DIAG, _TCPDIAG_GETSOCK, _SOCK_DIAG_BY_FAMILY = 4, 18, 20
-_REQUEST, _DUMP = 1, 0x300
-_ERROR, _DONE = 2, 3
+_NETLINK_SOCK_DIAG = 4
+_TCPDIAG_GETSOCK = 18
+_SOCK_DIAG_BY_FAMILY = 20
+_REQUEST = 1
+_DUMP = 0x300
+_ERROR = 2
+_DONE = 3
 _HEADER = struct.Struct("=IHHII")
 _SHOW_NAME_FILE_PEER_ICONS = 0x1 | 0x2 | 0x4 | 0x8
-_NAME, _FILE, _PEER, _ICONS = 0, 1, 2, 3
+_NAME = 0
+_FILE = 1
+_PEER = 2
+_ICONS = 3
 _NOWHERE = ("0.0.0.0", 0)
 
 
@@ -78,7 +85,8 @@ def unix() -> Iterator[Unix]:
     request = struct.pack("=BxxxIIIII", socket.AF_UNIX, ANY, 0, _SHOW_NAME_FILE_PEER_ICONS, ANY, ANY)
     for answer in _ask(_SOCK_DIAG_BY_FAMILY, _DUMP, request):
         kind, state, inode = struct.unpack_from("=xBBxI", answer)
-        attributes, at = {}, 16
+        attributes = {}
+        at = 16
         while at < len(answer):
             size, key = struct.unpack_from("=HH", answer, at)
             attributes[key] = answer[at + 4 : at + size]
@@ -115,7 +123,8 @@ def _ask(kind: int, flags: int, request: bytes) -> Iterator[bytes]:
     with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, _NETLINK_SOCK_DIAG) as kernel:
         kernel.send(_HEADER.pack(_HEADER.size + len(request), kind, _REQUEST | flags, 0, 0) + request)
         while True:
-            answers, at = kernel.recv(65536), 0
+            answers = kernel.recv(65536)
+            at = 0
             while at < len(answers):
                 size, said, *_ = _HEADER.unpack_from(answers, at)
                 answer = answers[at + _HEADER.size : at + size]

@@ -15,13 +15,15 @@ from functools import lru_cache
 
 from crosswind.clusters.proxies.stacks.process import NoStack, Process, Stack
 
-_MAGIC, _MOST_FRAMES = 0xFFFFFFF1, 200
+_MAGIC = 0xFFFFFFF1
+_MOST_FRAMES = 200
 _UNKNOWN = "lines are known for Python, Node, Ruby, PHP, the JVM, and Go 1.20 to 1.26"
 
 
 def stack(process: Process, descriptor: int) -> Stack:
     """Return the stack, which is empty if no goroutine waits for the socket. Raises NoStack."""
-    tables, frames = _tables(process), Stack()
+    tables = _tables(process)
+    frames = Stack()
     low, high, pointer = _goroutine(process, descriptor)
     while low < pointer < high and len(frames) < _MOST_FRAMES:
         pointer, returns_to = process.read("2Q", pointer)
@@ -61,10 +63,12 @@ class _Tables:
     def __init__(self, process: Process, module: tuple[int, ...]) -> None:
         self._process = process
         self._names, self._units, self._files, self._values, self._functions = module[1:14:3]
-        self._code, self._function_data = module[22], module[40]
+        self._code = module[22]
+        self._function_data = module[40]
         (self._instruction_size,) = process.read("6xB", module[0])
         index = process.read(f"{2 * module[17]}I", module[16])
-        self._entries, self._offsets = index[::2], index[1::2]
+        self._entries = index[::2]
+        self._offsets = index[1::2]
 
     def frames(self, address: int) -> Iterator[tuple[str, int, str]]:
         """Yield the frames of an instruction: those of inlined calls, and then that of its function."""
@@ -85,7 +89,8 @@ class _Tables:
             if kind > 255 or not callee or read("B", self._names + callee - 1) != (0,):
                 raise NoStack(_UNKNOWN)
             yield frame(callee)
-            offset, call = caller, min(call - 1, self._value(inlined, caller))
+            offset = caller
+            call = min(call - 1, self._value(inlined, caller))
         yield frame(name)
 
     def _value(self, table: int, offset: int) -> int:
@@ -93,11 +98,13 @@ class _Tables:
         data = self._process.bytes_at(self._values + table, 2**16)
         varints = re.finditer(rb"[\x80-\xff]*[\0-\x7f]", data)
         numbers = (sum((byte & 127) << 7 * at for at, byte in enumerate(it[0])) for it in varints)
-        value, end = -1, 0
+        value = -1
+        end = 0
         for change, length in zip(numbers, numbers, strict=False):
             if end and not change:
                 break
-            value, end = value + (-(change & 1) ^ change >> 1), end + length * self._instruction_size
+            value = value + (-(change & 1) ^ change >> 1)
+            end = end + length * self._instruction_size
             if offset < end:
                 return value
         raise NoStack(_UNKNOWN)

@@ -13,13 +13,16 @@ import struct
 from crosswind.clusters.proxies.stacks.process import NoStack, Process, Stack
 
 _PAGE_SIZE = struct.pack("=Q", 256 * 1024)
-_USER_FUNCTION, _IS_STRING, _MOST_FRAMES = 2, 6, 200
+_USER_FUNCTION = 2
+_IS_STRING = 6
+_MOST_FRAMES = 200
 _UNKNOWN = "this build of PHP is not known"
 
 
 def stack(process: Process) -> Stack:
     """Return the stack of the script that the process runs. Raises NoStack."""
-    frames, call = Stack(), _current_call(process)
+    frames = Stack()
+    call = _current_call(process)
     while call and len(frames) < _MOST_FRAMES:
         instruction, _, _, function, _, _, call = process.read("7Q", call)
         kind, name, scope = process.read("B7x2Q", function) if function else (0, 0, 0)

@@ -26,7 +26,8 @@ class NoStack(Exception):
 
 class Process:
     def __init__(self, pid: int) -> None:
-        self.pid, self.path = pid, Path(f"/proc/{pid}")
+        self.pid = pid
+        self.path = Path(f"/proc/{pid}")
 
     @cached_property
     def runtime(self) -> str:
@@ -80,7 +81,8 @@ class Process:
         before = ""
         for line in (self.path / "maps").read_text(errors="replace").splitlines():
             span, mode, _, _, _, name = f"{line} $".split(maxsplit=5)
-            name, (start, end) = name[:-1].strip(), (int(it, 16) for it in span.split("-"))
+            name = name[:-1].strip()
+            (start, end) = (int(it, 16) for it in span.split("-"))
             # The variables that start as zero follow the file, without a name.
             if mode.startswith("rw") and re.search(pattern, name or before):
                 yield start, self.bytes_at(start, min(end - start, 2**24))

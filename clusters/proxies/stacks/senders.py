@@ -22,7 +22,8 @@ _HOOKED = ("python", "ruby", "node")
 # With other protocols, the thread that reads a connection often serves several senders.
 _PROTOCOLS = ("postgres", "mysql", "redis", "http", "mongodb")
 # How long a sender may take to begin its wait, and a hook to answer.
-_WAITS_WITHIN_S, _ANSWERS_WITHIN_S = 0.4, 3.0
+_WAITS_WITHIN_S = 0.4
+_ANSWERS_WITHIN_S = 3.0
 # After so many misses in a row a link is left alone, since each miss delays the trial.
 _MOST_MISSES = 4
 _NOBODY_WAITS = "no single thread or task was seen to wait for its reply"
@@ -35,7 +36,8 @@ class Senders:
     """
 
     def __init__(self, roots: Callable[[], Mapping[int, str]], test: int) -> None:
-        self._roots, self._test = roots, test
+        self._roots = roots
+        self._test = test
         self._owners: dict[Tap, tuple[Process, list[int]]] = {}
         self._misses: Counter[tuple[str, str]] = Counter()
 
@@ -84,7 +86,8 @@ class Senders:
     def _owner(self, tap: Tap) -> tuple[Process, list[int]]:
         """Return the process that has the caller's end of a connection, and its descriptors for that."""
         files = {it: found for it in self._processes(tap.link[0]) if (found := it.files())}
-        ports, port = [*files][-1].tcp_ports() if files else {}, tap.caller_port()
+        ports = [*files][-1].tcp_ports() if files else {}
+        port = tap.caller_port()
         ends = {it: [fd for fd, name in files[it].items() if ports.get(name) == port] for it in files}
         # Connections to different servers may share a port.
         is_clear = len({files[it][fd] for it in ends for fd in ends[it]}) == 1
@@ -142,7 +145,8 @@ def _ask_hook(process: Process, thread: int, descriptor: int, port: int, sent_by
 
 def _socket_beside(process: Process) -> socket.socket:
     """Return a Unix socket in the network namespace of a process."""
-    own, other = Path("/proc/self/ns/net"), process.path / "ns/net"
+    own = Path("/proc/self/ns/net")
+    other = process.path / "ns/net"
     with contextlib.ExitStack() as back:
         if not own.samefile(other):
             home = back.enter_context(own.open("rb"))

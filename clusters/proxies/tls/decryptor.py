@@ -27,7 +27,8 @@ class Decryptor:
     """
 
     def __init__(self, dialled: Mapping[str, str], remote: Mapping[str, str]) -> None:
-        self._dialled, self._remote = dialled, remote
+        self._dialled = dialled
+        self._remote = remote
         self.authority = Authority()
         self.failed: dict[Pair, str] = {}
         self.doubted: dict[Pair, str] = {}

@@ -8,7 +8,8 @@ from functools import lru_cache
 from weakref import WeakSet
 
 READ_BYTES = 64 * 1024
-_HANDSHAKE, _CERTIFICATE_REQUEST = 22, 13
+_HANDSHAKE = 22
+_CERTIFICATE_REQUEST = 13
 # The connections whose servers have asked for a client certificate.
 _ASKED: WeakSet[ssl.SSLObject] = WeakSet()
 
@@ -21,7 +22,8 @@ class End:
     """
 
     def __init__(self, context: ssl.SSLContext, server_name: str | None = None) -> None:
-        self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
+        self._incoming = ssl.MemoryBIO()
+        self._outgoing = ssl.MemoryBIO()
         is_server = context.protocol == ssl.PROTOCOL_TLS_SERVER
         self.tls = context.wrap_bio(self._incoming, self._outgoing, is_server, server_name)
         self.is_ready = self.has_closed = self._is_closing = False
@@ -70,7 +72,8 @@ def client_context(protocols: tuple[str, ...], *, verifies: bool) -> ssl.SSLCont
     if verifies:
         context.load_default_certs()
     else:
-        context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+        context.check_hostname = False
+        context.verify_mode = ssl.CERT_NONE
     if protocols:
         context.set_alpn_protocols(protocols)
     # No public interface shows a CertificateRequest.

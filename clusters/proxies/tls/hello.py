@@ -7,8 +7,10 @@ from dataclasses import dataclass
 from io import BytesIO
 
 MOST_BYTES = 128 * 1024
-_HANDSHAKE, _CLIENT_HELLO = 22, 1
-_SERVER_NAME, _ALPN = b"\x00\x00", b"\x00\x10"
+_HANDSHAKE = 22
+_CLIENT_HELLO = 1
+_SERVER_NAME = b"\x00\x00"
+_ALPN = b"\x00\x10"
 
 
 class NoHello(Exception):
@@ -25,21 +27,24 @@ class Hello:
 
 def read_hello(data: bytes) -> Hello | None:
     """Return the hello at the start of a connection, or None if more bytes are needed. Raises NoHello."""
-    message, at = bytearray(), 0
+    message = bytearray()
+    at = 0
     while len(message) < 4 + int.from_bytes(message[1:4]):
         header = data[at : at + 5]
         if not bytes([_HANDSHAKE, 3]).startswith(header[:2]) or header[2:3] > b"\x04" or at > MOST_BYTES:
             raise NoHello
         if not message and (header[2:3] == b"\0" or data[5:6] not in (b"", bytes([_CLIENT_HELLO]))):
             raise NoHello
-        start, at = at + 5, at + 5 + int.from_bytes(header[3:])
+        start = at + 5
+        at = at + 5 + int.from_bytes(header[3:])
         if at > len(data):
             return None
         message += data[start:at]
     body = BytesIO(message[4 + 2 + 32 :])  # after the type and length, the version, and the random bytes
     for length_bytes in (1, 2, 1):  # the session, the cipher suites and the compression methods
         _vector(body, length_bytes)
-    listed, extensions = BytesIO(_vector(body, 2)), {}
+    listed = BytesIO(_vector(body, 2))
+    extensions = {}
     while kind := listed.read(2):
         extensions[kind] = _vector(listed, 2)
     name = _vector(BytesIO(extensions.get(_SERVER_NAME, b"")[3:]), 2)

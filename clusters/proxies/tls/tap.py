@@ -23,7 +23,8 @@ REFUSES_WITHIN_S = 3.0
 # PostgreSQL's SSLRequest and GSSENCRequest. The server answers each with one byte.
 _POSTGRES_REQUESTS = (bytes.fromhex("0000000804d2162f"), bytes.fromhex("0000000804d21630"))
 # MySQL's SSLRequest is packet 1, of 32 bytes. A login is longer.
-_MYSQL_REQUEST, _MYSQL_REQUEST_BYTES = b"\x20\0\0\x01", 36
+_MYSQL_REQUEST = b"\x20\0\0\x01"
+_MYSQL_REQUEST_BYTES = 36
 # The mechanism in PostgreSQL's SASLInitialResponse, after its type and length.
 _BINDING = b"SCRAM-SHA-256-PLUS\0"
 # A server may answer so when a health check connects and closes.
@@ -40,7 +41,8 @@ class DecryptingTap(Tap):
         self, decryptor: Decryptor, taps: Taps, link: Pair, reset: Callable[[], None], wire: Wire
     ) -> None:
         super().__init__(taps, link, reset, self)
-        self._decryptor, self._outside = decryptor, wire
+        self._decryptor = decryptor
+        self._outside = wire
         self._step: Callable[[Side, bytes], Sifted] = self._open
         self._opening = b""  # the caller's bytes, until the server has shaken hands
         self._hello = Hello("", ())
@@ -77,12 +79,15 @@ class DecryptingTap(Tap):
                 return data, None
             self._has_greeted = True
             return super().sift(side, data)
-        data, self._opening, switch = self._opening + data, b"", b""
+        data = self._opening + data
+        self._opening = b""
+        switch = b""
         if data in _POSTGRES_REQUESTS:
             self._awaits_byte = True
             return data, None
         if self._has_greeted and data.startswith(_MYSQL_REQUEST):
-            switch, data = data[:_MYSQL_REQUEST_BYTES], data[_MYSQL_REQUEST_BYTES:]
+            switch = data[:_MYSQL_REQUEST_BYTES]
+            data = data[_MYSQL_REQUEST_BYTES:]
         try:
             hello = read_hello(data)
         except NoHello:
@@ -91,7 +96,9 @@ class DecryptingTap(Tap):
         if hello is None:
             self._opening = switch + data
             return b"", None
-        self._hello, self._opening, self._step = hello, data, self._greet_server
+        self._step = self._greet_server
+        self._opening = data
+        self._hello = hello
         server = self._ends["reply"] = self._decryptor.to_server(self._link[1], hello)
         self._decryptor.unused[self] = None
         server.receive(b"")
@@ -111,7 +118,8 @@ class DecryptingTap(Tap):
             return b"", None
         # The proxy's last message to the server waits, so that the server cannot leave before the caller has answered.
         self._ends["request"] = self._decryptor.to_caller(self._link[1], self._hello, server)
-        self._step, self._decryptor.unused[self] = self._greet_caller, time.monotonic()
+        self._step = self._greet_caller
+        self._decryptor.unused[self] = time.monotonic()
         return self._greet_caller("request", self._opening)
 
     def _greet_caller(self, side: Side, data: bytes) -> Sifted:
@@ -168,7 +176,8 @@ class DecryptingTap(Tap):
 
     def _note_doubt(self) -> None:
         """Record a warning if the way the connection ended suggests that a peer refused the proxy without an alert."""
-        server, shown_s = self._ends.get("reply"), self._decryptor.unused.pop(self, None)
+        server = self._ends.get("reply")
+        shown_s = self._decryptor.unused.pop(self, None)
         if server and server.was_asked and not server.is_ready:
             doubt = problems.CLIENT_CERTIFICATE
         elif shown_s and time.monotonic() - shown_s < REFUSES_WITHIN_S:

@@ -20,7 +20,8 @@ def context_of(certificate: str) -> ssl.SSLContext:
 
 async def unwrap(caller: socket.socket, plain: socket.socket, context: ssl.SSLContext) -> bool:
     """Pass the data both ways until either side ends. Return False if the caller refuses the handshake."""
-    loop, requests = asyncio.get_running_loop(), asyncio.StreamReader()
+    loop = asyncio.get_running_loop()
+    requests = asyncio.StreamReader()
     replies, inner = await asyncio.open_connection(sock=plain)
     try:
         outer, _ = await loop.connect_accepted_socket(

@@ -86,7 +86,8 @@ class ComposeCluster(HasNetwork, Described, HasDisks):
         disks: bool = False,
     ) -> None:
         super().__init__(system, seed, nodes)
-        self._seed, self._data_dir = seed, data_dir.absolute()
+        self._seed = seed
+        self._data_dir = data_dir.absolute()
         self._up: _Project | None = None
         self._finding = asyncio.Lock()
         self._disks = Disks(private=False) if disks else None
@@ -124,9 +125,11 @@ class ComposeCluster(HasNetwork, Described, HasDisks):
         names: dict[str, str] = {}
         containers = Containers(engine, names.__getitem__, self._started, _ending)
         if self._disks:
-            containers.disks, self._disks.look = self._disks, containers.note_crash
+            containers.disks = self._disks
+            self._disks.look = containers.note_crash
         self._up = up = _Project(engine, slot, containers, names)
-        self.starts, self.exits = containers.starts, containers.exits
+        self.starts = containers.starts
+        self.exits = containers.exits
         try:
             up.supervision = await host.watch(self._data_dir, slot=slot, own=True)
             await self._create(up)
@@ -172,12 +175,14 @@ class ComposeCluster(HasNetwork, Described, HasDisks):
 
     async def stop(self) -> None:
         """Remove every container, network and volume of this run. Idempotent."""
-        up, self._up = self._up, None
+        up = self._up
+        self._up = None
         if up is None:
             return
         await self._end_user_code()
         try:
-            network, self._network = self._network, None
+            network = self._network
+            self._network = None
             if network is not None:
                 await network.close()
             await asyncio.to_thread(up.engine.remove_project, up.slot.project)
@@ -215,7 +220,8 @@ class ComposeCluster(HasNetwork, Described, HasDisks):
 
     async def _log_sources(self, name: str) -> Mapping[str, Source]:
         """Copy a node's output and log files out of its container, which need not run, and return the copies."""
-        up, said = self._running("logs"), self._log_settings[name]
+        up = self._running("logs")
+        said = self._log_settings[name]
         mirror = self._data_dir / f"{name}.mirror"
         files = await copy_logs(up.engine, up.names[name], said.files, mirror)
         for log, text in zip(OUTPUT, await up.engine.logs(up.names[name]), strict=True):

@@ -88,7 +88,8 @@ class Act:
             if time.monotonic() > deadline_s:
                 raise self._error("had no effect", "do", "proof")
             await asyncio.sleep(POLL_S)
-        self.was_shown, self.undo_may_fail = True, False
+        self.was_shown = True
+        self.undo_may_fail = False
 
     async def undo(self) -> None:
         """Run the `undo` command if the fault may be active. Raises ClusterError unless the fault is known to be over.
@@ -124,7 +125,8 @@ class Act:
 
     async def dismiss_guard(self) -> None:
         """Stop the guard process that would run `undo` when this process ends."""
-        guard, self._guard = self._guard, None
+        guard = self._guard
+        self._guard = None
         if guard is not None:
             await guard.communicate(b"\n")
 
@@ -149,13 +151,15 @@ class Act:
 
 def fill(template: str, words: Mapping[str, object]) -> str:
     """Fill in a command template. Each value is quoted for the shell, even where the template has its own quotes."""
-    command, formatter = "", Formatter()
+    command = ""
+    formatter = Formatter()
     for literal, field, spec, conversion in formatter.parse(template):
         command += literal
         if field is not None:
             value = formatter.get_field(field, (), words)[0]
             text = format(value, spec or "")
-            quoted, quote = shlex.quote(text), _open_quote(command)
+            quoted = shlex.quote(text)
+            quote = _open_quote(command)
             if conversion == "r" and quoted == text:
                 command += repr(value)
             else:
@@ -165,7 +169,8 @@ def fill(template: str, words: Mapping[str, object]) -> str:
 
 def _open_quote(command: str) -> str:
     """Return the quotation mark that is open at the end of a command, or ""."""
-    closers, escaped = [""], False
+    closers = [""]
+    escaped = False
     for token in re.findall(r"\$\(|.", command, re.DOTALL):
         if escaped:
             escaped = False

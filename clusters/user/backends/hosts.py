@@ -81,7 +81,8 @@ class HostsCluster(HasNetwork, SystemCluster):
         try:
             await super().stop()
         finally:
-            network, self._network = self._network, None
+            network = self._network
+            self._network = None
             if network:
                 await network.close()
             self._switch.close()

@@ -101,7 +101,8 @@ class SystemCluster(Members, Versions, HasPoints):
         That is when every node is ready, one of them leads (if the system has leaders), and `prepare` has succeeded.
         Raises ClusterError, which shows the last lines of a node's log.
         """
-        is_open, self._is_early = self._is_early, False
+        is_open = self._is_early
+        self._is_early = False
         try:
             if not is_open:
                 await self._open()
@@ -116,7 +117,8 @@ class SystemCluster(Members, Versions, HasPoints):
 
     async def stop(self) -> None:
         """End every process and every link. Idempotent."""
-        supervision, self._supervision = self._supervision, None
+        supervision = self._supervision
+        self._supervision = None
         for task in self._restarting.values():
             task.cancel()
         if supervision is not None:

@@ -131,7 +131,8 @@ class SshCluster(HasNetwork, SystemCluster):
         await every([super()._supervise(), self._fleet.open()])
         await super()._ask("open_processes")
         for machine in self._fleet.of.values():
-            machine.on_exit, machine.on_lost = self._note_exit, self._fail
+            machine.on_exit = self._note_exit
+            machine.on_lost = self._fail
 
     async def _connect(self) -> Facts:
         fleet = self._fleet
@@ -266,7 +267,8 @@ class SshCluster(HasNetwork, SystemCluster):
     async def _log_sources(self, name: str) -> Mapping[str, Source]:
         if name not in self._places:  # the start failed before any node had a directory
             return {}
-        machine, mirror = self._fleet.of[name], self._data_dir / f"{name}.mirror"
+        machine = self._fleet.of[name]
+        mirror = self._data_dir / f"{name}.mirror"
         await machine.catch_up()
         files = await machine.mirror(self._places[name].directory, self._log_settings[name].files, mirror)
         output = {log: Source(str(self._data_dir / name / log)) for log in OUTPUT}
@@ -307,7 +309,8 @@ class SshCluster(HasNetwork, SystemCluster):
             return await ask()
         if (ready := await self._links.poll(node.name, ask)) is not None:
             return ready
-        address, ports = self._fleet.listen[node.name], [*self.layout.ports[node.name].values()]
+        address = self._fleet.listen[node.name]
+        ports = [*self.layout.ports[node.name].values()]
         return bool(await self._fleet.of[node.name].ask("accepts", address=address, ports=ports))
 
     async def bypasses(self) -> list[str]:

@@ -98,7 +98,8 @@ class RunningCluster(Described):
 
     async def stop(self) -> None:
         """Undo every fault, and leave the system as it is. Idempotent."""
-        supervision, self._supervision = self._supervision, None
+        supervision = self._supervision
+        self._supervision = None
         if supervision is None:
             return
         try:
@@ -240,7 +241,10 @@ class _OwnData:
     """
 
     def __init__(self, client: UserClient, own: str, looked: set[str], queue: _EmptyQueue) -> None:
-        self._client, self._own, self._looked, self._queue = client, own, looked, queue
+        self._client = client
+        self._own = own
+        self._looked = looked
+        self._queue = queue
 
     def __getattr__(self, name: str) -> Any:
         found = getattr(self._client, name)

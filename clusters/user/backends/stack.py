@@ -113,7 +113,8 @@ class StackCluster(SystemCluster):
         if is_new:
             await held.create(self._data_dir)
         # The supervisor's imports take about as long as the engine's work.
-        log, side = self._data_dir / "supervisor.log", held.container(SIDE)
+        log = self._data_dir / "supervisor.log"
+        side = held.container(SIDE)
         booting = asyncio.create_task(sidecar.start_supervisor(held.engine, side, log, is_new=is_new))
         try:
             await (held.start() if is_new else held.create(self._data_dir))
@@ -209,7 +210,8 @@ class StackCluster(SystemCluster):
 
     async def stop(self) -> None:
         """Remove the containers and volumes. Keep the holder containers only if they can be reused. Idempotent."""
-        held, self._holders = self._holders, None
+        held = self._holders
+        self._holders = None
         is_sound = self._is_up and not self._failure.done()
         self._forwarding.close()
         for task in self._lives.values():
@@ -252,7 +254,8 @@ class StackCluster(SystemCluster):
 
     async def _open_ports(self, name: str) -> None:
         """Create a local forwarding address for each open port of a node. Declared ports are listed first."""
-        service, heard = self._services[name], (await self._ask("listening", name=name))["ports"]
+        service = self._services[name]
+        heard = (await self._ask("listening", name=name))["ports"]
         likely = [*(service.ports or ()), *service.published]
         ports = self._ports[name] = [it for it in dict.fromkeys([*likely, *heard]) if it in heard]
         given = self.description.ports or {}
@@ -320,7 +323,8 @@ class StackCluster(SystemCluster):
         return self._of_node[name].ready is None or await super()._ready(self._direct[name])
 
     async def _has_come_up(self, name: str) -> bool:
-        service, waited_s = self._services[name], time.monotonic() - self._started_s[name]
+        service = self._services[name]
+        waited_s = time.monotonic() - self._started_s[name]
         heard = {*(await self._ask("listening", name=name))["ports"]}
         wanted = {*(service.ports or ())}
         if self._is_up:
@@ -370,7 +374,8 @@ class StackCluster(SystemCluster):
         return await self._held.engine.start_attached(self._held.container(name), *logs)
 
     async def preload(self, name: str, folder: Path, preload: Preload) -> None:
-        container, copies = self._held.container(name), self._services[name].copies
+        container = self._held.container(name)
+        copies = self._services[name].copies
         await self._held.engine.call(
             f"create {name} again", lambda api: recreate(api, container, copies, folder, preload)
         )
@@ -453,7 +458,8 @@ class StackCluster(SystemCluster):
         return await self._freeze(nodes, frozen=False)
 
     async def _freeze(self, nodes: Sequence[str], *, frozen: bool) -> Facts:
-        facts, engine = {}, self._held.engine
+        facts = {}
+        engine = self._held.engine
         for name in nodes:
             now = await engine.condition(container := self._held.container(name))
             if now.state == ("running" if frozen else "frozen"):
@@ -472,5 +478,6 @@ class StackCluster(SystemCluster):
 
     async def _log_sources(self, name: str) -> Mapping[str, Source]:
         output = {log: Source(str(self._data_dir / name / log)) for log in OUTPUT}
-        mirror, files = self._data_dir / f"{name}.mirror", self._log_settings[name].files
+        mirror = self._data_dir / f"{name}.mirror"
+        files = self._log_settings[name].files
         return output | await copy_logs(self._held.engine, self._held.container(name), files, mirror)

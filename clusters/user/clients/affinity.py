@@ -25,7 +25,8 @@ class Affinity:
     def __init__(self) -> None:
         self._allowed = os.sched_getaffinity(0) if hasattr(os, "sched_getaffinity") else set()
         self._pinned: set[int] = set()
-        self._wall_s, self._cpu_s = time.monotonic(), time.process_time()
+        self._wall_s = time.monotonic()
+        self._cpu_s = time.process_time()
 
     def adjust(self, threads: Iterable[int]) -> None:
         """Pin the threads to one core if the recent CPU usage shows that the GIL limits them, or else unpin them.
@@ -37,7 +38,8 @@ class Affinity:
             return
         cpu_s = time.process_time()
         busy = (cpu_s - self._cpu_s) / (wall_s - self._wall_s)
-        self._wall_s, self._cpu_s = wall_s, cpu_s
+        self._wall_s = wall_s
+        self._cpu_s = cpu_s
         if not (STAYS_PINNED if self._pinned else GIL_BOUND[0]) <= busy <= GIL_BOUND[1]:
             self.release()
             return
@@ -48,7 +50,8 @@ class Affinity:
 
     def release(self) -> None:
         """Let the pinned threads use all cores again, including the threads that have inherited the pinning."""
-        pinned, self._pinned = self._pinned, set()
+        pinned = self._pinned
+        self._pinned = set()
         for thread in map(int, os.listdir("/proc/self/task")) if pinned else ():  # noqa: PTH208
             with contextlib.suppress(OSError):
                 if os.sched_getaffinity(thread) == pinned:

@@ -96,8 +96,12 @@ class UserClient:
         """
         self.uncertain = (*UNCERTAIN, *options.uncertain)
         self._make: Callable[..., Any] = make
-        self._nodes, self._calls = nodes, calls
-        self._at, self._turn, self._options, self._routes = first, turn, options, routes
+        self._nodes = nodes
+        self._calls = calls
+        self._at = first
+        self._turn = turn
+        self._options = options
+        self._routes = routes
         self._asked = first
         self._client: Any = None
         self._running: Future[Any] | None = None
@@ -112,7 +116,8 @@ class UserClient:
 
     def construct_with(self, make: Callable[..., Any]) -> None:
         """Construct clients with the synchronous factory `make` from now on, instead of the system's Client."""
-        self._make, self._is_async = partial(make, self._nodes, self._routes), False
+        self._make = partial(make, self._nodes, self._routes)
+        self._is_async = False
 
     def use_sql(self, seed: str, variations: Collection[str]) -> None:
         """Give these variations to each SqlClient that is constructed, and record its statements."""
@@ -138,7 +143,8 @@ class UserClient:
         """Return one of the client's operations as a coroutine function."""
 
         async def operate(*arguments: Any) -> Any:
-            self._asked, self.statements = self._at, []
+            self._asked = self._at
+            self.statements = []
             given = GIVEN.set(self._at)
             try:
                 return await self._operate(name, arguments)
@@ -183,8 +189,10 @@ class UserClient:
 
         A failure raises Fail, since no operation has been sent yet.
         """
-        timeout_s, began_s = self._options.timeout_s, time.monotonic()
-        node, nodes = self._nodes[self._at], self._routes.nodes()
+        timeout_s = self._options.timeout_s
+        began_s = time.monotonic()
+        node = self._nodes[self._at]
+        nodes = self._routes.nodes()
         made: Future[Any] = Future()
 
         def make() -> Any:
@@ -233,7 +241,8 @@ class UserClient:
         return await asyncio.wrap_future(self._running)
 
     async def close(self) -> None:
-        client, self._client = self._client, None
+        client = self._client
+        self._client = None
         close = getattr(client, "close", None)
         if close is None:
             return

@@ -49,7 +49,9 @@ class Blocking:
     def __init__(
         self, function: Callable[..., Any], arguments: tuple[Any, ...], deadline_s: float = math.inf
     ) -> None:
-        self.function, self.arguments, self.deadline_s = function, arguments, deadline_s
+        self.function = function
+        self.arguments = arguments
+        self.deadline_s = deadline_s
         self.returned: Future[None] | None = None
 
     def __await__(self) -> Generator[Blocking, Any, Any]:
@@ -140,7 +142,8 @@ class _Threads:
 
     def _drive(self, work: Work, error: BaseException | None) -> None:
         """Run a coroutine and its blocking calls, until it ends or a timeout causes this thread to be abandoned."""
-        context, result = self._unfinished[work], None
+        context = self._unfinished[work]
+        result = None
         while call := self._resume(work, context, result, error):
             if self._errors:
                 error = asyncio.CancelledError()
@@ -151,7 +154,8 @@ class _Threads:
                 continue
             self._in_flight[call] = work
             try:
-                result, error = context.copy().run(call.function, *call.arguments), None
+                result = context.copy().run(call.function, *call.arguments)
+                error = None
             except BaseException as raised:
                 error = raised
             if self._in_flight.pop(call, None) is None:

@@ -30,11 +30,13 @@ from crosswind.harness.explore.state.noise import without
 from crosswind.reports.account import Account, Effect
 from crosswind.reports.exploration.result import BLIND_SPOTS
 
-REQUESTS, PAIRS = "requests", "pairs of requests"
+REQUESTS = "requests"
+PAIRS = "pairs of requests"
 # How many requests with one name and the same statements are explored. A test may send hundreds.
 MOST_EXAMPLES = 4
 # How many of the first and of the last requests of a kind may be partners, and how far a lookup may lie back.
-_ENDS, _LOOK_BACK = 9, 4
+_ENDS = 9
+_LOOK_BACK = 4
 # How many pairs race beside the best partners. Their number grows with the square of the kinds, and these take hours.
 MOST_RACES = 1000
 
@@ -43,8 +45,11 @@ class Chooser:
     """Builds the cases of a recording. A kind is a list of the requests with one name and the same statements."""
 
     def __init__(self, recording: Recording, rules: Rules, account: Account) -> None:
-        self._recording, self._rules, self._account = recording, rules, account
-        self._routes, self._keyring = routes_of(recording.requests), Keyring(recording, rules.timeout_s)
+        self._recording = recording
+        self._rules = rules
+        self._account = account
+        self._routes = routes_of(recording.requests)
+        self._keyring = Keyring(recording, rules.timeout_s)
         self._examples = sorted(self._name(), key=lambda it: it.place)
         # The tables with recorded work that a restart has not brought back.
         self._lost: set[str] = set()
@@ -89,10 +94,14 @@ class Chooser:
         requests += [it for it in self._recording.unchanged if it.statements and it.status < "500"]
         names = names_of({it: self._routes[it] for it in requests})
         facts = {it: self._facts(it) for it in requests}
-        places, numbers = {it: place for place, it in enumerate(self._recording.requests)}, Counter[str]()
-        forms, former_forms, heirs = _Forms(), _Forms(), dict[str, str]()
+        places = {it: place for place, it in enumerate(self._recording.requests)}
+        numbers = Counter[str]()
+        forms = _Forms()
+        former_forms = _Forms()
+        heirs = dict[str, str]()
         for it in sorted(requests, key=lambda it: not facts[it]):
-            name, former = names[it], list[str]()
+            name = names[it]
+            former = list[str]()
             if it.changes and it.status >= "400":
                 name += f" -> {it.status}"
             elif facts[it]:
@@ -186,7 +195,8 @@ class Chooser:
         ):
             races[a[0], b[0]] = _best_pairs(a, b) if place < MOST_RACES else [(a[0], b[0])]
         ranked = sorted(races, key=lambda it: rank(races[it][0]), reverse=True)
-        firsts, best = {it: kind[0] for kind in kinds for it in kind}, dict[Example, Pair]()
+        firsts = {it: kind[0] for kind in kinds for it in kind}
+        best = dict[Example, Pair]()
         for key in reversed(ranked):
             if all(it.facts or it.recorded.status >= "400" for it in key):
                 best |= {firsts[it]: key for it in key if it.facts}
@@ -203,7 +213,8 @@ class Chooser:
 
     def _starts(self, race: Case, pairs: list[Pair]) -> Iterator[Case]:
         """Yield a race from each of its starts. The search for a limit takes many runs, so few pairs get it."""
-        (a, b), finder = pairs[0], partners.Partners(pairs, self._examples)
+        (a, b) = pairs[0]
+        finder = partners.Partners(pairs, self._examples)
         starts = {"": finder.earliest, "from a later state": finder.fullest}
         if race.is_likely or (a.action.name != b.action.name and a.tables & b.uses and b.tables & a.uses):
             starts["at the limit"] = finder.at_limit
@@ -291,7 +302,8 @@ def _controlled(locate: Callable[[Bench], Case], examples: Sequence[Example], be
 
 def _expect_work(example: Example, bench: Bench) -> list[Fact]:
     """Replay a request, and return the recorded work that it lacks. Raise LeftOut if it fails, or lacks all."""
-    run, recorded = probe(bench, example.action, example.recorded.before), example.recorded
+    run = probe(bench, example.action, example.recorded.before)
+    recorded = example.recorded
     if run.reply.answer is Answer.NONE:
         raise LeftOut(f"it cannot be replayed: it got no answer within timeout_s={bench.rules.timeout_s:g}")
     if run.reply.status != recorded.status:
@@ -301,7 +313,8 @@ def _expect_work(example: Example, bench: Bench) -> list[Fact]:
     ):
         raise LeftOut("it cannot be replayed: it no longer changes the stores")
     facts = without(View(example.facts), bench.noise)
-    lacking, files = [it for it in facts if it.table not in tables and it.kind != "touch"], bench.stores.files
+    lacking = [it for it in facts if it.table not in tables and it.kind != "touch"]
+    files = bench.stores.files
     return [it for it in lacking if not (files and files.is_muted(it.change))]
 
 

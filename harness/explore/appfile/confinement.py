@@ -31,7 +31,9 @@ from crosswind.reports.account import Effect
 from crosswind.reports.words import visible
 from crosswind.system.interface import Address
 
-PREPARE, RECORDED, SETUP = "`prepare`", "the recorded command", "`setup` of "
+PREPARE = "`prepare`"
+RECORDED = "the recorded command"
+SETUP = "`setup` of "
 _START = "the start of "
 # {a kind of store: its usual port, and the usual names of its socket}
 _USUAL = {
@@ -55,7 +57,9 @@ class Confinement:
     """
 
     def __init__(self, file: AppFile, links: list[Pair], *, is_recorded: bool) -> None:
-        self._file, self._links, self._here = file, links, real(file.here)
+        self._file = file
+        self._links = links
+        self._here = real(file.here)
         texts = " ".join([*file.scripts().values(), *dict(file.settings()).values()])
         beside = re.findall(r"(?<![\w.])\.\.(?:/\.\.)*(?:/[\w.-]+)?(?![\w.])", texts)
         self._projects = [self._here, *(it for name in beside if (it := real(self._here / name)).is_dir())]
@@ -65,7 +69,8 @@ class Confinement:
         self._may_write = [self._writable(it) for it in file.may_write]
         self._strangers = [*process_tree.descendants(os.getpid())]
         self._scratch = scratch.temporary()
-        self._log, self._read = Path(self._scratch.name, "log"), dict[str, None]()
+        self._log = Path(self._scratch.name, "log")
+        self._read = dict[str, None]()
         self._log.touch()
         self._write_log = self._log.with_name("writes")
         self._write_log.touch()
@@ -97,7 +102,8 @@ class Confinement:
     def sandbox(self, cluster: Path) -> Sandbox:
         """Return the sandbox of the cluster with this directory. Raises PlanError or ClusterError."""
         if self._pid != os.getpid():  # a forked job must leave its parent's alone
-            self._pid, self._sandbox = os.getpid(), None
+            self._pid = os.getpid()
+            self._sandbox = None
         if not self._sandbox or self._cluster != cluster:
             self._end_sandbox()
             others = [*self._around, real("~")]
@@ -145,7 +151,9 @@ class Confinement:
 
     def policy(self, program: str, addresses: Mapping[str, Address]) -> Policy:
         """Return what a program may reach. addresses: where the roles' usual addresses lead"""
-        file, role, leads = self._file, program.removeprefix(SETUP), dict[object, Address]()
+        file = self._file
+        role = program.removeprefix(SETUP)
+        leads = dict[object, Address]()
         # A service may have a helper on its own port, and knows the recorder by `front`.
         kept = {*file.kept_ports}
         if role in file.services:
@@ -155,7 +163,8 @@ class Confinement:
                 leads[port] = addresses[name]
         for name, store in reversed(file.stores.items()):
             if name in addresses and store.store in _USUAL:
-                (port, names), address = _USUAL[store.store], addresses[name]
+                (port, names) = _USUAL[store.store]
+                address = addresses[name]
                 # A client that is given only a host takes its port from PGPORT or MYSQL_TCP_PORT.
                 leads |= dict.fromkeys((port, *names, address.port, f".s.PGSQL.{address.port}"), address)
         caller = role if role in file.roles else CLIENT
@@ -190,7 +199,8 @@ class Confinement:
     def end_recording(self) -> None:
         """Give the user the new files of the recorded command."""
         if sandbox := self._sandbox:
-            changes, written = sandbox.view.changes(), sandbox.written()
+            changes = sandbox.view.changes()
+            written = sandbox.written()
             own = {it for it in changes if it in written or not written.isdisjoint(it.parents)}
             places = [*self._projects, *self._around]
             if dropped := keep_outputs(sandbox.view, {it: changes[it] for it in own}, places):
@@ -264,7 +274,8 @@ class Confinement:
         return advice(program, paths, self._file.may_write) if paths else None
 
     def _end_sandbox(self) -> None:
-        sandbox, self._sandbox = self._sandbox, None
+        sandbox = self._sandbox
+        self._sandbox = None
         if sandbox:
             sandbox.close()
 

@@ -45,8 +45,11 @@ class Keyring:
     """Replays recorded requests with the current credentials."""
 
     def __init__(self, recording: Recording, timeout_s: float) -> None:
-        self._recording, self._timeout_s = recording, timeout_s
-        self._current, self._lifetime_s, self._has_expired = _Login({}, recording.began_s), math.inf, False
+        self._recording = recording
+        self._timeout_s = timeout_s
+        self._current = _Login({}, recording.began_s)
+        self._lifetime_s = math.inf
+        self._has_expired = False
         self._logins: dict[object, _Login] = {}
         self._needs = cache(self._find_needs)
 
@@ -75,16 +78,19 @@ class Keyring:
 
     def supplied(self, requests: Sequence[Recorded]) -> set[tuple[Recorded, str]]:
         """Return the supplier and the place of each credential that these requests or their suppliers need."""
-        found, waiting = set[tuple[Recorded, str]](), [*requests]
+        found = set[tuple[Recorded, str]]()
+        waiting = [*requests]
         while waiting:
             found |= (new := self._needs(waiting.pop()) - found)
             waiting += [supplier for supplier, _ in new]
         return found
 
     def _find_needs(self, recorded: Recorded) -> set[tuple[Recorded, str]]:
-        request, found = recorded.request, dict[str, tuple[Recorded, str]]()
+        request = recorded.request
+        found = dict[str, tuple[Recorded, str]]()
         headers = " ".join(value for name, value in request.headers if not _PLAIN_HEADER.fullmatch(name))
-        content, rows = _text(request), str([it.new for it in recorded.before.state])
+        content = _text(request)
+        rows = str([it.new for it in recorded.before.state])
         for supplier in self._recording.requests[: self._recording.requests.index(recorded)]:
             for place, value in supplier.tokens.items():
                 is_sent = value in content and (value not in rows or is_secret_field(place, value))
@@ -94,7 +100,9 @@ class Keyring:
 
     def _log_in(self, supplied: set[tuple[Recorded, str]], bench: Bench, start: Snapshot | None) -> _Login:
         bench.stores.reset(start)
-        values, cookies, at_s = dict[str, str](), dict[tuple[Recorded, str], str](), time.monotonic()
+        values = dict[str, str]()
+        cookies = dict[tuple[Recorded, str], str]()
+        at_s = time.monotonic()
         for it in self._recording.requests:
             if not (places := [place for place in it.tokens if (it, place) in supplied]):
                 continue

@@ -108,7 +108,10 @@ class Script:
 
     def _lines(self, lines: Iterable[bytes]) -> Iterator[tuple[bytes, bool]]:
         """Yield each line, and whether it is within a row. Raises BadDump if the dump is cut off."""
-        unfinished, is_row, is_text, line = 0, False, False, b""
+        unfinished = 0
+        is_row = False
+        is_text = False
+        line = b""
         for number, raw in enumerate(lines):
             line = raw if number else raw.removeprefix(BOM_UTF8)
             yield line, is_row or is_text

@@ -22,7 +22,11 @@ from crosswind.system.servers import Minio, MongoDB, MySQL, Postgres, RabbitMQ, 
 from crosswind.system.servers.programs import find_program
 
 # The developer's own servers often have the usual ports on all addresses.
-_POSTGRES_PORT, _MYSQL_PORT, _REDIS_PORT, _MONGODB_PORT, _STUB_PORT = 15432, 13306, 16379, 17017, 18099
+_POSTGRES_PORT = 15432
+_MYSQL_PORT = 13306
+_REDIS_PORT = 16379
+_MONGODB_PORT = 17017
+_STUB_PORT = 18099
 _RABBITMQ_PORT = 15673
 # These errors, each followed by its statement, lose nothing: they come from --clean, or from a newer pg_dump.
 _HARMLESS = re.compile(
@@ -53,7 +57,8 @@ def store(name: str, role: StoreRole, here: Path) -> object:
 class _Postgres(Postgres):
     def __init__(self, name: str, role: StoreRole) -> None:
         super().__init__(port=_POSTGRES_PORT, fsync="off")
-        self._name, self._role = name, role
+        self._name = name
+        self._role = role
 
     def prepare(self, nodes: Sequence[Node]) -> None:
         """Create the database, and load the dump."""
@@ -73,9 +78,11 @@ class _Postgres(Postgres):
                 if missing <= roles.keys():
                     self._check(errors, script)
                     break
-                roles, before = dict.fromkeys(sorted(missing), "") | roles, _DROP_DATABASES
+                roles = dict.fromkeys(sorted(missing), "") | roles
+                before = _DROP_DATABASES
             if own and own != database:
-                old, new = _quoted(own), _quoted(database)
+                old = _quoted(own)
+                new = _quoted(database)
                 renaming = f"drop database if exists {new}; alter database {old} rename to {new};"
                 self._check(self._psql(at, "template1", f"{renaming} create database postgres"), script)
             if self._role.user:  # the server asks for no password
@@ -129,7 +136,9 @@ class _Postgres(Postgres):
 class _MySQL(MySQL):
     def __init__(self, name: str, role: StoreRole) -> None:
         super().__init__(port=_MYSQL_PORT, database=role.database or "test")
-        self._name, self._role, self._dump = name, role, role.dump
+        self._name = name
+        self._role = role
+        self._dump = role.dump
 
     def prepare(self, nodes: Sequence[Node]) -> None:
         """Create the user, and load the dump."""

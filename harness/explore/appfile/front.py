@@ -20,7 +20,8 @@ from crosswind.harness.explore.appfile.recorder import Fetched, Recorder
 from crosswind.harness.explore.appfile.replay import BROKEN, Request
 from crosswind.harness.scripted import App
 
-MOST_BODY_BYTES, _MOST_LINE_BYTES = 64 * 2**20, 2**16
+MOST_BODY_BYTES = 64 * 2**20
+_MOST_LINE_BYTES = 2**16
 WEBSOCKET = "it opens a WebSocket, whose messages were passed on and cannot be replayed"
 NO_ANSWER = "the application did not answer it during the recording"
 _OF_ONE_HOP = "connection|keep-alive|proxy-connection|te|transfer-encoding|upgrade|trailer"
@@ -81,10 +82,12 @@ class Front:
     ) -> None:
         # A service's own call is a part of the request that it serves, so it must not wait for that request's end.
         is_own = _is_of_service(app, client, if_closed=not self.recorder)
-        request, recorder = _read_head(role, reader), None if is_own else self.recorder
+        request = _read_head(role, reader)
+        recorder = None if is_own else self.recorder
         if not (is_own or recorder):
             raise _Refusal(503, "the recording is over")
-        address, gaps = app.address(role, direct=is_own), recorder.recording.passed if recorder else {}
+        address = app.address(role, direct=is_own)
+        gaps = recorder.recording.passed if recorder else {}
         if recorder:
             recorder.recording.seen += 1
         if request.header("upgrade").lower() == "websocket":
@@ -172,7 +175,8 @@ def _read_body(request: Request, reader: BufferedReader) -> bytes:
 
 
 def _answer(app: App, request: Request, fetched: Fetched, client: socket.socket) -> None:
-    (response, body), real = fetched, app.address(request.role, direct=True)
+    (response, body) = fetched
+    real = app.address(request.role, direct=True)
     # An application that was not given $URL puts one of these into its links, which lead past the recorder.
     names = (app.address(request.role), real, f"localhost:{real.port}", f"127.0.0.1:{real.port}")
     own = re.compile(rf"http://(?:{'|'.join(map(re.escape, map(str, names)))})\b".encode())

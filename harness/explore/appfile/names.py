@@ -17,7 +17,8 @@ _OPERATION = re.compile(r"_?(action|op|operation|cmd|command|do|intent|method)",
 
 def routes_of(requests: Sequence[Recorded]) -> dict[Recorded, str]:
     """Return each request's method and path, without ids."""
-    routes, ids = {}, set[str]()
+    routes = {}
+    ids = set[str]()
     for it in requests:
         # An id may look like a word, as in /users/alice. Rows then hold it before the request is sent.
         ids |= {str(value) for change in it.changes for value in (change.old or {}).values()}
@@ -47,7 +48,8 @@ def names_of(routes: dict[Recorded, str]) -> dict[Recorded, str]:
 
 def _words(recorded: Recorded, name: str) -> Iterator[tuple[int | str, str]]:
     """Yield the words that a request's route lacks, with their place in the path or their parameter."""
-    request, masked = recorded.request, name.split(" ")[1].split("/")
+    request = recorded.request
+    masked = name.split(" ")[1].split("/")
     for place, part in enumerate(request.name().split(" ")[1].split("/")):
         # What follows an id is seldom another id, even if some row holds that word.
         if masked[place - 1] == "*":

@@ -126,19 +126,22 @@ class Partners:
         """Repeat one request, and start before the run after which either is refused."""
         case = self.earliest(race, bench)
         for one, other in (case.actions, case.actions[::-1]):
-            start, run = case.start, probe(bench, one, case.start)
+            start = case.start
+            run = probe(bench, one, case.start)
             for _ in range(MOST_RUNS):
                 again = probe(bench, one, run.end)
                 if not (again.works and probe(bench, other, run.end).works):
                     if start is not case.start:
                         return replace(case, start=start)
                     break
-                start, run = run.end, again
+                start = run.end
+                run = again
         raise LeftOut(f"{MOST_RUNS} runs reach no limit", Effect.NONE)
 
     def _working(self, race: Case, bench: Bench) -> Iterator[tuple[int, Case]]:
         """Yield the race from states in which both requests work, with the number of changes that they lack."""
-        in_series, has_any = None, False
+        in_series = None
+        has_any = False
         for a, b in self.pairs[:MOST_PAIRS]:
             actions = (a.action, b.action) if a.action.name == race.actions[0].name else (b.action, a.action)
             for start, guests in _starts(a, b, self.examples):

@@ -92,7 +92,8 @@ def work(changes: State) -> list[Fact]:
 
 def settled(stores: Stores, since: Snapshot, quiet_s: float) -> State:
     """Wait until the stores have not changed for `quiet_s`, and return their changes since a snapshot."""
-    until_s, last = time.monotonic() + quiet_s + MOST_SETTLING_S, stores.read(since=since)
+    until_s = time.monotonic() + quiet_s + MOST_SETTLING_S
+    last = stores.read(since=since)
     while True:
         time.sleep(quiet_s)
         if work(now := stores.read(since=since)) == work(last) or time.monotonic() > until_s:
@@ -111,9 +112,15 @@ class Recorder:
         timeout_s: float,
         on_write: Callable[[Recorded], object],
     ) -> None:
-        self._stores, self._quiet_s, self._timeout_s, self._on_write = stores, quiet_s, timeout_s, on_write
-        self.recording, self._last, self._traffic = Recording(), stores.snapshot(), Traffic(app, str, {})
-        self._turn, self._is_over = Lock(), False
+        self._stores = stores
+        self._quiet_s = quiet_s
+        self._timeout_s = timeout_s
+        self._on_write = on_write
+        self.recording = Recording()
+        self._last = stores.snapshot()
+        self._traffic = Traffic(app, str, {})
+        self._turn = Lock()
+        self._is_over = False
         # The overtaken requests that are not recorded, and the paths that need not be waited for again.
         self._overtaken: list[Request] = []
         self._polls: set[str] = set()
@@ -194,7 +201,8 @@ class Recorder:
         if body is None:
             self.recording.passed[request.name()] = STREAM
             return
-        before, changes = self._last, self._stores.read(since=self._last)
+        before = self._last
+        changes = self._stores.read(since=self._last)
         if request.method not in READS or work(changes):
             changes = self._after_jobs(before)
         if changes:

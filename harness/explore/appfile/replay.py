@@ -114,14 +114,13 @@ def replay(request: Request, recorded_status: str, timeout_s: float, app: App) -
         return Reply(Answer.ERROR, "with a broken connection")
     if response.length and len(body) < MOST_REPLY_BYTES:
         return Reply(Answer.ERROR, "with a broken connection")
-    status, kind = status_of(response), response.getheader("Content-Type", "")
+    status = status_of(response)
+    kind = response.getheader("Content-Type", "")
     failure = Answer.REFUSAL if 400 <= response.status < 500 else Answer.ERROR
     # A request that was refused in the recording may work from another state, with a status that is not known.
     is_usual = status == recorded_status or status[0] == recorded_status[0] == "2" or recorded_status >= "400"
-    answer, text = (
-        Answer.SUCCESS if is_usual and response.status < 400 else failure,
-        body.decode(errors="replace"),
-    )
+    answer = Answer.SUCCESS if is_usual and response.status < 400 else failure
+    text = body.decode(errors="replace")
     if response.getheader("Content-Encoding", "identity") != "identity" or "\0" in text:
         return Reply(answer, status)
     return (

@@ -57,7 +57,8 @@ def _start_confined(
     nodes: Sequence[Node],
 ) -> Start:
     """Start an SQL server whose connections are decided. A dump may have links to other servers, as with dblink."""
-    how, policy = start(node, nodes), confinement.policy(node.role, _addresses(nodes))
+    how = start(node, nodes)
+    policy = confinement.policy(node.role, _addresses(nodes))
     return replace(how, command=confinement.sandbox(node.directory.parent).command(how.command, policy))
 
 
@@ -72,7 +73,9 @@ def variables(file: AppFile, addresses: Mapping[str, Address], url: str = "") ->
     for entry in [it for it in file.entries if it in addresses][:1]:
         env["URL"] = url or f"http://{addresses[entry]}"
     for name, role in reversed(file.stores.items()):
-        host, port, prefix = addresses[name].host, str(addresses[name].port), variable(name)
+        host = addresses[name].host
+        port = str(addresses[name].port)
+        prefix = variable(name)
         of_store = {f"{prefix}_HOST": host, f"{prefix}_PORT": port}
         of_store[f"{prefix}_URL"] = expand(store_url(file, name), env)
         # A client that is given no address reads these, and would otherwise call the developer's server.
@@ -114,7 +117,10 @@ class _Service(Program):
             ready=role.ready or (self._accepts if role.port else None),
             restart=True,
         )
-        self.here, self._file, self._url, self._confinement = file.here.resolve(), file, url, confinement
+        self.here = file.here.resolve()
+        self._file = file
+        self._url = url
+        self._confinement = confinement
         if role.port:
             _expect_free(f"{file.path}: roles.{name}.port", role.port)
 
@@ -127,8 +133,10 @@ class _Service(Program):
         env |= {name: expand(str(text), env) for name, text in start.env.items()}
         if not self._confinement:
             return replace(start, env=env)
-        sandbox, policy = self._confinement.sandbox(node.directory.parent), self._confinement.policy
-        inherited, setup = inherited_environment(), []
+        sandbox = self._confinement.sandbox(node.directory.parent)
+        policy = self._confinement.policy
+        inherited = inherited_environment()
+        setup = []
         if start.setup:
             command = ["sh", "-c", 'eval "$CROSSWIND_PROXIES"; exec "$@"', "setup", *start.setup]
             setup = sandbox.command(command, policy(SETUP + node.role, addresses))

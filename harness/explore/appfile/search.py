@@ -33,7 +33,8 @@ from crosswind.reports.secrets import learn_settings
 
 # How long the stores must stay the same after a recorded request, without workers and with them. A worker
 # may poll once a second.
-QUIET_S, WORKER_QUIET_S = 0.05, 1.3
+QUIET_S = 0.05
+WORKER_QUIET_S = 1.3
 
 
 def explore_file(
@@ -65,11 +66,14 @@ def explore_file(
         rules = replace(file.rules, prepare=commands.prepare)
         cases: Sequence[Case] | Callable[[App, Stores, Account], Sequence[Case]]
         if recorded is None:
-            cases, url = _of_commands(file, commands, names), ""
+            cases = _of_commands(file, commands, names)
+            url = ""
         else:
             session = _Session(file, commands, recorded, dict(_listeners(file, stack)), names)
             stack.callback(session.front.close)
-            cases, url, rules = session.cases, session.url, replace(rules, prepare=session.prepare)
+            cases = session.cases
+            url = session.url
+            rules = replace(rules, prepare=session.prepare)
         system = (
             replace(file.compose, enclosure=confinement)
             if file.compose
@@ -139,10 +143,14 @@ class _Session:
         listeners: Mapping[str, socket.socket],
         names: Sequence[str],
     ) -> None:
-        self._file, self._commands, self._listeners, self._names = file, commands, listeners, names
+        self._file = file
+        self._commands = commands
+        self._listeners = listeners
+        self._names = names
         self._addresses = {role: "{}:{}".format(*it.getsockname()) for role, it in listeners.items()}
         self.url = f"http://{next(iter(self._addresses.values()))}"
-        self._command, self.front = command, Front()
+        self._command = command
+        self.front = Front()
         may_be_made = any(it.setup for it in file.services.values())
         if (
             command
@@ -165,7 +173,8 @@ class _Session:
         self._commands.prepare(app)
 
     def cases(self, app: App, stores: Stores, account: Account) -> list[Case]:
-        rules, has_workers = self._file.rules, any(not app.node(it).address for it in app.names)
+        rules = self._file.rules
+        has_workers = any(not app.node(it).address for it in app.names)
         quiet_s = rules.quiet_s or (WORKER_QUIET_S if has_workers else QUIET_S)
 
         def tell(write: Recorded) -> None:

@@ -79,7 +79,9 @@ class Shell:
     """
 
     def __init__(self, file: AppFile, confinement: Confinement | None = None) -> None:
-        self._file, self._confinement, self._here = file, confinement, file.here.resolve()
+        self._file = file
+        self._confinement = confinement
+        self._here = file.here.resolve()
         self._checked: set[str] = set()
         # How far above the file's folder the commands reach.
         self._ups = min(max(it.count("../") for it in file.scripts().values()), len(self._here.parents))
@@ -94,7 +96,8 @@ class Shell:
 
     def prepare(self, app: App) -> None:
         """Fill the commands' folder, and run `prepare`. Raises PlanError."""
-        real, shown = self._here, self.directory(app)
+        real = self._here
+        shown = self.directory(app)
         shown.mkdir(parents=True, exist_ok=True)
         for _ in range(self._ups + 1):
             if self._confinement:
@@ -102,7 +105,8 @@ class Shell:
                 _show(below(view.root, real), view.path(real), shown)
             else:
                 _show(real, real, shown)
-            real, shown = real.parent, shown.parent
+            real = real.parent
+            shown = shown.parent
         if self._file.prepare:
             code, _, errors = self._run(app, PREPARE, self._file.prepare, self._file.start_s)
             if code != 0:
@@ -126,7 +130,8 @@ class Shell:
             RECORDED, _addresses(app) | {role: Address(it) for role, it in fronts.items()}
         )
         # A shell also runs a script that has no #! line.
-        command, directory = ["bash", "-c", 'exec "$@"', "bash", *command], sandbox.view.path(Path.cwd())
+        command = ["bash", "-c", 'exec "$@"', "bash", *command]
+        directory = sandbox.view.path(Path.cwd())
         sandbox.view.changes()  # those of `setup` and `prepare`
         code = sandbox.run(command, policy, _environment(env), directory, (0, 1, 2))
         self._confinement.end_recording()
@@ -171,7 +176,9 @@ class Shell:
             tempfile.TemporaryFile() as output,
             tempfile.TemporaryFile() as errors,
         ):
-            command, env, directory = ["bash", "-ec", script], self.variables(app), self.directory(app)
+            command = ["bash", "-ec", script]
+            env = self.variables(app)
+            directory = self.directory(app)
             if self._confinement:
                 sandbox = self._confinement.sandbox(app.directory)
                 policy = self._confinement.policy(program, _addresses(app))

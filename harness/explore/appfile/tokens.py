@@ -11,7 +11,8 @@ from itertools import islice
 from crosswind.harness.explore.state.masks import leaves
 
 COOKIE = "cookie "
-_MOST_TOKENS, _MOST_BYTES = 200, 1_000_000
+_MOST_TOKENS = 200
+_MOST_BYTES = 1_000_000
 _TOKEN = re.compile(r"(?=.*[\dA-Z]|.{16})[!-~]{8,8192}")
 _TAG = re.compile(r"<(?:input|meta)\s[^<>]*>")
 _ATTRIBUTE = re.compile(r"""\b(name|value|content)=["']([^"']*)""")

@@ -48,7 +48,8 @@ def inherited_urls(file: AppFile) -> dict[str, str]:
 
 def store_url(file: AppFile, name: str, scheme: str = "") -> str:
     """Return the URL of the data store `name`. The URL contains a $VARIABLE in place of the host and port."""
-    role, address = file.stores[name], f"${variable(name)}"
+    role = file.stores[name]
+    address = f"${variable(name)}"
     if role.store == "rabbitmq":
         return f"amqp://guest:guest@{address}"
     usual, user, database = {
@@ -63,7 +64,8 @@ def store_url(file: AppFile, name: str, scheme: str = "") -> str:
     scheme = usual if role.store in ("mongodb", "smtp") else scheme.replace("rediss", "redis") or usual
     if role.store == "s3":
         return f"{scheme}://{address}"
-    user, password = quote(role.user or user, safe=""), quote(role.password, safe="")
+    user = quote(role.user or user, safe="")
+    password = quote(role.password, safe="")
     if scheme.startswith("jdbc:"):
         return f"{scheme}://{address}/{database}?user={user}{password and f'&password={password}'}"
     login = f"{user}:{password}" if password else user

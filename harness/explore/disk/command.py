@@ -80,16 +80,19 @@ class Command:
     def __init__(self, program: Program, disk: ScratchDisk, timeout_s: float) -> None:
         self.directory: Path = disk.path
         self.disks: dict[str, Disk] = {NAME: disk}
-        self._disk, self._timeout_s = disk, timeout_s
+        self._disk = disk
+        self._timeout_s = timeout_s
         self._launcher = disk.launcher
         node = Node(NAME, disk.path, {}, {}, role=NAME)
         self._start = program.start(node, [node])
         self._one_at_a_time = threading.Lock()
         self._crash: Crash | None = None
         self._calls: list[str] = []
-        self._recording, self._output = False, ""
+        self._recording = False
+        self._output = ""
         # What the program had printed at the end of the scenario, and whether it had run after the fault.
-        self._scenario_output, self._ran_again = "", False
+        self._scenario_output = ""
+        self._ran_again = False
         if self._start.setup:
             self._run(self._start.setup, "")
         self._output = ""
@@ -113,7 +116,8 @@ class Command:
 
     @contextlib.contextmanager
     def crashing(self, crash: Crash | None, wait_s: float) -> Iterator[None]:
-        self._crash, self._recording = crash, True
+        self._crash = crash
+        self._recording = True
         if crash:
             crash.prepare(self._disk)
         yield
@@ -136,7 +140,9 @@ class Command:
 
         The crash point is armed only while the program runs, since the test itself may also use the directory.
         """
-        disk, launcher, words = self._disk, self._launcher, [*map(str, command)]
+        disk = self._disk
+        launcher = self._launcher
+        words = [*map(str, command)]
         crash = self._crash if self._recording and self._crash and self._crash.points else None
         env = dict(inherited_environment()) | {name: str(value) for name, value in self._start.env.items()}
         if self._recording:
@@ -172,7 +178,8 @@ class Command:
         return True
 
     def _strike(self, crash: Crash) -> None:
-        crash.hit, self._recording = True, False
+        crash.hit = True
+        self._recording = False
         if crash.fault == "io-error":
             self._disk.release(fail=True)
             return

@@ -54,7 +54,8 @@ from crosswind.system.program import Program
 
 NewSubject = Callable[[], AbstractContextManager[Subject]]
 # How many crash states of one power failure are tried by default. Servers start anew for each.
-COMMAND_STATES, SERVER_STATES = 200, 30
+COMMAND_STATES = 200
+SERVER_STATES = 30
 _OUTSIDE = (
     "written outside the program's working directory, where no fault reaches it; keep it in {directory}"
 )
@@ -108,7 +109,8 @@ class DiskExplorer:
 
     def explore(self, selection: Selection) -> None:
         """Run the selected trials, and record them in the result."""
-        result, progress = self.result, self.progress
+        result = self.result
+        progress = self.progress
         try:
             progress.doing("running the scenario without faults")
             runs = [self._run(None, None) for _ in range(2)]
@@ -182,7 +184,8 @@ class DiskExplorer:
         The crash state may lack one write but contain later writes. In that case, bisect the later writes to find the
         first one that causes the failure.
         """
-        point, crash = plan.point, self._crash
+        point = plan.point
+        crash = self._crash
         assert point
 
         def repeat() -> Attempt:
@@ -204,7 +207,8 @@ class DiskExplorer:
 
     def _run(self, point: Point | None, crash: Crash | None, search: Search | None = None) -> Trial:
         """Run the scenario and the check. Raises FailsWithoutFault."""
-        trial, app = Trial(point), None
+        trial = Trial(point)
+        app = None
         try:
             with self.new_subject() as app:
                 if crash and crash.node not in app.disks:
@@ -232,7 +236,9 @@ class DiskExplorer:
         return trial
 
     def _check(self, app: Subject, crash: Crash | None, trial: Trial, search: Search | None) -> None:
-        key, finished, began_s = new_key(), False, time.time()
+        key = new_key()
+        finished = False
+        began_s = time.time()
         try:
             with app.crashing(crash, self.watch_s + PATIENCE_S):
                 try:
@@ -263,7 +269,8 @@ class DiskExplorer:
 
         Stop if the check modifies the variables that the scenario set, since later checks would see wrong values.
         """
-        notes, passed = Notes(self.scenario.function), crash.state
+        notes = Notes(self.scenario.function)
+        passed = crash.state
         check()
         search.advance(crash)
         while search.left and not notes.are_changed():

@@ -36,7 +36,8 @@ class Launcher:
             start_new_session=True,
         )
         assert self._process.stdin and self._process.stdout
-        self._commands, self._codes = self._process.stdin, self._process.stdout
+        self._commands = self._process.stdin
+        self._codes = self._process.stdout
 
     def start(self, command: Sequence[str], env: Mapping[str, str], stdin: str) -> None:
         self.stdin.write_bytes(stdin.encode())

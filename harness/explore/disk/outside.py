@@ -20,7 +20,8 @@ _TICK_S = 0.01
 def written_outside(disks: Collection[Disk], since_s: float) -> Iterator[Path]:
     """Yield the files written outside the disks since the Unix time `since_s`, if they still exist."""
     for disk in disks:
-        log, ours = Path(syncs.log_of(str(disk.path))), {disk.path.parent / it for it in parent.STREAMS}
+        log = Path(syncs.log_of(str(disk.path)))
+        ours = {disk.path.parent / it for it in parent.STREAMS}
         for name in sorted({*log.read_bytes().split(b"\0")[:-1]}) if log.exists() else ():
             with contextlib.suppress(OSError):
                 # A name such as /dev/stdout would lead to a file of this process.

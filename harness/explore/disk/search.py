@@ -25,7 +25,9 @@ class Search:
         # A trial line must reach the state that failed, also if an earlier release has drawn it.
         self._displace = not os.environ.get(TRIAL_VARIABLE)
         self.left: deque[State] = deque()
-        self._point, self._most, self._seed = point, most, f"{seed}/{point}"
+        self._point = point
+        self._most = most
+        self._seed = f"{seed}/{point}"
         self._unsynced: list[str] | None = None
         self._chosen = self._equal = self._others = self._tried = 0
 
@@ -36,7 +38,8 @@ class Search:
                 disk.path, "crash_states", most=self._most, seed=self._seed, displace=self._displace
             )
             self.left += (State(*state) for state in states)
-            self._unsynced, self._chosen = crash.unsynced, len(states)
+            self._unsynced = crash.unsynced
+            self._chosen = len(states)
 
     def fits(self, crash: Crash) -> bool:
         """Return whether the listed crash states apply to `crash`.
@@ -52,11 +55,13 @@ class Search:
 
     def enter(self, account: Account, outcome: Outcome) -> None:
         """Record every state in the coverage account. If one state failed, untried states cannot change the outcome."""
-        point, size = self._point, self._chosen + self._others
+        point = self._point
+        size = self._chosen + self._others
         if not size:
             return
         if outcome in (Outcome.FAIL, Outcome.FLAKY):
-            tried, effect = self._tried + 1, Effect.NONE if outcome is Outcome.FAIL else Effect.INCOMPLETE
+            tried = self._tried + 1
+            effect = Effect.NONE if outcome is Outcome.FAIL else Effect.INCOMPLETE
             account.tried(STATES, point, tried)
             if size > tried:
                 account.leave_out(

@@ -67,7 +67,8 @@ class Servers(App):
             await self._start_again(crash.node)
 
     async def _strike(self, crash: Crash) -> None:
-        cluster, node = self._session.cluster, crash.node
+        cluster = self._session.cluster
+        node = crash.node
         crash.hit, self._until_fault = True, {node: self.disks[node].record()}
         if crash.fault == "io-error":
             await cluster.disks.release(node, fail=True)

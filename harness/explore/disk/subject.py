@@ -67,7 +67,8 @@ class Crash:
             self.state = self.state._replace(journal=sys.maxsize)
         control.ask(disk.path, "enter", state=self.state)
         self.words, self.overtakers, self.unsynced = control.ask(disk.path, "describe", state=self.state)
-        self.lost_power, self.lost = True, bool(self.unsynced)
+        self.lost_power = True
+        self.lost = bool(self.unsynced)
 
     @property
     def points(self) -> list[str]:

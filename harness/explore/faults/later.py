@@ -55,11 +55,13 @@ class LaterExchanges:
         timers: Collection[Call],
         assumed: list[Repeat],
     ) -> None:
-        self._assumed, counts = assumed, [*map(_counts, known)]
+        self._assumed = assumed
+        counts = [*map(_counts, known)]
         # How often a run has had each name.
         self._names = _names(known[0]) | _names(known[-1])
         # The statements of each write, if the known runs agree on them.
-        one, other = _statements(known[0]), _statements(known[-1])
+        one = _statements(known[0])
+        other = _statements(known[-1])
         self._texts = {call: texts for call, texts in one.items() if texts == other[call]}
         self._first_calls = calls_in(first)
         # A pool may open one more connection at any time, so a handshake is new only when it comes a second time.
@@ -78,7 +80,8 @@ class LaterExchanges:
         self._unexplained: dict[Call, Point] = {}
         # The calls of loops that vary in length, and the exchanges of each in the longest run beyond the plan.
         self._loops = {call for call, most in self._most.items() if most == math.inf and call not in timers}
-        self._lengths, self._longer = counts[0] | counts[-1], dict[Call, list[Message]]()
+        self._lengths = counts[0] | counts[-1]
+        self._longer = dict[Call, list[Message]]()
 
     def note(self, point: Point, made: Attempt) -> None:
         """Record the exchanges of a trial."""
@@ -127,7 +130,8 @@ class LaterExchanges:
                 self._unexplained.pop(call, None)
         for source, target, label in sorted(self._unexplained):
             result.account.leave_out(BLIND_SPOTS, f"{source} -> {target}: {label}", _LOST)
-        self._seen_after, self._unexplained = {}, {}
+        self._seen_after = {}
+        self._unexplained = {}
         return points
 
     def _new_exchanges(self, run: Sequence[Message]) -> set[int]:
@@ -155,8 +159,11 @@ class LaterExchanges:
         """Add the faults for a run's new exchanges to the coverage account, and return the fault points to try."""
         once = self._handshakes & {*map(name_of, run)}
         self._handshakes -= once
-        run, assumed = [it for it in run if name_of(it) not in once], list[Repeat]()
-        calls, listed, entered = self._unusual(run), Account(), {it.case for it in account}
+        run = [it for it in run if name_of(it) not in once]
+        assumed = list[Repeat]()
+        calls = self._unusual(run)
+        listed = Account()
+        entered = {it.case for it in account}
         exchanges = {it.exchange for it in run if calls_in([it]) & calls}
         exchanges |= self._new_exchanges(run)
         self._names |= _names(run)
@@ -184,7 +191,8 @@ class LaterExchanges:
 
 def _statements(run: Sequence[Message]) -> dict[Call, set[str]]:
     """Return the texts, without their values, of each call that may have written."""
-    texts, harmless = defaultdict[Call, set[str]](set), {it.exchange for it in run if it.harmless}
+    texts = defaultdict[Call, set[str]](set)
+    harmless = {it.exchange for it in run if it.harmless}
     for it in run:
         for call in () if it.exchange in harmless else calls_in([it]):
             texts[call].add(it.statement)

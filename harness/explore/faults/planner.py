@@ -24,14 +24,18 @@ class ScenarioPlanner:
     """Lists the exchanges of a scenario's first runs, and later those that only some runs have."""
 
     def __init__(self, runner: Runner, result: Exploration, progress: Progress, depth: int) -> None:
-        self._runner, self._result, self._progress, self._depth = runner, result, progress, depth
+        self._runner = runner
+        self._result = result
+        self._progress = progress
+        self._depth = depth
         self._timers: dict[Name, bool] = {}
         # The most runs that one job has made.
         self._runs = 0
         self.assumed: list[Repeat] = []
 
     def survey(self, selection: Selection) -> Exchanges:
-        runner, result = self._runner, self._result
+        runner = self._runner
+        result = self._result
         warm_up, *usual = (run.messages for run in survey(runner, result, self._progress))
         runner.regular = set.intersection(*map(calls_in, usual))
         idle = runner.idle()

@@ -98,7 +98,9 @@ class Selection:
                 )
         if type(repeats) is not int or repeats < 1:
             raise PlanError(f"repeats={repeats!r}: expected a whole number above 0")
-        self._only, self._skip, self._repeats = _pattern("only", only), _pattern("skip", skip), repeats
+        self._only = _pattern("only", only)
+        self._skip = _pattern("skip", skip)
+        self._repeats = repeats
         self._single = Point.parse(trial)
         if trial and not (self._single and self._fits(self._single)):
             example = "kill db -> disk: before write log" if on_disk else "lose-reply api -> db: GET -> ok"
@@ -136,20 +138,21 @@ class Selection:
         polls:     the names of the exchanges that repeat even when no scenario is running
         assumed:   gets the faults that are assumed to repeat others
         """
-        points, fitted, taken = [], set(), Counter[tuple[str, str, Name, bool]]()
+        points = []
+        fitted = set()
+        taken = Counter[tuple[str, str, Name, bool]]()
         # {(fault, name): the statements at which it is tried}
         entered: dict[tuple[str, Name], set[str]] = defaultdict(set)
-        repeats, after_work = list[tuple[Repeat, Message]](), _after_work(runs)
+        repeats = list[tuple[Repeat, Message]]()
+        after_work = _after_work(runs)
         # Faults at handshakes alone must not make a pass.
         has_work = any(not message.routine for run in (first_run, *runs) for message in run)
         for series in _series(runs, first_run, self._repeats, polls) if has_work else ():
             source, target, side, label = series.name
             faults = [it for it in self._faults if side in self._sides[it]]
             for nth, fault in itertools.product(_ends_first(series.numbers, self._repeats), faults):
-                regular, distinct = (
-                    series.regular and nth == 1,
-                    series.distinct if nth > 2 or series.distinct == "changed" else False,
-                )
+                regular = series.regular and nth == 1
+                distinct = series.distinct if nth > 2 or series.distinct == "changed" else False
                 message = series.messages[nth - 1]
                 for moment in _moments(fault, message):
                     point = Point(fault, source, target, moment, nth, regular, series.first_run, distinct)
@@ -209,14 +212,16 @@ class Selection:
         recoveries: maps each first fault whose trial passed to the messages seen only during the recovery from it.
             Each message comes with its occurrence number, counted from the fault
         """
-        ranks, seen = {}, Counter[tuple[str, str, str]]()
+        ranks = {}
+        seen = Counter[tuple[str, str, str]]()
         for first, messages in recoveries.items():
             taken = Counter[tuple[str, str, str]]()
             lasts = {name_of(message): nth for message, nth in messages}
             for (message, nth), fault in itertools.product(messages, self._faults):
                 for moment in _moments(fault, message) if message.side in self._sides[fault] else ():
                     second = Point(fault, message.source, message.target, moment, nth, regular=False)
-                    pair, key = replace(first, regular=False, then=second), (fault, second.link, moment)
+                    pair = replace(first, regular=False, then=second)
+                    key = (fault, second.link, moment)
                     alike = _why_routine(second, message, bool(seen[key])) if message.routine else ""
                     if reason := _why_needless(fault, message, immortal):
                         account.leave_out(PAIRS, pair, reason, Effect.NONE)
@@ -319,7 +324,9 @@ def _after_work(runs: Sequence[Sequence[Message]]) -> set[tuple[Name, int]]:
     """Return the names and numbers of the replies that, in every run, follow an exchange of the caller's work."""
     found = []
     for run in runs:
-        numbers, has_worked, places = Counter[Name](), dict[str, bool](), set[tuple[Name, int]]()
+        numbers = Counter[Name]()
+        has_worked = dict[str, bool]()
+        places = set[tuple[Name, int]]()
         for message in (it for it in run if it.side == "reply"):
             numbers[name := name_of(message)] += 1
             if has_worked.get(message.source):
@@ -408,7 +415,8 @@ def _series(
 
     Last come the exchanges that occurred more often in the cluster's first run than in later runs.
     """
-    named, first = [*map(_by_name, runs)], _by_name(first_run)
+    named = [*map(_by_name, runs)]
+    first = _by_name(first_run)
     work = {name_of(it) for run in (first_run, *runs) for it in run if not it.routine}
     changes = [_by_name([*_at_new_answers(run)]) for run in runs]
     for name in dict.fromkeys(name for run in named for name in run):
@@ -420,7 +428,8 @@ def _series(
             seen.append(first.pop(name, []))
         most = max(map(len, seen))
         # Pools and timers decide when a routine exchange occurs, so no run owes one.
-        routine, regular = name not in work, name in work and min(counts) > 0
+        routine = name not in work
+        regular = name in work and min(counts) > 0
         if is_fixed:
             new = {it for run in changes for it in run.get(name, ())}
             numbers = sorted({nth for run in seen for nth in _worth_trying(run, most_tried, new)})
@@ -445,7 +454,8 @@ def _series(
             own = [it for it in messages if not it.is_repeat]
             # If the caller only polled for longer, the later runs have the same poll.
             if max(later) and {it.variant for it in own} <= {it.variant for it in messages if it.is_repeat}:
-                count, repeats = 0, len(messages)
+                count = 0
+                repeats = len(messages)
             yield _Series(
                 name,
                 own,
@@ -534,7 +544,8 @@ def unnamed_links(messages: Sequence[Message]) -> dict[Pair, str]:
 
 
 def _why_unnamed(message: Message) -> str:
-    link, is_tls = f"{message.source} -> {message.target}", message.protocol == "tls"
+    link = f"{message.source} -> {message.target}"
+    is_tls = message.protocol == "tls"
     if is_tls and message.problem:
         return f"{link}: {message.problem}"
     remedy = f'for names, pass decrypt="{link}"' if is_tls else message.problem

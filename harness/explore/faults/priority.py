@@ -51,7 +51,8 @@ def likely_first(points: Sequence[Point], seen: Iterable[Message], timers: Colle
             point.source == CLIENT,
         )
 
-    ranked, firsts = sorted(points, key=rank), dict[tuple[str, str], Point]()
+    ranked = sorted(points, key=rank)
+    firsts = dict[tuple[str, str], Point]()
     for point in ranked:
         firsts.setdefault((point.link, point.request), point)
     leading = {*firsts.values()}
@@ -77,7 +78,9 @@ def in_rounds(
 
     draws: shuffles the rounds after the first
     """
-    kinds, rounds, firsts = _kinds(seen, timers), list[tuple[int, Point]](), likeliest(points, seen, timers)
+    kinds = _kinds(seen, timers)
+    rounds = list[tuple[int, Point]]()
+    firsts = likeliest(points, seen, timers)
     for point in likely_first(points, seen, timers):
         kind = kinds.get((point.source, point.target, *point.message), _Kind.WRITE)
         if point.first_run or point.later:
@@ -94,9 +97,11 @@ def with_ranks(
     repeats: Sequence[Repeat], seen: Sequence[Message], timers: Collection[Name]
 ) -> Iterator[Repeat]:
     """Yield assumed repeats with their final ranks. The likeliest fault at the end of each series gets 0 or less."""
-    by_point, begun = {it.point: it for it in repeats}, set[object]()
+    by_point = {it.point: it for it in repeats}
+    begun = set[object]()
     for point in likely_first([*by_point], seen, timers):
-        repeat, exchange = by_point[point], (point.link, point.request, point.nth)
+        repeat = by_point[point]
+        exchange = (point.link, point.request, point.nth)
         if point.fault in _SLOW or point.first_run:
             yield repeat._replace(rank=repeat.rank + IRREGULAR)
         elif repeat.rank <= LAST_OF_SERIES and point.nth > 1 and exchange not in begun:
@@ -138,7 +143,8 @@ def _kinds(seen: Sequence[Message], timers: Collection[Name]) -> dict[Name, _Kin
     polls = {name_of(it) for it in seen if it.is_repeat}
     kinds: dict[Name, _Kind] = {}
     for message in seen:
-        name, kind = name_of(message), _Kind.WRITE
+        name = name_of(message)
+        kind = _Kind.WRITE
         if message.exchange in harmless:
             kind = _Kind.IDLE if name in polls or name in timers else _Kind.READ
         elif message.routine:

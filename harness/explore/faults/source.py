@@ -79,8 +79,13 @@ class FaultSource:
         options: Options,
         costs: Costs,
     ) -> None:
-        self._runner, self._planner, self._selection = runner, planner, selection
-        self._result, self._progress, self._options, self._costs = result, progress, options, costs
+        self._runner = runner
+        self._planner = planner
+        self._selection = selection
+        self._result = result
+        self._progress = progress
+        self._options = options
+        self._costs = costs
         self._exchanges: Exchanges | None = None
         # {(round, fault, link): its points, each with its place in line}. Points of one line cost the same.
         self._lines: dict[tuple[int, str, str], deque[tuple[int, Point]]] = defaultdict(deque)
@@ -88,7 +93,8 @@ class FaultSource:
         # The place of each point in the plan. The result keeps this order, whichever trial has ended first.
         self._places: dict[Point | None, int] = {}
         self._first_round: set[Point] = set()
-        self._under_way, self._has_planned_all = 0, False
+        self._under_way = 0
+        self._has_planned_all = False
         # Waiting for an exchange of a later run takes long, so no second trial waits for one that stayed away.
         self._absent: set[str] = set()
         # For second faults: the run of each fault that has passed, and the time that pairs have taken.
@@ -142,7 +148,8 @@ class FaultSource:
         return Plan(point, runner=self._runner.number, is_for_jobs=point.exchange not in self._absent)
 
     def _plan(self) -> None:
-        selection, result = self._selection, self._result
+        selection = self._selection
+        result = self._result
         if not self._exchanges:
             self._exchanges = self._planner.survey(selection)
             points = self._exchanges.points
@@ -166,7 +173,8 @@ class FaultSource:
     def _put_last(self) -> None:
         """Move the planner's assumed repeats to the last round."""
         assert self._exchanges
-        options, seen = self._options, [it for run in self._exchanges.usual for it in run]
+        options = self._options
+        seen = [it for run in self._exchanges.usual for it in run]
         for point, assumption, rank in with_ranks(self._planner.assumed, seen, self._exchanges.timers):
             if point not in self._places and (
                 point.then or options.is_in_shard(f"{self._result.scenario}: {point}")
@@ -190,7 +198,8 @@ class FaultSource:
         can have the same name. For example, the writes that cancel and confirm a purchase may have the same name.
         """
         assert self._exchanges
-        added, others = {}, {}
+        added = {}
+        others = {}
         for first, run in sorted(self._passed.items(), key=lambda it: self._places[it[0]]):
             added[first] = [*added_by_recovery(self._exchanges.usual, run)]
             taken = {(it.exchange, it.side) for it, _ in added[first]}
@@ -225,7 +234,8 @@ class FaultSource:
         return symptoms_of(trial)
 
     def learn(self, plan: Plan, made: Attempt) -> None:
-        point, trial = plan.point, made.trial
+        point = plan.point
+        trial = made.trial
         assert point and self._exchanges
         self._under_way -= 1
         handling = trial.outcome, reaction(made.faulted, self._exchanges.timers)

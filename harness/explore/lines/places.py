@@ -51,7 +51,8 @@ class Places:
 
     def with_stacks(self, trial: Trial) -> list[Statement]:
         """Return the excerpt of a trial whose messages have stacks."""
-        stacks, reasons = {}, {}
+        stacks = {}
+        reasons = {}
         for message in (it for it in trial.messages if it.stack):
             if isinstance(rows := json.loads(message.stack), str):
                 reasons[message.exchange] = rows

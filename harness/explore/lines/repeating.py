@@ -23,7 +23,8 @@ from crosswind.reports.exploration.result import Trial
 from crosswind.reports.exploration.statement import Statement
 
 # No repetition begins after this time, and one that is under way is interrupted so much later.
-WITHIN_S, _GRACE_S = 45.0, 15.0
+WITHIN_S = 45.0
+_GRACE_S = 15.0
 
 
 @timed("finding lines")
@@ -43,7 +44,8 @@ def locate(
     """
     if not (trials := [it for it in trials if excerpt_of(it)]):
         return
-    places, until_s = Places(folder or Path.cwd()), time.monotonic() + within_s
+    places = Places(folder or Path.cwd())
+    until_s = time.monotonic() + within_s
     hooks = _Hooks({it.source for trial in trials for it in trial.messages}, of_test=of_test)
 
     def with_stacks(trial: Trial) -> list[Statement]:
@@ -93,11 +95,13 @@ class _Hooks:
     """Makes clusters take stacks. Each calling role that needs a hook is restarted once."""
 
     def __init__(self, roles: set[str], *, of_test: bool) -> None:
-        self._roles, self._of_test = roles, of_test and CLIENT in roles
+        self._roles = roles
+        self._of_test = of_test and CLIENT in roles
         self._prepared: App | None = None
 
     def prepare(self, app: App) -> None:
-        cluster, do = app._session.cluster, app._session.loop.do
+        cluster = app._session.cluster
+        do = app._session.loop.do
         assert isinstance(cluster, SystemCluster) and cluster.traps
         # A supervisor in a container may be on another machine than the test.
         if of_test := self._of_test and not isinstance(cluster, StackCluster):

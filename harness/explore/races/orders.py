@@ -47,7 +47,8 @@ _BESIDE_A_TIMER = (
 )
 _NO_TRIGGER = "a plain write is atomic, unless a trigger or a rule makes it read"
 # How often steps are released at once, and how often in the last round.
-SAMPLES, FEW_SAMPLES = 30, 10
+SAMPLES = 30
+FEW_SAMPLES = 10
 _SAMPLED = (
     "a statement that reads and writes is not atomic, and whether two overlap is up to the server;"
     f" releasing them at once {SAMPLES} times is only a sample"
@@ -56,7 +57,8 @@ _OF_FILES = (
     f"no proxy stands before files and SQLite; sending the requests at once {SAMPLES} times is only a sample"
 )
 # Of a retry with up to so many further requests, the others go on after each. Of a longer one, before the last few.
-_FEW_POLLS, _LAST_POLLS = 10, 3
+_FEW_POLLS = 10
+_LAST_POLLS = 3
 # The ranks of orders with a mark. Those without one have 0 to 3 for each switch.
 _RANKS = {TO_ITS_END: -1, SLOW: 8, AT_ONCE: 4, STARTS: 8, SLOW_PUSH: 5, QUEUED: 5}
 # The rank of an order in which a periodic worker goes early.
@@ -129,9 +131,13 @@ class Orders:
         draws: Random | None = None,
         has_files: bool = False,
     ) -> None:
-        self._has_files, self.assumed = has_files, list[Order]()
-        self._by_rounds, self._draws = by_rounds, draws
-        self._most, self._account, self.fault = most_switches, account, fault
+        self._has_files = has_files
+        self.assumed = list[Order]()
+        self._by_rounds = by_rounds
+        self._draws = draws
+        self._most = most_switches
+        self._account = account
+        self.fault = fault
         self._unit = FAULTS if fault else ORDERS
         self._queue: list[tuple[tuple[float, ...], Order]] = []
         self._numbers = itertools.count(1)
@@ -203,7 +209,8 @@ class Orders:
 
     def await_timer(self, actor: str, before: Sequence[Choice]) -> None:
         """Add the order that waits for a role's timer after these steps."""
-        seen, switches = [(it.turn, it.label) for it in before], sum(it.switches for it in before)
+        seen = [(it.turn, it.label) for it in before]
+        switches = sum(it.switches for it in before)
         self._timers.add(actor + STARTS)
         self._add(Order(switches, _RANKS[STARTS], next(self._numbers), seen, len(seen), actor + STARTS))
 
@@ -243,14 +250,16 @@ class Orders:
         self._account.leave_out(BLIND_SPOTS, said, said)
 
     def _branch(self, order: Order, choices: Sequence[Choice]) -> None:
-        seen, accesses = [(it.turn, it.label) for it in choices], [*map(_accesses, choices)]
+        seen = [(it.turn, it.label) for it in choices]
+        accesses = [*map(_accesses, choices)]
         # {actor: {access: the first and the last step that has it}}
         spans: dict[str, dict[_Access, list[int]]] = defaultdict(dict)
         for at, choice in enumerate(choices):
             for access in accesses[at]:
                 spans[choice.actor].setdefault(access, [at, at])[1] = at
         spent = [0, *itertools.accumulate(it.switches for it in choices)]
-        branches, idle_from = [], _after_idle_round(choices)
+        branches = []
+        idle_from = _after_idle_round(choices)
         for at in range(order.at, len(choices)):
             choice = choices[at]
             assumption = order.assumption or (_IDLE_ROUND if at >= idle_from else "")
@@ -271,7 +280,8 @@ class Orders:
                 {} if assumption else {choice.resting: _SAME_ROUND}
             )
             for actor in (it for it in workers if it not in ("", choice.actor) and not self.fault):
-                switches, rank = spent[at] + bool(choice.running), order.rank + _EARLY
+                switches = spent[at] + bool(choice.running)
+                rank = order.rank + _EARLY
                 self._add(Order(switches, rank, next(self._numbers), seen, at, actor, False, workers[actor]))
             for actor in (it for it in (*choice.ready, *choice.alike) if it != choice.actor):
                 is_switch = choice.running not in ("", actor)
@@ -386,7 +396,9 @@ def _writes_after_reads(choices: Sequence[Choice]) -> Iterator[int]:
     """
     for actor in dict.fromkeys(it.actor for it in choices):
         theirs = [*{access for it in choices if it.actor != actor for access in _accesses(it)}]
-        unwritten, recent, labels = set[_Access](), set[_Access](), set[str]()
+        unwritten = set[_Access]()
+        recent = set[_Access]()
+        labels = set[str]()
         for at, choice in enumerate(choices):
             if choice.actor != actor or not choice.is_request:
                 continue
@@ -410,7 +422,8 @@ def _lets_others_go(choices: Sequence[Choice], at: int) -> bool:
 
     The result is False if the order forced the polling actor to keep polling in the previous step.
     """
-    before, choice = choices[at - 1], choices[at]
+    before = choices[at - 1]
+    choice = choices[at]
     was_kept = before.poll is not None and before.poll[0] == before.actor and before.actor not in before.ready
     return choice.actor != before.actor and not was_kept
 
@@ -421,7 +434,8 @@ def _may_overlap(first: Choice, second: Choice, has_files: bool) -> bool:
         first.request and second.request and second.is_request and second.actor in first.ready + first.alike
     ):
         return False
-    a, b = first.request.facts, second.request.facts
+    a = first.request.facts
+    b = second.request.facts
     if (
         has_files
         and first.actor != second.actor
@@ -444,7 +458,8 @@ def _are_plain_writes(first: Choice, second: Choice) -> bool:
     others = {*first.ready, *first.alike} - {first.actor}
     if not (first.request and second.request and second.is_request and second.actor in others):
         return False
-    a, b = first.request.facts, second.request.facts
+    a = first.request.facts
+    b = second.request.facts
     return a["target"] == b["target"] and all(it["writes"] and it["autocommits"] for it in (a, b))
 
 
@@ -454,7 +469,8 @@ def only_in_first_run(first: Sequence[Choice], later: Sequence[Choice]) -> Itera
     The check is a read of their data, or a look into memory that has kept another function from the same write.
     """
     steps = [[it for it in run if it.is_request and it.actor in {*NAMES}] for run in (first, later)]
-    more, read = Counter(it.label for it in steps[0]) - Counter(it.label for it in steps[1]), set[_Access]()
+    more = Counter(it.label for it in steps[0]) - Counter(it.label for it in steps[1])
+    read = set[_Access]()
     actors = {it.actor for it in steps[0]}
     for choice in steps[0]:
         is_spared = len(actors) > more[choice.label]

@@ -39,10 +39,12 @@ class OrderedScenario(Scenario):
 
     def __init__(self, function: Callable[..., object], timeout_s: float, trial: str = "") -> None:
         super().__init__(function, timeout_s)
-        self.trial, self.single = trial, single_trial(trial)
+        self.trial = trial
+        self.single = single_trial(trial)
         self.order: str | None = ""
         self.traces: list[Trace] = []
-        self.pause_s, self.background = 0.0, set[tuple[str, str]]()
+        self.pause_s = 0.0
+        self.background = set[tuple[str, str]]()
 
     def run(self, app: object, unblock: Callable[[], object] = bool, *, key: str = "") -> None:
         if self.order is None:
@@ -50,8 +52,10 @@ class OrderedScenario(Scenario):
             super().run(app, unblock, key=key)
             return
         assert isinstance(app, App)
-        block, has_returned = app.in_order(self.order), False
-        block.pause_s, block.background = self.pause_s, self.background
+        block = app.in_order(self.order)
+        has_returned = False
+        block.pause_s = self.pause_s
+        block.background = self.background
         self.traces.append(block.trace)
 
         def free() -> None:
@@ -84,9 +88,11 @@ def single_trial(text: str) -> tuple[str, Point | None] | None:
 
 def describe_order(trial: Trial, trace: Trace) -> Trial:
     """Store in a trial the order that its run had, and return the trial."""
-    trial.order, trial.steps = spell_order(it.turn for it in trace.choices), trace.steps
+    trial.order = spell_order(it.turn for it in trace.choices)
+    trial.steps = trace.steps
     trial.switches = sum(it.is_switch + bool(it.delays) for it in trace.steps)
-    trial.longest_hold_s, trial.guesses = trace.longest_hold_s, [*trace.doubts]
+    trial.longest_hold_s = trace.longest_hold_s
+    trial.guesses = [*trace.doubts]
     return trial
 
 
@@ -97,7 +103,9 @@ class OrderRunner:
     knowledge: Any = None
 
     def __init__(self, runner: Runner, scenario: OrderedScenario) -> None:
-        self._runner, self._scenario, self.cluster = runner, scenario, runner.cluster
+        self._runner = runner
+        self._scenario = scenario
+        self.cluster = runner.cluster
         self._warm_up: str | None = ""
 
     @property
@@ -124,7 +132,8 @@ class OrderRunner:
         return describe_order(result.baseline, traces[-1]), traces[-1]
 
     def run(self, plan: Plan) -> Attempt:
-        runner, scenario = self._runner, self._scenario
+        runner = self._runner
+        scenario = self._scenario
         scenario.order = self._warm_up
         try:
             runner.ensure_cluster()
@@ -133,7 +142,8 @@ class OrderRunner:
             if self._warm_up is None:
                 error.trial.guesses.append("the warm-up had no order, so its actors may have overlapped")
             raise
-        scenario.order, scenario.traces = plan.order, []
+        scenario.order = plan.order
+        scenario.traces = []
         trial = (
             runner.trial(plan.point, run_again=True)
             if plan.point

@@ -26,9 +26,13 @@ class Sleepers:
     """
 
     def __init__(self, timers: Timers, *, is_thorough: bool) -> None:
-        self._conflicts, self._may_see, self._is_thorough = timers.conflicts, timers.may_see, is_thorough
+        self._conflicts = timers.conflicts
+        self._may_see = timers.may_see
+        self._is_thorough = is_thorough
         self._chores: dict[_Kind, Facts] = {}
-        self._runs, self._asleep, self._stepped = 0, Counter[str](), Counter[_Kind]()
+        self._runs = 0
+        self._asleep = Counter[str]()
+        self._stepped = Counter[_Kind]()
         self._wanted: dict[_Kind, Sleeper] = {}
         # The requests that came in an order that waited, and the actors that have such orders in a call of `together`.
         self._came: set[_Kind] = set()

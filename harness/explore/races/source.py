@@ -89,10 +89,15 @@ class RaceSource:
         ends_at_failure: bool,
         has_files: bool = False,
     ) -> None:
-        self._runner, self._result, self._progress, self._options = runner, result, progress, options
-        self._faults, self._ends_at_failure = faults, ends_at_failure
+        self._runner = runner
+        self._result = result
+        self._progress = progress
+        self._options = options
+        self._faults = faults
+        self._ends_at_failure = ends_at_failure
         self._single = single_trial(options.trial)
-        account, draws = Account() if self._single else result.account, options.draws(result.scenario)
+        account = Account() if self._single else result.account
+        draws = options.draws(result.scenario)
         self._orders = Orders(
             options.switches, account, by_rounds=not ends_at_failure, draws=draws, has_files=has_files
         )
@@ -103,10 +108,12 @@ class RaceSource:
         self._taken: tuple[Orders, Order] | None = None
         # The trials that passed, with their steps, to show the nearest beside a failure.
         self._passed: list[Trial] = []
-        self._timers, self._spent_s = Timers(), 0.0
+        self._timers = Timers()
+        self._spent_s = 0.0
         self._sleepers = Sleepers(self._timers, is_thorough=ends_at_failure)
         self._first_run: list[Choice] = []
-        self._has_finished, self.first_round_left = False, 1
+        self._has_finished = False
+        self.first_round_left = 1
         self._last = LastRound(result, progress, options)
         self._assumed: dict[Plan, tuple[Orders, Order]] = {}
         progress.total += 1
@@ -149,14 +156,17 @@ class RaceSource:
 
     def _plan_faults(self, faults: Selection) -> None:
         """Plan each fault at each exchange of the orders that passed."""
-        result, self._faults = self._result, None
+        result = self._result
+        self._faults = None
         for passed in (it for it in result.having(Outcome.OK) if not ({*MARKS} - {SLOW}) & {*it.order}):
-            listed, assumed = Account(), list[Repeat]()
+            listed = Account()
+            assumed = list[Repeat]()
             points = faults.plan([passed.messages], self._runner.cluster.immortal(), listed, assumed=assumed)
             for point, assumption, rank in assumed:
                 self._last.add(Plan(point, passed.order, assumption=assumption), rank)
             self._with_faults += [Plan(it, passed.order) for it in points]
-            passed.messages, passed.logs = [], {}
+            passed.messages = []
+            passed.logs = {}
             for it in listed:
                 case = f"{RACE} {passed.order}{WITH}{it.case}" if it.unit == FAULTS else it.case
                 result.account.leave_out(it.unit, case, it.reason, it.effect, it.size)
@@ -245,11 +255,13 @@ class RaceSource:
         if made.trace.has_polls:
             self._result.account.leave_out(BLIND_SPOTS, _POLLS, _POLLS, Effect.NONE)
         if plan.point:  # the fault changes the steps, so only the planned order names the trial
-            made.trial.order, made.has_deviated = plan.order, made.trace.left
+            made.trial.order = plan.order
+            made.has_deviated = made.trace.left
         return made
 
     def learn(self, plan: Plan, made: Attempt) -> None:
-        trial, trace = made.trial, made.trace
+        trial = made.trial
+        trace = made.trace
         if plan.assumption:
             self._learn_assumed(plan, made)
             return
@@ -257,7 +269,8 @@ class RaceSource:
         if self._taken:
             self._learn_order(*self._taken, made)
             self._put_last(self._taken[0])
-            self._taken, self.first_round_left = None, self._orders.likely
+            self._taken = None
+            self.first_round_left = self._orders.likely
             return
         if self._single:
             self._learn_single(plan, trace)
@@ -282,7 +295,8 @@ class RaceSource:
         orders.assumed.clear()
 
     def _learn_assumed(self, plan: Plan, made: Attempt) -> None:
-        trial, choices = made.trial, made.trace.choices
+        trial = made.trial
+        choices = made.trace.choices
         if trial.outcome is Outcome.OK and plan in self._assumed:
             orders, order = self._assumed.pop(plan)
             if made.trace.left or not order.is_followed_by(choices):
@@ -295,7 +309,9 @@ class RaceSource:
             self._record(trial)
 
     def _learn_order(self, orders: Orders, order: Order, made: Attempt) -> None:
-        trial, trace, known = made.trial, made.trace, len(orders)
+        trial = made.trial
+        trace = made.trace
+        known = len(orders)
         if trace.missed_timer and trial.outcome is Outcome.OK and not self._sleepers.have_come:
             self._result.account.leave_out(
                 ORDERS, order, "no timer fired", Effect.NONE

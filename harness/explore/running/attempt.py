@@ -126,19 +126,23 @@ def watched(run: Callable[[], Attempt]) -> Attempt:
     began_s = time.monotonic()
     with _stalls() as stalls:
         made = run()
-    made.seconds, made.stall_s = time.monotonic() - began_s, max(stalls, default=0.0)
+    made.seconds = time.monotonic() - began_s
+    made.stall_s = max(stalls, default=0.0)
     return made
 
 
 @contextlib.contextmanager
 def _stalls() -> Iterator[list[float]]:
     """Yield a list that, after the block, holds the length of each stall during the block."""
-    stalls, ended = list[float](), threading.Event()
+    stalls = list[float]()
+    ended = threading.Event()
 
     def beat() -> None:
-        has_ended, last_s = False, time.monotonic()
+        has_ended = False
+        last_s = time.monotonic()
         while not has_ended:
-            has_ended, now_s = ended.wait(_BEAT_S), time.monotonic()
+            has_ended = ended.wait(_BEAT_S)
+            now_s = time.monotonic()
             if now_s - last_s >= STALL_S:
                 stalls.append(now_s - last_s)
             last_s = now_s

@@ -27,7 +27,9 @@ class Background:
     """
 
     def __init__(self, workers: Collection[str] = (), began_s: float = 0.0) -> None:
-        self.pollers, self._began_s, self.ticking = Pollers(workers), began_s, set[Statement]()
+        self.pollers = Pollers(workers)
+        self._began_s = began_s
+        self.ticking = set[Statement]()
         self._has_replied = False
         self._since_reply: dict[Statement, float] = {}
         self._in_flight: set[int] = set()
@@ -44,7 +46,8 @@ class Background:
                 self._in_flight.add(it.number)
             elif it.source == CLIENT:
                 self._in_flight.discard(it.number)
-                self._since_reply, self._has_replied = {}, True
+                self._since_reply = {}
+                self._has_replied = True
             elif not self._in_flight and _is_work(it):
                 self._unprompted.add((role, it.statement))
                 first_s = self._since_reply.setdefault((role, it.statement), it.time_s)

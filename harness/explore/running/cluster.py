@@ -34,7 +34,8 @@ class Cluster:
     traffic: Traffic
 
     def __init__(self, new_app: Callable[[], contextlib.AbstractContextManager[App]], late_s: float) -> None:
-        self._new_app, self.late_s = new_app, late_s
+        self._new_app = new_app
+        self.late_s = late_s
         self.stack = contextlib.ExitStack()
         self.is_running = self.was_hit = False
         self.start_s = 0.0
@@ -48,7 +49,8 @@ class Cluster:
         self.end()
         began_s = time.monotonic()
         self.app = self.stack.enter_context(self._new_app())
-        self.is_running, self.start_s = True, time.monotonic() - began_s
+        self.is_running = True
+        self.start_s = time.monotonic() - began_s
         # The secrets of a Compose file are known only after the start.
         self.hide = (known() if self.is_in_containers else Secrets(self.app.system)).hide
         self.traffic = Traffic(self.app, self.hide, self.labels)

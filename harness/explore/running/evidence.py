@@ -14,7 +14,8 @@ from crosswind.harness.explore.running.scenario import Stuck
 from crosswind.reports import words
 from crosswind.reports.exploration.result import Outcome, Trial
 
-LOG_LINES, LOG_CHARACTERS = 200, 100_000
+LOG_LINES = 200
+LOG_CHARACTERS = 100_000
 FAILURES = (Exception, Stuck, pytest.fail.Exception)
 
 _LIBRARIES = (*map(sysconfig.get_path, ("stdlib", "purelib")), str(Path(__file__).parents[1]), "<")

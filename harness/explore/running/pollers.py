@@ -14,9 +14,11 @@ from crosswind.nemesis.nemesis import CLIENT
 # How long the application must have been left alone once, so that a poll of once a second is known.
 _FIRST_LOOK_S = 1.3
 # The slowest poll that is awaited, and how long a job may take from its poll to its first change.
-SLOWEST_S, _JOB_S = 5.5, 0.5
+SLOWEST_S = 5.5
+_JOB_S = 0.5
 # A statement that follows a reply or a restart within these times may be its work, and is not taken for a poll.
-_AFTER_REPLY_S, _AFTER_RESTART_S = 0.15, 3.0
+_AFTER_REPLY_S = 0.15
+_AFTER_RESTART_S = 3.0
 
 
 @dataclass(slots=True)
@@ -51,7 +53,8 @@ class Pollers:
         if it.fault in ("crash", "restart"):
             self._calm_s = at_s + _AFTER_RESTART_S
         if role == CLIENT:
-            self._asked_s, self._calm_s = at_s, max(self._calm_s, at_s + _AFTER_REPLY_S)
+            self._asked_s = at_s
+            self._calm_s = max(self._calm_s, at_s + _AFTER_REPLY_S)
             return
         self._heard_s[role], label = at_s, it.label.partition(" -> ")[0]
         is_unprompted = is_idle and at_s > self._calm_s and not it.routine

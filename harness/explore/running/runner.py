@@ -64,8 +64,11 @@ class Runner:
         late_s: float = LATE_S,
         recover_s: float = RECOVER_S,
     ) -> None:
-        self._standby, self._scenario, self._watch_s = Standby(new_app), scenario, watch_s
-        self.cluster, self.recover_s = Cluster(self._standby.cluster, late_s), recover_s
+        self._standby = Standby(new_app)
+        self._scenario = scenario
+        self._watch_s = watch_s
+        self.cluster = Cluster(self._standby.cluster, late_s)
+        self.recover_s = recover_s
         # The names seen after the scenario had returned, but for idle polls; and when it last returned.
         self._late: set[Name] = set()
         self._returned_s = 0.0
@@ -319,7 +322,8 @@ class Runner:
             self._returned_s = time.monotonic()
 
     def _run_again(self, trial: Trial) -> None:
-        trial.broke_next_run, since = trial.hit, len(self.messages)
+        trial.broke_next_run = trial.hit
+        since = len(self.messages)
         self._run()
         self._calm()
         self.next_run = self.messages[since:]
@@ -338,7 +342,9 @@ class Runner:
 
     def _await_calls(self, calls: Collection[Call], within_s: float) -> list[Call]:
         """Run the scenario periodically until all `calls` have occurred. Return the calls still missing at timeout."""
-        missing, run_s, until_s = {*calls}, time.monotonic() + self._watch_s, time.monotonic() + within_s
+        missing = {*calls}
+        run_s = time.monotonic() + self._watch_s
+        until_s = time.monotonic() + within_s
         while missing and time.monotonic() < until_s:
             if time.monotonic() >= run_s:
                 self._run()
@@ -349,7 +355,8 @@ class Runner:
 
     def _await_poll(self, point: Point) -> None:
         """Wait until an idle caller has polled twice. The scenario's polls are then numbered after these two."""
-        name, until_s = (point.source, point.target, *point.message), time.monotonic() + self.patience_s
+        name = (point.source, point.target, *point.message)
+        until_s = time.monotonic() + self.patience_s
         self.cluster.traffic.read()  # these may have come before the fault was set
         polls = 0
         while polls < 2 and time.monotonic() < until_s:
@@ -390,9 +397,12 @@ class Runner:
     @contextlib.contextmanager
     def _recording(self, trial: Trial, *, brief: bool = False) -> Iterator[Trial]:
         """Record the block as a trial. If it fails, end the cluster. brief: keep no evidence of a pass"""
-        app, began_s, restarts = self.cluster.app, time.monotonic(), len(self.cluster.app.restarts)
+        app = self.cluster.app
+        began_s = time.monotonic()
+        restarts = len(self.cluster.app.restarts)
         self.cluster.traffic.begin()
-        self.faulted, self.next_run = [], []
+        self.faulted = []
+        self.next_run = []
         try:
             yield trial
         except PlanError:

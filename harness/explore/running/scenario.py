@@ -50,9 +50,12 @@ class Scenario:
         expect_function("scenario", function, "two", "app", "key")
         if check is not None:
             expect_function("check", check, "three", "app", "key", "finished")
-        self.function, self._check, self._timeout_s = function, check, timeout_s
+        self.function = function
+        self._check = check
+        self._timeout_s = timeout_s
         # The caller's thread may be running a loop already.
-        self._thread, self._loop = ThreadPoolExecutor(1, "scenario"), asyncio.Runner()
+        self._thread = ThreadPoolExecutor(1, "scenario")
+        self._loop = asyncio.Runner()
 
     def run(self, app: object, unblock: Callable[[], object] = bool, *, key: str = "") -> None:
         """Run the scenario, by default with a new key. At the time limit, call `unblock` and interrupt it."""
@@ -96,7 +99,9 @@ class Scenario:
 
         Only the main thread can be interrupted, since that takes a signal. SIGALRM is left free for pytest-timeout.
         """
-        thread, running, expired = threading.current_thread(), True, threading.Event()
+        thread = threading.current_thread()
+        running = True
+        expired = threading.Event()
         is_main = thread is threading.main_thread()
 
         def interrupt(*_: object) -> None:

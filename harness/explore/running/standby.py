@@ -34,14 +34,16 @@ class Standby:
     def cluster(self) -> Iterator[App]:
         """Start a fresh cluster, yield it, and stop it when the `with` block ends."""
         self._kept.enter_context(holders.keeping())  # only now, since jobs fork before their first cluster
-        app, self._next = self._next or self._new_app(), None
+        app = self._next or self._new_app()
+        self._next = None
         with app:
             with contextlib.suppress(ClusterError, OSError):  # the start that needs it reports that
                 self._next = start_early(app, self._new_app, early_roles)
             yield app
 
     def close(self) -> None:
-        app, self._next = self._next, None
+        app = self._next
+        self._next = None
         with self._kept:
             if app:
                 cancel_early_start(app)

@@ -21,7 +21,8 @@ def timed(activity: str, seconds: dict[str, float] | None = None) -> Iterator[No
     if seconds is None:
         seconds, outer = _current.get() or ({}, "")
     seconds.setdefault(activity, 0.0)
-    began_s, token = time.monotonic(), _current.set((seconds, activity))
+    began_s = time.monotonic()
+    token = _current.set((seconds, activity))
     try:
         yield
     finally:

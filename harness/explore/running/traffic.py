@@ -24,8 +24,11 @@ class Traffic:
     """
 
     def __init__(self, app: App, hide: Callable[[str], str], labels: dict[str, str]) -> None:
-        self._app, self._hide, self._labels = app, hide, labels
-        self.overflowed, self.background = False, Background(workers_of(app), app._session.began_s)
+        self._app = app
+        self._hide = hide
+        self._labels = labels
+        self.overflowed = False
+        self.background = Background(workers_of(app), app._session.began_s)
         # The index of the first record that has not been read.
         self._cursor = 0
         self.begin()
@@ -50,7 +53,8 @@ class Traffic:
 
     def read(self) -> list[Message]:
         """Add the cluster's new exchanges to those of the current run, and return them."""
-        records, roles = self._app.exchanges(self._cursor), self._app.roles
+        records = self._app.exchanges(self._cursor)
+        roles = self._app.roles
         if not records:
             return []
         self.overflowed |= records[0].index > self._cursor

@@ -24,7 +24,9 @@ class LastRound:
     """The assumed repeats of one source. All sources share the time for them."""
 
     def __init__(self, result: Exploration, progress: Progress, options: Options) -> None:
-        self._result, self._progress, self._options = result, progress, options
+        self._result = result
+        self._progress = progress
+        self._options = options
         self._budget = progress.limits.last_round
         self._draws = Random(f"{options.seed}/{result.scenario!a}/assumed")
         # {an assumption: a heap of its trials}, and {the name of a trial that has not ended yet: its assumption}.
@@ -52,7 +54,8 @@ class LastRound:
 
     def take(self) -> Plan | None:
         """Return the next trial, or None if the time for the rest is used up."""
-        budget, waiting = self._budget, self._waiting
+        budget = self._budget
+        waiting = self._waiting
         budget.end_trial()
         if not (kinds := [it for it in waiting if budget.allows(it) or self._options.assumed == "all"]):
             waiting.clear()

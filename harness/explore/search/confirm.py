@@ -39,7 +39,8 @@ def confirm(first: Attempt, repeat: Callable[[], Attempt], fresh: str, result: E
         trial.notes.append(f"not confirmed, since each repetition missed a deadline {again.doubt}")
         return first
     # A difference that looks harmless does not confirm a finding.
-    one, other = trial.finding, again.trial.finding
+    one = trial.finding
+    other = again.trial.finding
     if again.trial.outcome is Outcome.FAIL and not (one and other and other.guess and not one.guess):
         if trial.point and not (again.trial.hit or trial.order):
             raise FailsWithoutFault(replace(again.trial, point=None))

@@ -45,7 +45,8 @@ def search_within(
 @contextmanager
 def reporting(result: Exploration, summary: Callable[[], str]) -> Iterator[None]:
     """Write the report when the `with` block ends, even after an error. After Ctrl-C, also print the summary."""
-    began_s, parent = time.monotonic(), Path.cwd() / EXPLORATIONS
+    began_s = time.monotonic()
+    parent = Path.cwd() / EXPLORATIONS
     has_failed = False
     # The report's directory is made only at the end, so the log begins elsewhere.
     log_directory = temporary()

@@ -25,7 +25,8 @@ from crosswind.harness.errors import PlanError
 from crosswind.harness.explore.running.attempt import Attempt, Plan, TrialRunner, attempt
 from crosswind.harness.scripted import Crashed
 
-MOST_JOBS, MOST_AUTOMATIC = 32, 8
+MOST_JOBS = 32
+MOST_AUTOMATIC = 8
 # How long a process may take to end its cluster. After that it is killed, and the cluster's supervisor cleans up.
 _END_S = 10.0
 _POLL_S = 0.05
@@ -105,7 +106,8 @@ class Jobs:
 
     def collect(self) -> list[tuple[Plan, Attempt | None]]:
         """Wait briefly, and return the finished attempts. An attempt is None if its process failed and has ended."""
-        ready, ended = wait([*self._busy], _POLL_S), list[tuple[Plan, Attempt | None]]()
+        ready = wait([*self._busy], _POLL_S)
+        ended = list[tuple[Plan, Attempt | None]]()
         for pipe in [it for it in self._busy if it in ready]:
             try:
                 answer: tuple[Attempt, dict[Pair, None]] | str = pipe.recv()
@@ -116,7 +118,8 @@ class Jobs:
                 ended.append((self._busy.pop(pipe), None))
                 continue
             made, strangers = answer
-            made.is_crowded, made.seconds = True, made.seconds / len(self._pids)
+            made.is_crowded = True
+            made.seconds = made.seconds / len(self._pids)
             self._runners[0].cluster.strangers |= strangers
             self._idle.append(pipe)
             ended.append((self._busy.pop(pipe), made))

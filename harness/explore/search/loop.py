@@ -23,7 +23,9 @@ class Search:
     def __init__(
         self, sources: Sequence[Source], seed: int, progress: Progress, jobs: Jobs | None = None
     ) -> None:
-        self._queue, self._progress, self._jobs = Queue(sources, seed), progress, jobs or Jobs([])
+        self._queue = Queue(sources, seed)
+        self._progress = progress
+        self._jobs = jobs or Jobs([])
         self._confirmed: set[object] = set()
         self._at_jobs: dict[Plan, Source] = {}
         # The trials that this process has yet to finish, and the latest attempt at each.

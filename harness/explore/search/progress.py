@@ -32,10 +32,15 @@ class Progress:
     def __init__(
         self, result: Exploration, limits: Limits | None = None, *, lists_trials: bool = True
     ) -> None:
-        self.total, self.case = 0, ""
-        self._result, self.limits, self._lists_trials = result, limits or Limits(False, None), lists_trials
+        self.total = 0
+        self.case = ""
+        self._result = result
+        self.limits = limits or Limits(False, None)
+        self._lists_trials = lists_trials
         self._line = StatusLine(sys.stdout, is_on=not lists_trials and sys.stdout.isatty())
-        self._doing, self._began_s, self._closed = "starting", time.monotonic(), threading.Event()
+        self._doing = "starting"
+        self._began_s = time.monotonic()
+        self._closed = threading.Event()
         self._terminal: TextIO | None = None
         if "test" in SESSION and not sys.stdout.isatty() and os.environ.get("TERM", "dumb") != "dumb":
             with contextlib.suppress(OSError):

@@ -67,7 +67,8 @@ class Queue:
     """Chooses the source of the next trial."""
 
     def __init__(self, sources: Sequence[Source], seed: int) -> None:
-        self._sources, self._seed = sources, seed
+        self._sources = sources
+        self._seed = seed
         self._places = {id(it): place for place, it in enumerate(sources)}
         self._taken = Counter[tuple[int, int]]()
         self._heap: list[tuple[int, int, float, int]] = []

@@ -15,7 +15,8 @@ from crosswind.reports.exploration.result import AT_FAILURE, BLIND_SPOTS, Explor
 
 AT_CTRL_C = "the search was interrupted"
 # The time for the last round, as a share of the time before it; and the least time for a refuted assumption.
-_SAMPLE_SHARE, _REFUTED_S = 0.2, 30.0
+_SAMPLE_SHARE = 0.2
+_REFUTED_S = 30.0
 # A last round that takes less than this is run in full. A sample would save little time, and may miss a bug.
 WHOLE_ROUND_S = 60.0
 
@@ -33,9 +34,11 @@ class SampleBudget:
     """
 
     def __init__(self, until_s: float = math.inf) -> None:
-        self.taken, self.refuted = Counter[str](), dict[str, str]()
+        self.taken = Counter[str]()
+        self.refuted = dict[str, str]()
         self.waiting = Counter[str]()
-        self._began_s, self._rest_s = time.monotonic(), 0.0
+        self._began_s = time.monotonic()
+        self._rest_s = 0.0
         self._until_s = until_s
         # How long the trials of each kind took. A trial lasts until the next one is asked for.
         self._durations_s: dict[str, list[float]] = defaultdict(list)
@@ -87,7 +90,8 @@ class Limits:
 
     def __init__(self, fail_fast: bool, time_limit_s: float | None, grace_s: float = 0.0) -> None:
         self.grace_s = grace_s
-        self._fail_fast, self._time_limit_s = fail_fast, time_limit_s
+        self._fail_fast = fail_fast
+        self._time_limit_s = time_limit_s
         self._until_s = time.monotonic() + (time_limit_s or math.inf)
         self.last_round = SampleBudget(self._until_s)
 

@@ -14,7 +14,8 @@ from crosswind.reports.secrets import HIDDEN, hide, is_secret_field, is_secret_t
 from crosswind.reports.words import shorten
 
 _PASSWORD_HASH = re.compile(r"\$\w[\w-]*\$\S+|\b(?:pbkdf2|argon2|scrypt|bcrypt|md5|sha\d+)\w*[$:]\S+")
-_MOST_VALUES, _MOST_CHARACTERS = 16, 60
+_MOST_VALUES = 16
+_MOST_CHARACTERS = 60
 _MOST_PAIRS = 10_000
 # {a kind of store: the columns that earlier releases did not read}
 _LATER_COLUMNS = {"smtp": ("links", "attached", "more_text"), "file": ("mode", "owner")}
@@ -120,7 +121,8 @@ def differences(got: View, wanted: View) -> list[Difference]:
     """Return the differences between `got` and `wanted`. Pair each unexpected row with the most similar missing row."""
     if got is wanted:
         return []
-    missing, found = wanted - got, []
+    missing = wanted - got
+    found = []
     partners: dict[tuple[str, str], deque[Fact]] = defaultdict(deque)
     for fact in sorted(missing, key=_order):
         partners[fact.table, fact.key].append(fact)
@@ -132,12 +134,14 @@ def differences(got: View, wanted: View) -> list[Difference]:
             key=lambda it: min((_distance(it, each) for each in partners[it.table, it.key]), default=())
         )
     for fact in facts:
-        count, near = surplus[fact], partners[fact.table, fact.key]
+        count = surplus[fact]
+        near = partners[fact.table, fact.key]
         while count and near:
             other = min(near, key=lambda it: _distance(fact, it)) if is_few else near[0]
             both = min(count, missing[other])
             found.append(Difference(fact.table, "different", fact, other, both, _paths(fact, other)))
-            count, missing[other] = count - both, missing[other] - both
+            count = count - both
+            missing[other] = missing[other] - both
             if not missing[other]:
                 near.remove(other)
         if count and fact in wanted:
@@ -155,12 +159,16 @@ def show(fact: Fact, first: Collection[str] = (), beside: Fact | None = None) ->
 
     first: the columns or JSON paths to show first. beside: long values are shown where they differ from this row's
     """
-    change, others = fact.change, dict(leaves(beside.change.new)) if beside else {}
+    change = fact.change
+    others = dict(leaves(beside.change.new)) if beside else {}
     old = dict(leaves(change.old))
     new = dict(leaves(change.new)) if old else written(change)[1]
-    is_update, row, texts = bool(old and new), old | new, []
+    is_update = bool(old and new)
+    row = old | new
+    texts = []
     for path in sorted(row, key=lambda it: without_tokens(it) not in first):
-        now, before = new.get(path) if new else old[path], old.get(path)
+        now = new.get(path) if new else old[path]
+        before = old.get(path)
         value, was, other = (_value(fact.table, path, it) for it in (now, before, others.get(path, before)))
         text = f"{shorten(without_tokens(path, HIDDEN))}={_excerpt(value, other)}"
         if is_update and before != now:

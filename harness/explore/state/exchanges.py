@@ -25,7 +25,9 @@ class Exchanges:
     def __init__(
         self, app: App, unread: Mapping[str, str], remarks: Remarks, unknown: Mapping[str, str] | None = None
     ) -> None:
-        self._app, self._unread, self._remarks = app, unread, remarks
+        self._app = app
+        self._unread = unread
+        self._remarks = remarks
         self._unknown = unknown or {}
         self._cursor = max((it.index + 1 for it in app.exchanges()), default=0)
         self._mails: Delta = {}

@@ -42,7 +42,8 @@ class HasView(Protocol):
 
 def places_of(app: App) -> Places | None:
     """Return where the files are, or None if the programs work on the user's own, which must never be reset."""
-    cluster, system = app._session.cluster, Description.of(app.system).source
+    cluster = app._session.cluster
+    system = Description.of(app.system).source
     if isinstance(cluster, StackCluster):
         return InContainers(app, cluster)
     return system.private_view(app) if isinstance(system, HasView) and system.private_view else None
@@ -52,14 +53,17 @@ class InView:
     """The files of a sandbox. here: the folder of the app.toml"""
 
     def __init__(self, sandbox: Sandbox, here: Path) -> None:
-        self._sandbox, self._here, self._is_open = sandbox, here, False
+        self._sandbox = sandbox
+        self._here = here
+        self._is_open = False
 
     def command(self) -> list[str]:
         return [sys.executable, "-m", _KEEPER]
 
     def openings(self) -> Iterator[list[object]]:
         if not self._is_open:
-            self._is_open, view = True, self._sandbox.view
+            self._is_open = True
+            view = self._sandbox.view
             yield ["open_view", "the view", str(view.tree), str(view.root), self._sandbox.users]
 
     def name(self, tree: str, path: str) -> str:
@@ -79,11 +83,14 @@ class InContainers:
     """The files of all services that are no stores. A volume is named after its first mount."""
 
     def __init__(self, app: App, cluster: StackCluster) -> None:
-        self._app, self._cluster = app, cluster
+        self._app = app
+        self._cluster = cluster
         self._starts: dict[str, int] = {}
         self._volumes: dict[str, str] = {}  # {volume: its tree}
         self._users: dict[str, set[str]] = defaultdict(set)  # {tree: the nodes that may write to it}
-        self._cursor, self._with_mail, self._with_work = 0, set[str](), set[str]()
+        self._cursor = 0
+        self._with_mail = set[str]()
+        self._with_work = set[str]()
 
     def command(self) -> list[str]:
         return self._cluster.side_command(_KEEPER)

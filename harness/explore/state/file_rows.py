@@ -15,7 +15,8 @@ from crosswind.clusters.files.tree import Version
 from crosswind.harness.explore.state.masks import TIME, leaves, without_tokens, written
 from crosswind.harness.explore.state.tracker import Change, Row, paired
 
-_MOST_LINES, _MOST_CHARACTERS = 200, 2**20
+_MOST_LINES = 200
+_MOST_CHARACTERS = 2**20
 # The mode that a new file has unless its row says otherwise.
 USUAL_MODE = 0o644
 # A folder whose name is a date, an id or a part of a hash.
@@ -35,7 +36,8 @@ def table_of(name: str, old_folder: str, *, is_old: bool) -> tuple[str, str]:
     if is_old:
         return name, ""
     folder = _NUMBERED.sub("", old_folder).rstrip("/")
-    prefix, suffix = f"{folder}/" if name.startswith(f"{folder}/") else "", PurePosixPath(name).suffix
+    prefix = f"{folder}/" if name.startswith(f"{folder}/") else ""
+    suffix = PurePosixPath(name).suffix
     return f"{prefix}*{suffix if re.fullmatch(r'[.][a-z]{2,5}[234]?', suffix) else ''}", name[len(prefix) :]
 
 
@@ -48,7 +50,8 @@ def of_file(table: str, name: str, old: Row | None, new: Row | None) -> Iterator
     texts = [it.get("text") if it else "" for it in (old, new)]
     if new and all(it is not None and it[-1:] in ("", "\n") and not _is_document(it) for it in texts):
         before, after = (Counter(str(it).splitlines()) for it in texts)
-        added, removed = after - before, before - after
+        added = after - before
+        removed = before - after
         if bool(added) != bool(removed) and (added + removed).total() <= _MOST_LINES:
             yield from (Change(table, name, None, {**named, "line": it}, "file") for it in added.elements())
             yield from (Change(table, name, {**named, "line": it}, None, "file") for it in removed.elements())
@@ -103,7 +106,8 @@ def parts_of(change: Change) -> set[Part]:
     old, new = ((it or {}).get("text", "") for it in (change.old, change.new))
     if any(leaves(old)) and any(leaves(new)):
         return {("value", _shape(it.removeprefix("text."))) for it in written(change)[1]}
-    before, after = {*old.splitlines()}, {*new.splitlines()}
+    before = {*old.splitlines()}
+    after = {*new.splitlines()}
     return {("line", _shape(it)) for it in before ^ after} if before & after else set()
 
 

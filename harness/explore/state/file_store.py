@@ -32,7 +32,10 @@ class Files:
     def __init__(
         self, places: Places, restart: Callable[[], None], ignore: Sequence[str], remarks: Remarks
     ) -> None:
-        self._places, self._remarks, self._restart, self._ignore = places, remarks, restart, ignore
+        self._places = places
+        self._remarks = remarks
+        self._restart = restart
+        self._ignore = ignore
         self._originals: dict[_File, Version | None] = {}
         self._muted: set[tuple[str, str]] = set()
         self._muted_tables: set[str] = set()
@@ -193,7 +196,8 @@ class Files:
     def _compare(self, file: _File, old: Version | None, new: Version | None) -> list[Change]:
         images = [it.digest if it and it.kind == "sqlite" else "" for it in (old, new)]
         if any(images):
-            name, tables = without_tokens(self._name(*file)), self._ask("tables", *images)
+            name = without_tokens(self._name(*file))
+            tables = self._ask("tables", *images)
             changes = [it for table, *rows in tables for it in self._tables.changes(f"{name}:{table}", *rows)]
             # A copy of the database may have another owner than the user's file, so only its mode counts.
             if new and new.mode != (old.mode if old else file_rows.USUAL_MODE):

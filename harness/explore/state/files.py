@@ -17,7 +17,8 @@ class Calls:
             raise StoreError(
                 f"{store.name}: this stub has no file that records its calls, so the calls cannot be judged"
             )
-        self._table, self._file = f"{store.name}:calls", store.file
+        self._table = f"{store.name}:calls"
+        self._file = store.file
         self.restore({})
 
     def delta(self) -> Delta:

@@ -152,7 +152,8 @@ class Masks:
         chosen, runs = zip(*map(self._times, states), strict=True)
         self._chosen |= set.intersection(*chosen)
         for place, (_, new) in {place: it for run in runs for place, it in run.items()}.items():
-            column, seen = place[::2], [place in run for run in runs]
+            column = place[::2]
+            seen = [place in run for run in runs]
             # Runs within one second may read the same time from the clock. A later control then corrects this.
             is_same = all(seen) and all(run[place][1][0] == new[0] for run in runs)
             is_now = -_DAY_S < (_seconds(new) or 0) - time.time() < 2
@@ -206,7 +207,8 @@ class Masks:
 
     def _is_renewed(self, old: Leaf, new: Leaf) -> bool:
         """Return whether timestamp `new` is not before `old`, and is either about now or on the same day as `old`."""
-        before, after = TIME.fullmatch(old or ""), TIME.fullmatch(new or "")
+        before = TIME.fullmatch(old or "")
+        after = TIME.fullmatch(new or "")
         if not (before and after) or (_seconds(after) or 0) < (_seconds(before) or 0):
             return False
         return not self._is_far(_seconds(after) or 0) and self._day(after) in ("<time>", self._day(before))
@@ -245,7 +247,8 @@ class Masks:
 
     def _times(self, state: State) -> tuple[set[str], _Moves]:
         """Return the times that count exactly if all runs have them, and the updates from one time to another."""
-        chosen, moves = set(), _Moves()
+        chosen = set()
+        moves = _Moves()
         for change in state:
             old, new = written(change)
             for path, leaf in new.items():
@@ -263,7 +266,8 @@ class Masks:
 
 def written(change: Change) -> tuple[dict[str, Leaf], dict[str, Leaf]]:
     """Return the old and the new values that a change has written, by their paths."""
-    before, after = change.old or {}, change.new or {}
+    before = change.old or {}
+    after = change.new or {}
     if not before:
         # The headers of a call hold credentials, traces and counts of retries, and not its work.
         is_call = change.store == "stub"

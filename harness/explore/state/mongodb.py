@@ -47,8 +47,11 @@ class Documents:
     """Tracks the collections of all databases. A table is "database.collection", and a row is a document as BSON."""
 
     def __init__(self, store: Store, prefix: str, remarks: Remarks) -> None:
-        self._store, self._prefix, self._remarks = store, prefix, remarks
-        self._driver, self._bson = library("pymongo"), library("bson")
+        self._store = store
+        self._prefix = prefix
+        self._remarks = remarks
+        self._driver = library("pymongo")
+        self._bson = library("bson")
         self._options = self._bson.CodecOptions(
             datetime_conversion=self._bson.DatetimeConversion.DATETIME_AUTO,
             unicode_decode_error_handler="replace",
@@ -85,7 +88,9 @@ class Documents:
         except BaseException:
             self.close()
             raise
-        self._start, self._deltas, self._written = dict(self._now), {}, set()
+        self._start = dict(self._now)
+        self._deltas = {}
+        self._written = set()
 
     def delta(self) -> Delta:
         with self._translated():
@@ -106,13 +111,16 @@ class Documents:
         stale = {name for name, _ in writes.items() ^ self._writes.items()} | self._uncounted
         self._written |= stale
         stale |= self._written if commits != self._commits else set()
-        before, self._present = self._present, self._catalog()
+        before = self._present
+        self._present = self._catalog()
         for name in before | self._present:
             if epoch != self._epoch or before.get(name) != self._present.get(name):
                 stale.add(name)
         for name in stale:
             self._load(name)
-        self._writes, self._epoch, self._commits = {**writes}, epoch, commits
+        self._writes = {**writes}
+        self._epoch = epoch
+        self._commits = commits
         return stale
 
     def _catalog(self) -> dict[str, Any]:
@@ -191,7 +199,8 @@ class Documents:
     def restore(self, wanted: Delta) -> None:
         with self._translated():
             self._end_transactions()
-            needed, deltas = by_table(minus(wanted, self.delta())), by_table(wanted)
+            needed = by_table(minus(wanted, self.delta()))
+            deltas = by_table(wanted)
             self._schema.update(self._read_schema(self._written))
             for name, (was, indexes) in self._definitions.items():
                 if (
@@ -211,7 +220,8 @@ class Documents:
 
     def _write(self, name: str, needed: dict[bytes, int], delta: dict[bytes, int]) -> None:
         """Remove and add the needed documents. If that would lose their order, write the collection anew."""
-        driver, raw = self._driver, library("bson").raw_bson.RawBSONDocument
+        driver = self._driver
+        raw = library("bson").raw_bson.RawBSONDocument
         lost, gained = ({self._id(row): row for row, n in needed.items() if n == sign} for sign in (-1, 1))
         if gained.keys() - lost.keys():
             self._unsorted.add(name)

@@ -56,12 +56,16 @@ _BINARY = ("binary", "blob", "bit", "geom", "point", "linestring", "polygon", "v
 # These have the same short text in each session, so that a trigger can name a row by them.
 _LOCATING = ("int", "char", "binary", "decimal", "date", "enum", "uuid")
 _NUMBERS = ("tinyint", "smallint", "mediumint", "int", "bigint", "decimal")
-_LOCKED, _LOST, _DENIED = (1205, 1213, 3572), (2006, 2013), (1044, 1142, 1227, 1419)
+_LOCKED = (1205, 1213, 3572)
+_LOST = (2006, 2013)
+_DENIED = (1044, 1142, 1227, 1419)
 _STALE = (1054, 1146, 1412)  # a column or a table has just changed
 _BATCH = 500
 _EVENTS = ("insert", "update", "delete")
-_BUCKET_ROWS, _BUCKETS_AT_ONCE = 200, 1000
-_STATEMENT_BYTES, _MOST_PACKET_BYTES = 1 << 20, 1 << 30
+_BUCKET_ROWS = 200
+_BUCKETS_AT_ONCE = 1000
+_STATEMENT_BYTES = 1 << 20
+_MOST_PACKET_BYTES = 1 << 30
 # A reset cannot lock out the writers of a table without transactions, and needs a moment between two of their writes.
 _ATTEMPTS = 20
 
@@ -130,7 +134,8 @@ class _Table:
             if any(it in self.columns[at].kind for it in _LOCATING)
         ]
         self.key = [self.columns[at] for at in self._locating]
-        self.row_sql, self.place_sql = _spelled(self.columns), _spelled(self.key)
+        self.row_sql = _spelled(self.columns)
+        self.place_sql = _spelled(self.key)
 
     def place(self, row: _Row) -> _Row:
         values = row.split(b",")
@@ -151,7 +156,8 @@ class _Table:
 
     def where(self, places: Collection[_Row]) -> str:
         """Return a condition for the rows at these places. Its first parts can use an index, and its last is exact."""
-        parts, ranges = [], 1
+        parts = []
+        ranges = 1
         for column, values in zip(
             self.key, zip(*(it.split(b",") for it in places), strict=True), strict=False
         ):
@@ -167,7 +173,9 @@ class Server:
             self._driver = library("pymysql")
         except ModuleNotFoundError:
             raise StoreError(NO_DRIVER) from None
-        self._store, self._prefix, self._remarks = store, prefix, remarks
+        self._store = store
+        self._prefix = prefix
+        self._remarks = remarks
         self._connection: Any = None
         self._snapshot = sqlite3.connect("", check_same_thread=False)  # a file that is already unlinked
         self._known: dict[str, _Table] = {}  # all tables that were ever seen
@@ -224,7 +232,8 @@ class Server:
         )
         self._sql("start transaction")
         for name, table in self._tables.items():
-            table.size, table.checksums = int(self._sql(f"select count(*) from {name}")[0][0]), Counter()
+            table.size = int(self._sql(f"select count(*) from {name}")[0][0])
+            table.checksums = Counter()
             self._snapshot.executemany("insert into copy values (?, ?, ?, ?)", entries(name, table))
         self._sql("commit")
         self._snapshot.executescript("create index places on copy (number, bucket, place)")
@@ -293,7 +302,8 @@ class Server:
         ):
             self._children[_name(*of_parent)].add(_name(schema, table))
             if (parent := self._tables.get(_name(*of_parent))) and column not in parent.referenced:
-                parent.referenced, parent.log = [*parent.referenced, column], ""
+                parent.referenced = [*parent.referenced, column]
+                parent.log = ""
 
     def _survey_triggers(self) -> None:
         self._triggers = self._texts(
@@ -388,7 +398,8 @@ class Server:
 
     def _load(self, name: str, where: str, old: Iterable[_Row], places: Iterable[_Row]) -> None:
         """Read a part of a table. old: that part of the snapshot. places: that part of the delta, which is replaced"""
-        table, rows = self._tables[name], Counter(self._rows(name, f"where {where}"))
+        table = self._tables[name]
+        rows = Counter(self._rows(name, f"where {where}"))
         rows.subtract(old)
         for place in places:
             for row, count in table.delta.pop(place, {}).items():
@@ -418,7 +429,8 @@ class Server:
 
     def _select(self, queries: dict[str, str]) -> list[Any]:
         """Run a SELECT of numbers for each table in one statement, and return their rows after their table's name."""
-        names, parts = [*queries], [f"(select {at}, {it})" for at, it in enumerate(queries.values())]
+        names = [*queries]
+        parts = [f"(select {at}, {it})" for at, it in enumerate(queries.values())]
         rows = self._sql(" union all ".join(parts)) if parts else []
         return [(names[int(at)], *map(int, numbers)) for at, *numbers in rows]
 
@@ -461,7 +473,8 @@ class Server:
             not it.startswith("crosswind_") for _, it, _ in self._triggers
         )
         with self._without_triggers(self._needed(wanted, self.delta()) if has_triggers else ()):
-            needed, deltas = self._lock(wanted), by_table(wanted)
+            needed = self._lock(wanted)
+            deltas = by_table(wanted)
             whole = {name for name, rows in needed.items() if self._write(name, rows, deltas[name])}
             if needed:
                 self._refresh(whole, is_reset=True)
@@ -477,7 +490,8 @@ class Server:
         The logs are free once all transactions that have written have ended, so none can commit after the reset.
         At first we poll for the locks: to wait could close a deadlock, and the server may abort the application's side.
         """
-        suspects, until_s = self._begin(), time.monotonic() + PATIENCE_S / 4
+        suspects = self._begin()
+        until_s = time.monotonic() + PATIENCE_S / 4
 
         def is_locked(parts: Iterable[str]) -> bool:
             nowait = "/*!80001 nowait */ /*M!100300 nowait */" if time.monotonic() < until_s else ""
@@ -625,7 +639,8 @@ class Server:
         """End the connection. Its transaction is rolled back, so the next read compares all tables."""
         if self._connection and self._connection.open:
             self._connection.close()
-        self._connection, self._counters = None, set()
+        self._connection = None
+        self._counters = set()
         for table in self._known.values():
             table.entries = 0, 0
 
@@ -636,7 +651,9 @@ class Server:
 
 def _tracking(table: _Table, name: str) -> str:
     """Return the SQL that creates a table's log and its triggers. An entry has a place, and whether it may cascade."""
-    old, new, log = _spelled(table.key, "old."), _spelled(table.key, "new."), f"crosswind.log{table.number}"
+    old = _spelled(table.key, "old.")
+    new = _spelled(table.key, "new.")
+    log = f"crosswind.log{table.number}"
     same = (f"cast(old.{it} as binary) <=> cast(new.{it} as binary)" for it in map(_name, table.referenced))
     entries = f"({new}, 0)", f"({old}, not ({' and '.join(same) or 'true'})), ({new}, 0)", f"({old}, 1)"
     return f"create table {log} (place longblob, cascades bool) engine InnoDB;" + ";".join(
@@ -658,7 +675,8 @@ def _checksum(row: _Row) -> int:
 
 def _applied(rows: Iterable[_Row], delta: dict[_Row, int]) -> list[_Row]:
     """Return the rows that a delta leaves, in their order, and then those that it adds."""
-    left, kept = Counter(delta), []
+    left = Counter(delta)
+    kept = []
     for row in rows:
         if left[row] < 0:
             left[row] += 1
@@ -668,11 +686,13 @@ def _applied(rows: Iterable[_Row], delta: dict[_Row, int]) -> list[_Row]:
 
 
 def _batches(rows: Iterable[_Row]) -> Iterator[list[_Row]]:
-    batch, size = list[_Row](), 0
+    batch = list[_Row]()
+    size = 0
     for row in rows:
         if batch and (len(batch) == _BATCH or size + len(row) > _STATEMENT_BYTES):
             yield batch
-            batch, size = [], 0
+            batch = []
+            size = 0
         batch.append(row)
         size += len(row)
     if batch:

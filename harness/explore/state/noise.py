@@ -85,7 +85,8 @@ class Noise:
 
 def without(view: View, patterns: Iterable[Pattern], used: set[Pattern] | None = None) -> View:
     """Return a view without what the patterns hide, and add those that have hidden something to `used`."""
-    by_table, kept = defaultdict(list), View()
+    by_table = defaultdict(list)
+    kept = View()
     for it in patterns:
         by_table[it.table].append(it)
     if not by_table:

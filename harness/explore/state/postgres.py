@@ -143,7 +143,9 @@ _MOST_LOG_BYTES = 200_000
 _MOST_WAITS = 3
 _T = TypeVar("_T")
 _LOCKED = ("55P03", "40P01")
-_DEADLOCK, _MISSING = "40P01", ("42P01", "42703", "3F000")  # a table, a column or a schema
+# a table, a column or a schema
+_DEADLOCK = "40P01"
+_MISSING = ("42P01", "42703", "3F000")
 _SCHEMA = re.compile(r'(?:"[^"]*")+|[^.]+')
 _FIELD = re.compile(r'[(,](?:"((?>[^"\\]|""|\\.)*+)"|([^,)]*))', re.DOTALL)
 
@@ -240,7 +242,11 @@ class Template:
 
 class Database:
     def __init__(self, store: Store, name: str, known: list[str], remarks: Remarks) -> None:
-        self._store, self.name, self._known, self._remarks, self.prefix = store, name, known, remarks, ""
+        self._store = store
+        self.name = name
+        self._known = known
+        self._remarks = remarks
+        self.prefix = ""
         self._connection: Connection | None = None
         self._settings = dict(_SESSION)
         self.tables: dict[str, _Table] = {}  # all that were ever seen, as they were then
@@ -290,7 +296,8 @@ class Database:
     def _current(self) -> Delta:
         """Return the delta. It is read only if a transaction has ended since the last time."""
         if (commits := self._sql("select txid_current_snapshot()")) != self._commits:
-            self._delta, self._commits = self._read(), commits
+            self._delta = self._read()
+            self._commits = commits
         return self._delta
 
     def _read(self) -> Delta:
@@ -336,7 +343,8 @@ class Database:
             self._schema.update(self._definitions(), filled_tables)
 
     def _catalog(self) -> dict[str, _Table]:
-        tables, store = {}, self._store.name
+        tables = {}
+        store = self._store.name
         # Hypertables refuse our triggers, and TimescaleDB moves their rows when it compresses them.
         hypertables = postgres_schema.hypertables(self._sql)
         for name, kind, kept, root, columns, key, triggers in self._sql(_TABLES):
@@ -424,13 +432,17 @@ class Database:
         unsorted = {name for name in sorted(unsorted) if not self._sort(name, tables[name])}
         is_bloated = int(self._sql(f"select pg_relation_size('{_LOG}')")[0][0]) > _MOST_LOG_BYTES
         self._sql(f"{'truncate' if is_bloated else 'delete from'} {_LOG}; commit")
-        self._offset, self._unsorted, self._ddl, self._commits = wanted, unsorted, 0, None
+        self._offset = wanted
+        self._unsorted = unsorted
+        self._ddl = 0
+        self._commits = None
         self._required |= self._present.keys()
         return None
 
     def _patching(self, name: str, rows: dict[str, int]) -> str:
         """Return SQL that removes and adds these rows."""
-        table, statements = self.tables[name], ""
+        table = self.tables[name]
+        statements = ""
         if lost := {row: -count for row, count in rows.items() if count < 0}:
             by_key = "".join(f" and t.{it} = (v.r).{it}" for it in map(_name, table.key))
             statements += f"""delete from only {name} where ctid = any(array(select place from (
@@ -461,7 +473,8 @@ class Database:
         size = self._sizes[name] + sum(delta.values())
         if name not in self._ordered and (size > SMALL_TABLE or self._waits[name] >= _MOST_WAITS):
             return False
-        record, named = self.tables[name].record, f"from {_SNAPSHOT} s where name = {_text(name)}"
+        record = self.tables[name].record
+        named = f"from {_SNAPSHOT} s where name = {_text(name)}"
         position = f"(select min(position) {named} and hashtextextended(s.spelled, 0) = hashtextextended(v.spelled, 0))"
         # A row that is newer than the snapshot gets its position once, so that all resets agree on it.
         if size > 1 and self._sql(f"""
@@ -532,7 +545,8 @@ class Database:
 
 def _rows(rows: dict[str, int]) -> str:
     """Return SQL for a table `v` of these rows and their copies."""
-    spelled, copies = ",".join(map(_text, rows)), ",".join(map(str, rows.values()))
+    spelled = ",".join(map(_text, rows))
+    copies = ",".join(map(str, rows.values()))
     return f"unnest(array[{spelled}]::text[], array[{copies}]::int[]) v(spelled, copies)"
 
 

@@ -61,15 +61,18 @@ class Connection:
         self._rows()
 
     def _rows(self) -> list[list[Any]]:
-        rows, error = [], None
+        rows = []
+        error = None
         while (message := self._receive())[0] != b"Z":
             kind, body = message
             if kind == b"E":
                 error = Refused(body)
             elif kind == b"D":
-                row, at = list[Any](), 2
+                row = list[Any]()
+                at = 2
                 while at < len(body):
-                    size, at = int.from_bytes(body[at : at + 4], signed=True), at + 4
+                    size = int.from_bytes(body[at : at + 4], signed=True)
+                    at = at + 4
                     row.append(None if size < 0 else body[at : at + size].decode(errors="surrogateescape"))
                     at += max(size, 0)
                 rows.append(row)

@@ -32,7 +32,8 @@ from crosswind.system.libraries import library
 from crosswind.system.servers import rabbitmq_census as census
 from crosswind.system.servers.rabbitmq_census import Queue
 
-_CLASSIC, _QUORUM = "rabbit_classic_queue", "rabbit_quorum_queue"
+_CLASSIC = "rabbit_classic_queue"
+_QUORUM = "rabbit_quorum_queue"
 _EXCHANGE = "crosswind"
 _NOT_FOUND = 404
 
@@ -54,8 +55,14 @@ class Queues:
     def __init__(
         self, app: App, name: str, amqp: Address, listing: tuple[str, int], remarks: Remarks
     ) -> None:
-        self._app, self._name, self._amqp, self._listing, self._remarks = app, name, amqp, listing, remarks
-        self._pika, self._ages, self._cursor = library("pika"), count(), 0
+        self._app = app
+        self._name = name
+        self._amqp = amqp
+        self._listing = listing
+        self._remarks = remarks
+        self._pika = library("pika")
+        self._ages = count()
+        self._cursor = 0
         self._read: dict[str, list[_Message]] = {}
         self._left = Counter[str]()  # the messages that consumers have kept through a reset
         self._start = self._contents()

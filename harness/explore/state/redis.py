@@ -130,7 +130,8 @@ class Keys:
         self._connections: tuple[Any, Any] | None = None  # one for commands, and one that hears of changes
         self._now: dict[_Place, _Key] = {}
         self._delta: Delta = {}
-        self._databases, self._swaps = {0}, b""
+        self._databases = {0}
+        self._swaps = b""
         self._streams: set[_Place] = set()  # the server does not tell when a group of consumers changes
         self._unreported: set[_Place] = set()  # other keys that have changed without notice
         self._has_field_expiry = False
@@ -138,7 +139,9 @@ class Keys:
         self._touched: set[_Place] = set()  # since the last reset
         self._first: dict[_Key, _Key] = {}  # with the time to live that a value had when it was first seen
         self.delta()
-        self._delta, self._touched, self._start = {}, set(), dict(self._now)
+        self._delta = {}
+        self._touched = set()
+        self._start = dict(self._now)
         self._schema = Schema(store.name, self._retrying(self._read_schema), remarks)
 
     def delta(self) -> Delta:
@@ -187,7 +190,8 @@ class Keys:
         names = self._changed_names()
         keyspace, statistics = self._ask(("INFO", "keyspace"), ("INFO", "commandstats"))
         self._databases |= {int(it) for it in re.findall(rb"db(\d+):", keyspace)}
-        swaps, self._swaps = self._swaps, b"".join(re.findall(rb"cmdstat_swapdb:calls=\d+", statistics))
+        swaps = self._swaps
+        self._swaps = b"".join(re.findall(rb"cmdstat_swapdb:calls=\d+", statistics))
         names = names if swaps == self._swaps else None
         for database in self._databases:
             if names is None:
@@ -224,7 +228,8 @@ class Keys:
             return None
         if not self._reports_changes:
             return None
-        listener, batches = self._connections[1], []
+        listener = self._connections[1]
+        batches = []
         for _ in range(2):  # the server sends names at the end of a turn of its loop, so after the first pong
             listener.send_command("PING")
             while (message := listener.read_response())[0] == b"message":
@@ -259,7 +264,8 @@ class Keys:
         for batch in _batches(names):
             found = self._read(database, batch)
             for place in ((database, key) for key in batch):
-                old, new = self._now.pop(place, None), found.get(place[1])
+                old = self._now.pop(place, None)
+                new = found.get(place[1])
                 if not (old and new and old.dump == new.dump and new.life_s == math.inf):
                     self._touched.add(place)
                 self._deadlines.pop(place, None)
@@ -279,7 +285,8 @@ class Keys:
 
     def _restore(self, wanted: Delta) -> None:
         self._refresh()
-        now, needed = time.monotonic(), minus(wanted, self._delta)
+        now = time.monotonic()
+        needed = minus(wanted, self._delta)
         places = {place for place, deadline in self._deadlines.items() if deadline < now}
         places |= (self._touched & self._now.keys()) | {key.place for _, key in needed}
         keys = {
@@ -313,7 +320,8 @@ class Keys:
                 )
 
     def _table(self, place: _Place) -> str:
-        database, name = place[0], _plain("", place[1])
+        database = place[0]
+        name = _plain("", place[1])
         shape = re.sub(r"[^\W_]*\d[^\W_]*", "#", without_tokens(re.sub(r"[\w.+-]+@[\w.-]+", "*", name)))
         return f"{self._store.name}{f'/{database}' if database else ''}:{shape}"
 

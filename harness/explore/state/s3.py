@@ -53,7 +53,9 @@ class Objects:
     """Tracks each bucket as a table, and the latest version of each object as a row."""
 
     def __init__(self, store: Store, remarks: Remarks) -> None:
-        boto3, self._botocore, self._name = library("boto3"), library("botocore"), store.name
+        boto3 = library("boto3")
+        self._botocore = library("botocore")
+        self._name = store.name
         with self._translated():
             self._client = boto3.Session(store.user, store.password, region_name="us-east-1").client(
                 "s3",
@@ -122,7 +124,8 @@ class Objects:
 
     def _download(self, bucket: str, key: str) -> _Object:
         reply = self._client.get_object(Bucket=bucket, Key=key)
-        content, headers = reply["Body"].read(), {it: reply[it] for it in _HEADERS if reply.get(it)}
+        content = reply["Body"].read()
+        headers = {it: reply[it] for it in _HEADERS if reply.get(it)}
         if reply.get("TagCount"):
             headers["Tagging"] = self._tags(bucket, key)
         if (digest := hashlib.sha256(content).hexdigest()) not in self._contents:

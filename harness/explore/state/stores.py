@@ -144,7 +144,8 @@ def _unknown_images(app: App, skip: Collection[str]) -> dict[str, str]:
 
 def _of_compose(app: App, skip: Collection[str]) -> tuple[list[Store], dict[str, str]]:
     """Return the stores of a Compose file, and {role: why it is not read} for the others."""
-    stores, unread = [], {}
+    stores = []
+    unread = {}
     for name, service in stack.services.items() if (stack := _stack(app)) else ():
         if service.gap and name not in skip:
             unread[holders.role_of(name)] = service.gap
@@ -218,10 +219,13 @@ class Stores:
     ) -> None:
         self._open_files = files
         self.files: Files | None = None
-        self._stores, self._folders, self._remarks = stores, [*folders], Remarks()
+        self._stores = stores
+        self._folders = [*folders]
+        self._remarks = Remarks()
         self._trackers: list[tuple[str, Tracker]] = []
         self._ids: dict[str, set[str]] = defaultdict(set)
-        self.gaps, self.notes = self._remarks.gaps, self._remarks.notes
+        self.gaps = self._remarks.gaps
+        self.notes = self._remarks.notes
         self.start = self._origin = Snapshot(())
         self._last_read: tuple[object, State] = None, ()
 
@@ -263,7 +267,8 @@ class Stores:
 
     def read(self, since: Snapshot | None = None) -> State:
         """Return the changes committed after the snapshot `since`, or by default after the last reset."""
-        deltas, since = self._deltas(), since or self._origin
+        deltas = self._deltas()
+        since = since or self._origin
         if self._last_read[0] != (deltas, since.deltas):
             self._last_read = (deltas, since.deltas), self._state(deltas, since)
         return self._last_read[1]

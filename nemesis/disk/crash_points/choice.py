@@ -9,7 +9,10 @@ from random import Random
 
 from crosswind.nemesis.disk.crash_points.tally import LOAD, RECOVERY, SHUTDOWN, START, Row, Tally
 
-KILL, POWER, STALL, ERROR = "kill", "power", "stall", "error"
+KILL = "kill"
+POWER = "power"
+STALL = "stall"
+ERROR = "error"
 # How often a point gets each harm before it gets any of them again.
 HARMS = {KILL: 3, POWER: 3, STALL: 1, ERROR: 1}
 # The phases take turns in this order. Most crashes come under load, since only then are answers in flight.
@@ -19,7 +22,8 @@ PATIENCE_S = 3.0
 # Crashes in quick succession keep a system from its rare work. So every few crashes there is a lull, in which only
 # rare points count. Lulls last 1, 2, 1, 4, 1, 2, 1, 8, … times LULL_S: each length gets the same share of the time.
 CRASHES_BETWEEN_LULLS = 5
-LULL_S, LONGEST_LULL_S = 5.0, 40.0
+LULL_S = 5.0
+LONGEST_LULL_S = 40.0
 # The chance to look for further points of a start or a shutdown, once the known ones have been tried.
 FURTHER = 0.7
 
@@ -46,7 +50,8 @@ class Chooser:
     """
 
     def __init__(self, earlier: Iterable[Row] = ()) -> None:
-        self.run, self._all = Tally(), Tally(earlier)
+        self.run = Tally()
+        self._all = Tally(earlier)
         self.nodes: defaultdict[tuple[str, str], set[str]] = defaultdict(set)
         self.restarted: Callable[[], list[str]] = list
         self._counts: Counter[tuple[str, str]] = Counter()
@@ -82,7 +87,8 @@ class Chooser:
         """
         self._unfinished.discard(phase)
         if phase == LOAD and not wish.point:
-            self._lulls, self._since_lull = self._lulls + 1, 0
+            self._lulls = self._lulls + 1
+            self._since_lull = 0
         else:
             self._expected[phase] = self._lately[phase] - {wish.point}
 

@@ -45,7 +45,10 @@ class Crash:
     def __init__(
         self, cluster: CanCrashAtPoints, step: Step, chooser: Chooser, harms: Sequence[str], serves: Serves
     ) -> None:
-        self._cluster, self._step, self._chooser, self._serves = cluster, step, chooser, serves
+        self._cluster = cluster
+        self._step = step
+        self._chooser = chooser
+        self._serves = serves
         self._force = in_force(cluster)
         self._phase, self._point, self._harm = (step.options[name] for name in ("phase", "point", "harm"))
         self._harms = [self._harm] if self._harm else harms
@@ -101,7 +104,8 @@ class Crash:
         )
 
     async def heal(self) -> Evidence:
-        cluster, harm = self._cluster, self._harm if self._at else ""
+        cluster = self._cluster
+        harm = self._harm if self._at else ""
         await cluster.leave_points(self._among)
         if self._stopping:
             await self._stopping
@@ -168,7 +172,8 @@ class Crash:
 
     async def _restart_to_point(self) -> None:
         """Shut nodes down or restart them, until they reach the crash point."""
-        cluster, wish = self._cluster, self._wish()
+        cluster = self._cluster
+        wish = self._wish()
         came = self._chooser.nodes
         likely = came.get((self._phase, wish.point)) or set().union(*came.values())
         one = self._draws("node").choice([node for node in self._among if node in likely] or self._among)
@@ -205,7 +210,8 @@ class Crash:
 
         Return {} if the awaitable `waiting` finishes first.
         """
-        task, held = asyncio.ensure_future(waiting), dict[str, str]()
+        task = asyncio.ensure_future(waiting)
+        held = dict[str, str]()
         try:
             while not held and not task.done():
                 held, _ = await asyncio.gather(self._cluster.at_points(nodes, LOOK_S), asyncio.sleep(LOOK_S))
@@ -230,7 +236,8 @@ class Crash:
         await self._gather({one: self._point})
 
     async def _gather(self, held: dict[str, str]) -> None:
-        cluster, now = self._cluster, asyncio.get_running_loop().time
+        cluster = self._cluster
+        now = asyncio.get_running_loop().time
         until_s = now() + GATHER_S
         running = [node for node in self._hit if node not in self._unstarted]
         await cluster.arm_points([node for node in self._hit if node not in held], only=self._point)
@@ -243,7 +250,8 @@ class Crash:
         self._at = [node for node in running if node not in late]
 
     async def _strike(self, facts: Facts) -> Evidence:
-        cluster, options = self._cluster, self._step.options
+        cluster = self._cluster
+        options = self._step.options
         harm = self._harm = self._chooser.harm(self._phase, self._point, self._harms, self._draws("harm"))
         if harm == STALL and self._phase == LOAD:
             self._hit = self._at
@@ -299,6 +307,7 @@ async def look(
 
     The calls of any other node are counted under load, or under recovery if another fault has restarted that node.
     """
-    restarted, chooser.restarted = chooser.restarted(), in_force(cluster).watch("down")
+    restarted = chooser.restarted()
+    chooser.restarted = in_force(cluster).watch("down")
     for node, counts in (await cluster.points_seen()).items():
         chooser.saw(phase if node in nodes else RECOVERY if node in restarted else LOAD, node, counts)

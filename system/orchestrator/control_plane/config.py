@@ -133,7 +133,8 @@ def _range_ms(text: str) -> tuple[int, int]:
         first = _whole(2, 600_000)(low)
         last = _whole(2, 600_000)(high) if dash else 2 * first
     except ValueError:
-        first, last = 1, 0
+        first = 1
+        last = 0
     if last <= first:
         raise ValueError('expected a range of milliseconds such as "300-600", or one number N for N-2N')
     return first, last

@@ -113,7 +113,8 @@ class Driver:
         self._lingering.append(hand_over)
 
     def _end_linger(self) -> None:
-        together, self._lingering = self._lingering, []
+        together = self._lingering
+        self._lingering = []
 
         def hand_over(now_ns: int) -> None:
             for one in together:

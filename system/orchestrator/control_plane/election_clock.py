@@ -24,7 +24,8 @@ class ElectionClock:
         if node.state is State.LEADER:
             if self._stood_ns is not None:
                 self._on_won((now_ns - self._stood_ns) / 1e9, self._silence_s(node, now_ns))
-            self._stood_ns, self._led_ns = None, now_ns
+            self._stood_ns = None
+            self._led_ns = now_ns
         elif node.leader_id is not None:
             self._stood_ns = None
         elif node.ballot is not None and self._stood_ns is None:

@@ -48,7 +48,9 @@ from crosswind.system.orchestrator.tls import Tls, listen, make_server
 
 log = logging.getLogger(__name__)
 
-EXIT_CONFIG, EXIT_WAL, EXIT_BROKEN = 2, 3, 4
+EXIT_CONFIG = 2
+EXIT_WAL = 3
+EXIT_BROKEN = 4
 LAG_TICK_S = 0.1
 MS = 1_000_000
 # One value of up to 1 MiB may exceed this. With JSON's escapes the message still fits into gRPC's limit.
@@ -91,7 +93,9 @@ class NodeProcess:
     """A complete control-plane node: one replica and all the components that it needs."""
 
     def __init__(self, config: Config, wal: Wal, events: EventFile) -> None:
-        self._config, self._wal, self._events = config, wal, events
+        self._config = config
+        self._wal = wal
+        self._events = events
         self._metrics = Metrics()
         self._background = Background(_die)
         elections = ElectionClock(self._metrics.observe_election)

@@ -131,7 +131,9 @@ class Replica:
         self._prepared: tuple[bytes, StateMachine] | None = None
         # When the last tick was applied, or proposed by this node.
         self._ticked_ns = now_ns
-        self._disk, self._transport, self._events = disk, transport, events
+        self._disk = disk
+        self._transport = transport
+        self._events = events
         self._on_transition = on_transition
         self._held_messages: list[Outgoing] = []
         self._held_events: list[Event] = []
@@ -142,7 +144,8 @@ class Replica:
         self._confirmed_reads: deque[tuple[int, int]] = deque()
         self._answers: list[tuple[Callable[[Any], None], Outcome | ReadOutcome]] = []
         self._tenure: int | None = None
-        self._shown_term, self._shown_role = recovered.state.term, State.FOLLOWER
+        self._shown_term = recovered.state.term
+        self._shown_role = State.FOLLOWER
         self._note_boot(recovered)
         self.node = self.core(config, recovered, draw_election_timeout_ns, now_ns)
 
@@ -251,7 +254,8 @@ class Replica:
         if self._held_messages:
             self._send()
         if self._answers:
-            answers, self._answers = self._answers, []
+            answers = self._answers
+            self._answers = []
             for done, outcome in answers:
                 done(outcome)
 
@@ -260,7 +264,8 @@ class Replica:
         self._disk.write(records, mark)
 
     def _note_boot(self, recovered: Recovered) -> None:
-        log, state = recovered.log, recovered.state
+        log = recovered.log
+        state = recovered.state
         self._events.write(
             "boot",
             term=state.term,
@@ -284,7 +289,8 @@ class Replica:
     def _note_events(self) -> None:
         """Write the buffered events to the event log. Keep an event buffered until its WAL records are durable."""
         durable = self.node.durable_mark
-        held, self._held_events = self._held_events, []
+        held = self._held_events
+        self._held_events = []
         for event in held:
             if event.after > durable:
                 self._held_events.append(event)
@@ -300,7 +306,8 @@ class Replica:
     def _show_role(self, before: State, after: State, term: int) -> None:
         self._shown_role = after
         if self._on_transition is not None:
-            old, new = before.value.capitalize(), after.value.capitalize()
+            old = before.value.capitalize()
+            new = after.value.capitalize()
             self._on_transition(f"{self.node.config.node_id} transitioned from {old} to {new} (term {term})")
 
     def _apply_committed(self, now_ns: int) -> None:
@@ -322,16 +329,19 @@ class Replica:
             self.reporter.note_applied()
 
     def _restore(self, snapshot: Snapshot) -> None:
-        prepared, self._prepared = self._prepared, None
+        prepared = self._prepared
+        self._prepared = None
         if prepared is not None and prepared[0] is snapshot.data:
             self.machine = prepared[1]
         else:
             self.machine = self.machine.restored(snapshot.data)
-        self.applied_index, self.applied_term = snapshot.index, snapshot.term
+        self.applied_index = snapshot.index
+        self.applied_term = snapshot.term
 
     def _save_snapshot(self) -> None:
         """Save a snapshot received from the leader, or create a snapshot if the log has grown enough since the last."""
-        received, self._received = self._received, None
+        received = self._received
+        self._received = None
         if received is not None and self.node.needs(received):
             self.save(received.index, received.term, lambda: self._prepare(received.data))
             return
@@ -357,7 +367,8 @@ class Replica:
 
     def _apply(self, entry: LogEntry) -> None:
         applied = self.machine.apply(entry)
-        self.applied_index, self.applied_term = entry.index, entry.term
+        self.applied_index = entry.index
+        self.applied_term = entry.term
         self._new_bytes += len(entry.command)
         self._events.write(
             "apply",
@@ -398,7 +409,8 @@ class Replica:
 
     def _send(self) -> None:
         durable = self.node.durable_mark
-        held, self._held_messages = self._held_messages, []
+        held = self._held_messages
+        self._held_messages = []
         for outgoing in held:
             if outgoing.after <= durable:
                 self._transport.send(outgoing.to, outgoing.message)

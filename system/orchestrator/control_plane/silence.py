@@ -27,7 +27,8 @@ from crosswind.system.orchestrator.control_plane.replica import Replica
 
 # A report is due when a silence has changed by this share of a heartbeat interval. The share is smaller while
 # the leader waits for a worker, so that even leaders that fail quickly add to its silence.
-STEP, SMALL_STEP = 0.5, 0.05
+STEP = 0.5
+SMALL_STEP = 0.05
 
 
 class ReplicatedRegistry(Registry):
@@ -48,7 +49,8 @@ class ReplicatedRegistry(Registry):
         self._silent_s: dict[str, float] = {}
         self._counted_s = self._next_report_s = now_s()
         # The last report that this node applied, when it did, and the last one that it proposed.
-        self._applied, self._applied_s = replica.machine.silent_ms, now_s()
+        self._applied = replica.machine.silent_ms
+        self._applied_s = now_s()
         self._proposed_s: dict[str, float] = {}
         replica.reporter = self
 
@@ -71,7 +73,8 @@ class ReplicatedRegistry(Registry):
         return json.dumps({"op": "worker_silence", "silent_ms": silent_ms}, separators=(",", ":")).encode()
 
     def _is_due(self, worker: str) -> bool:
-        silent_s, proposed_s = self._silent_s[worker], self._proposed_s.get(worker)
+        silent_s = self._silent_s[worker]
+        proposed_s = self._proposed_s.get(worker)
         if proposed_s is None or silent_s < proposed_s or proposed_s < silent_s == self.offline_after_s:
             return True
         is_missed = worker not in self._heard_s or silent_s > self._interval_s
@@ -90,16 +93,20 @@ class ReplicatedRegistry(Registry):
         tenure = self._replica.node.current_term if self._replica.is_current else None
         takes_over = tenure is None or tenure != self._tenure
         if takes_over:
-            self._tenure, self._counted_s, self._proposed_s = tenure, self._applied_s, {}
+            self._tenure = tenure
+            self._counted_s = self._applied_s
+            self._proposed_s = {}
             self._silent_s = {name: silent_ms / 1000 for name, silent_ms in self._applied.items()}
         passed_s = now_s - self._counted_s
         listened = not takes_over and passed_s <= self._stalled_s
         most_s = self.offline_after_s - (0 if listened else self._interval_s)
         counted = {}
         for name in self._replica.machine.workers:
-            before_s, heard_s = self._silent_s.get(name, 0.0), self._heard_s.get(name)
+            before_s = self._silent_s.get(name, 0.0)
+            heard_s = self._heard_s.get(name)
             if heard_s is not None and (takes_over or heard_s >= self._counted_s):
                 counted[name] = min(now_s - heard_s, most_s)
             else:
                 counted[name] = max(before_s, min(before_s + passed_s, most_s))
-        self._silent_s, self._counted_s = counted, now_s
+        self._silent_s = counted
+        self._counted_s = now_s

@@ -100,9 +100,11 @@ class StateMachine:
         applied entries, so all nodes encode the same state as the same bytes.
         """
         lists = [(key, tuple(values)) for key, values in self.lists.items()]
-        registers, workers = tuple(self.registers.items()), tuple(self.workers.items())
+        registers = tuple(self.registers.items())
+        workers = tuple(self.workers.items())
         sessions = self._session_rows()
-        ticks, silences = self.ticks, self.silent_ms.items()
+        ticks = self.ticks
+        silences = self.silent_ms.items()
 
         def rows() -> Iterator[tuple[Any, ...]]:
             yield "ticks", ticks
@@ -124,7 +126,11 @@ class StateMachine:
 
     def restore(self, data: bytes) -> None:
         """Replace the current state with the state decoded from the snapshot `data`."""
-        self.lists, self.registers, self.workers, self.sessions, self.silent_ms = {}, {}, {}, {}, {}
+        self.lists = {}
+        self.registers = {}
+        self.workers = {}
+        self.sessions = {}
+        self.silent_ms = {}
         for line in _lines(data):
             match json.loads(line):
                 case ["ticks", ticks]:
@@ -203,11 +209,14 @@ class StateMachine:
         if sequence == session.sequence and session.result is not None:
             return Applied(index, "duplicate", session.result)
         result = self._execute(index, command)
-        session.sequence, session.result = sequence, result
+        session.sequence = sequence
+        session.result = result
         return Applied(index, "applied", result)
 
     def _execute(self, index: int, command: dict[str, Any]) -> dict[str, Any]:
-        op, key, value = command.get("op"), _text(command, "key"), _text(command, "value")
+        op = command.get("op")
+        key = _text(command, "key")
+        value = _text(command, "value")
         if op == "append":
             self.lists.setdefault(key, []).append(value)
             return {"index": index}

@@ -44,7 +44,8 @@ class Wal:
     """
 
     def __init__(self, directory: Path, *, cluster: str, node: str) -> None:
-        self._cluster, self._node = cluster, node
+        self._cluster = cluster
+        self._node = node
         directory.mkdir(parents=True, exist_ok=True)
         with contextlib.ExitStack() as opened:
             self._directory = directory
@@ -67,7 +68,8 @@ class Wal:
         self.recovered: Recovered = found.recovered
         # A description of the torn end that was removed; "" if there was none.
         self.torn: str = found.torn
-        self._frames, self.length_bytes = found.frames, found.good_bytes
+        self._frames = found.frames
+        self.length_bytes = found.good_bytes
         self._store_synced(self.length_bytes)
         self._queue: list[tuple[Sequence[Record], int]] = []
         self._changed = threading.Condition()
@@ -93,7 +95,9 @@ class Wal:
         on_sync:    gets the duration of each sync, in seconds
         on_snapshot: gets each snapshot once it is durable
         """
-        self._on_sync, self._on_snapshot, self._on_failure = on_sync, on_snapshot, on_failure
+        self._on_sync = on_sync
+        self._on_snapshot = on_snapshot
+        self._on_failure = on_failure
         self._thread = threading.Thread(
             target=self._run, args=(on_durable, on_failure), name="wal", daemon=True
         )
@@ -131,7 +135,8 @@ class Wal:
         Only the writer thread calls this method, and only if the queue is not empty.
         """
         with self._changed:
-            batch, self._queue = self._queue, []
+            batch = self._queue
+            self._queue = []
         records = [record for records, _ in batch for record in records]
         rewrites = [place for place, record in enumerate(records) if isinstance(record, Rewrite)]
         if rewrites:

@@ -29,12 +29,14 @@ def _apply_every_time(self: StateMachine, index: int, command: dict[str, Any]) -
 def _boot_without_answers(self: Replica, recovered: Recovered) -> None:
     """Forget the stored answer of every client session when the node restarts."""
     _note_boot(self, recovered)
-    machine, last_index = self.machine, recovered.log.last_index
+    machine = self.machine
+    last_index = recovered.log.last_index
     apply = machine.apply
 
     def forget() -> None:
         for session in machine.sessions.values():
-            session.sequence, session.result = -1, None
+            session.sequence = -1
+            session.result = None
 
     def apply_and_forget(entry: LogEntry) -> Applied:
         applied = apply(entry)

@@ -55,7 +55,8 @@ def _from_the_cache(self: Log, first: int, max_entries: int, max_bytes: int) -> 
 def _believe_the_latest(self: RaftNode, progress: Progress, message: AppendEntriesReply) -> None:
     """Set the follower's match index from the acknowledgement that arrived last, even if that one is outdated."""
     if message.match_index < progress.match_index:
-        progress.match_index, progress.next_index = message.match_index, message.match_index + 1
+        progress.next_index = message.match_index + 1
+        progress.match_index = message.match_index
     _on_acknowledged(self, progress, message)
 
 

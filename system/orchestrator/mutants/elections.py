@@ -20,7 +20,8 @@ _on_message = before(NODE, "on_message")
 def _remember_in_memory(self: RaftNode, term: int, voted_for: str | None) -> None:
     """Set the term and the vote in memory, without writing them to disk."""
     new_term = term != self.current_term
-    self.current_term, self.voted_for = term, voted_for
+    self.current_term = term
+    self.voted_for = voted_for
     if new_term:
         self.note("term", term=term)
     if voted_for is not None:

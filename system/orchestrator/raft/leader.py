@@ -82,7 +82,8 @@ class Leading(Following):
 
     def replicate(self) -> None:
         """Send each follower its next entries, as far as max_inflight allows."""
-        config, last_index = self.config, self.log.last_index
+        config = self.config
+        last_index = self.log.last_index
         for peer, progress in self.progress.items():
             while (
                 progress.next_index <= last_index

@@ -57,7 +57,8 @@ class Ledger:
                 f"term {term} after term {self.current_term}; expected {self.current_term} to {MAX_TERM}"
             )
         new_term = term != self.current_term
-        self.current_term, self.voted_for = term, voted_for
+        self.current_term = term
+        self.voted_for = voted_for
         self._record(HardState(term, voted_for))
         self.state_mark = self.mark
         if new_term:
@@ -93,7 +94,8 @@ class Ledger:
         self._rewrite()
 
     def _rewrite(self) -> None:
-        log, state = self.log, HardState(self.current_term, self.voted_for)
+        log = self.log
+        state = HardState(self.current_term, self.voted_for)
         entries = log.slice(log.base_index + 1, log.last_index - log.base_index)
         self._record(Rewrite(log.base_index, log.base_term, state, entries))
 

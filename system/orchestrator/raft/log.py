@@ -96,7 +96,8 @@ class Log:
 
     def before_tail(self, last: int, max_entries: int, max_bytes: int) -> int:
         """Return the index just before the longest range of entries that ends at `last` and fits both limits."""
-        index, size_bytes = last, 0
+        index = last
+        size_bytes = 0
         while index > self.base_index and last - index < max_entries:
             size_bytes += len(self[index].command)
             if size_bytes > max_bytes:
@@ -132,7 +133,8 @@ class Log:
         """Remove the entry at `index` and all earlier ones."""
         term = self[index].term
         del self._entries[: index - self.base_index]
-        self.base_index, self.base_term = index, term
+        self.base_index = index
+        self.base_term = term
 
     def truncate_from(self, index: int) -> None:
         """Remove the entry at `index` and all later ones."""

@@ -95,7 +95,8 @@ class RaftNode(Election):
         if self.state is State.LEADER:
             self.start_read_round(now_ns)
             self.replicate()
-        outputs, self.outputs = self.outputs, Outputs()
+        outputs = self.outputs
+        self.outputs = Outputs()
         outputs.mark = self.mark
         return outputs
 

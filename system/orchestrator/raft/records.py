@@ -83,7 +83,8 @@ class Recovered:
         snapshot's last entry, and the whole log is obsolete (Raft, section 7).
         Raises ValueError if entries are missing between the end of the snapshot and the start of the log.
         """
-        snapshot, log = self.snapshot, self.log
+        snapshot = self.snapshot
+        log = self.log
         covered = snapshot.index if snapshot is not None else 0
         if log.base_index > covered:
             raise ValueError(f"the log begins after entry {log.base_index}, the snapshot ends at {covered}")

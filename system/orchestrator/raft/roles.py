@@ -115,7 +115,8 @@ class Roles(Ledger):
     def change_state(self, state: State) -> None:
         if state is self.state:
             return
-        before, self.state = self.state, state
+        before = self.state
+        self.state = state
         # This event waits for the term to be durable, but not for the new leader's first entry.
         fields = {"role": state.value, "from": before.value, "term": self.current_term}
         self.outputs.events.append(Event("role", fields, self.state_mark))

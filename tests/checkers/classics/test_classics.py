@@ -156,7 +156,9 @@ def test_latencies_are_told_by_function_outcome_and_fault() -> None:
         Did(5, "write", 1, 1000, 1000),
     )
     found = History(ops=ops(*run, faults=fault(1, "partition", ["n1"], 99, 299)))
-    whole, failed, hung = latencies(found)[0], latencies(found)[1], latencies(found)[3]
+    whole = latencies(found)[0]
+    failed = latencies(found)[1]
+    hung = latencies(found)[3]
     assert whole == Latency("read", "ok", None, 3, 3.0, 3.0, 9.0, 9.0, 9.0)
     assert failed == Latency("read", "fail", None, 1, 1.0, 2.0, 2.0, 2.0, 2.0)
     assert hung == Latency("write", "info", None, 1, 1.0, None, None, None, None)

@@ -36,7 +36,9 @@ def transaction(*sends: tuple[int, int, str]) -> tuple[Any, ...]:
     return 9, "txn", [["send", key, value] for key, _, value in sends], answer
 
 
-A, B, C = send("a", 0), send("b", 1), send("c", 4)
+A = send("a", 0)
+B = send("b", 1)
+C = send("c", 4)
 
 
 def test_a_log_that_is_polled_in_order_is_valid() -> None:
@@ -71,7 +73,8 @@ def test_anomalies(calls: list[Any], kind: str) -> None:
 
 def test_a_poll_that_crashed_may_have_returned_what_is_missing() -> None:
     """Unless a process polled what is before and after it."""
-    first, last = poll(1, (0, "a")), poll(2, (4, "c"))
+    first = poll(1, (0, "a"))
+    last = poll(2, (4, "c"))
     lost_sight = (3, "poll", [["poll"]], "info")
     assert kinds(log(happened(A, B, C, first, last))) == ["lost"]
     verdict = log(happened(A, B, C, first, last, lost_sight))

@@ -147,7 +147,8 @@ def test_total_queue_is_the_arithmetic_of_multisets(
     asked = Counter(value for value, kind in puts if kind != "fail")
     sure = Counter(value for value, kind in puts if kind == "ok")
     out = Counter(takes)
-    lost, surplus = (sure - out).total(), (out - asked).total()
+    lost = (sure - out).total()
+    surplus = (out - asked).total()
     assert verdict.evidence["lost"] == lost
     if surplus or lost > crashes:
         assert verdict.valid is NO

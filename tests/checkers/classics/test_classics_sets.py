@@ -223,7 +223,9 @@ def test_set_full_is_its_definition(run: History) -> None:
     """Element by element, over all reads, as Jepsen defines it."""
     calls = list(run.calls())
     reads = [(c.invoke, c.completion) for c in calls if c.invoke.f == "read" and c.completion]
-    lost, stale, known_ever = set(), set(), False
+    lost = set()
+    stale = set()
+    known_ever = False
     for element in (0, 1):
         (one,) = [c for c in calls if c.invoke.f == "add" and c.invoke.value == element]
         ends = [one.completion.index] if one.completion else []

@@ -70,7 +70,9 @@ class Service:
             if client.position
             else self.rng.choice(moves)
         )
-        client.asked, client.answer, client.before = [], [], dict(client.position)
+        client.asked = []
+        client.answer = []
+        client.before = dict(client.position)
         if client.f in moves:
             client.asked = self.rng.choice([["a"], ["b"], ["a", "b"]])
         for _ in range(self.rng.randint(1, 3) if client.f == "txn" else 0):

@@ -74,7 +74,8 @@ def test_sends_of_open_transactions_may_interleave():
 
 
 def test_the_verdict_is_no_exactly_if_no_order_of_commits_explains_the_polls():
-    rng, found = random.Random("log"), Counter()
+    rng = random.Random("log")
+    found = Counter()
     for _ in range(300):
         all_of_them = range(rng.randint(2, 5))
         moments = rng.sample(range(100), 2 * len(all_of_them))

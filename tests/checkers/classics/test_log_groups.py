@@ -114,7 +114,9 @@ def test_only_members_that_compete_may_leave_gaps():
 
 
 def test_the_sends_of_a_crashed_transaction_tell_whether_its_poll_counts():
-    crashed, with_it, without = poll(0, kind="info", sends=[2]), [0, 1, 2], [0, 1, 3]
+    crashed = poll(0, kind="info", sends=[2])
+    with_it = [0, 1, 2]
+    without = [0, 1, 3]
     assert kinds(crashed, poll(1), log=with_it, delivery="exactly-once") == ""
     assert kinds(crashed, poll(0, 1), log=with_it, delivery="exactly-once") == "redelivered"
     assert kinds(crashed, poll(0, 1), log=without, delivery="exactly-once") == ""

@@ -16,8 +16,12 @@ from crosswind.workloads.workload import Unfinished
 
 class Log:
     def __init__(self, seed, bug):
-        self.rng, self.bug = Random(seed), bug
-        self.events, self.newest, self.oldest, self.trouble = [], 0, 0, 0.03
+        self.rng = Random(seed)
+        self.bug = bug
+        self.events = []
+        self.newest = 0
+        self.oldest = 0
+        self.trouble = 0.03
 
     def fails(self, bug):
         return bug == self.bug and self.rng.random() < 0.3
@@ -79,7 +83,9 @@ def history(*calls):
 
 
 async def judged(seed, bug=None, concurrency=6, length=300):
-    log, workload, calls = Log(seed, bug), Watches(), []
+    log = Log(seed, bug)
+    workload = Watches()
+    calls = []
     workload.catch_up_s = 0
     clients = [Client(log) for _ in range(concurrency)]
 

@@ -34,7 +34,10 @@ ODDITIES = {
 def op_maps(rng, model):
     """Return a short history that is mostly valid and mostly usual."""
     keys = rng.choice([[None], [0, 1], ["x", "y"]])
-    states, pending, processes, found = {}, {}, [0, 1, 2], []
+    states = {}
+    pending = {}
+    processes = [0, 1, 2]
+    found = []
     jitter = rng.choice([0, 0, 1, 2])
     for at in range(rng.randrange(1, 50)):
         client = rng.randrange(3)
@@ -52,13 +55,13 @@ def op_maps(rng, model):
                 )
             processes[client] += 3 * (kind == "info")
         else:
-            f, key = (
-                rng.choice(["read", "append"] if model == "append" else ["read", "write", "cas"]),
-                rng.choice(keys),
-            )
-            kind, value = "invoke", {"read": None, "cas": [states.get(key), at]}.get(f, 10**12 + at)
+            f = rng.choice(["read", "append"] if model == "append" else ["read", "write", "cas"])
+            key = rng.choice(keys)
+            kind = "invoke"
+            value = {"read": None, "cas": [states.get(key), at]}.get(f, 10**12 + at)
             pending[client] = f, key, value
-        value, time = value if key is None else [key, value], at + rng.randint(0, jitter)
+        value = value if key is None else [key, value]
+        time = at + rng.randint(0, jitter)
         found.append(
             {"process": process, "type": kind, "f": f, "value": value, "time": time, "index": 2 * at}
         )
@@ -107,7 +110,8 @@ def outcome(function, *arguments, **options):
 )
 def test_a_compact_history_is_read_and_judged_like_any_other(line, save, tmp_path, monkeypatch):
     monkeypatch.setattr(reading, "PIECE_BYTES", 700)
-    path, of_tables = tmp_path / "history", set()
+    path = tmp_path / "history"
+    of_tables = set()
 
     def judged(model, order, compact):
         history = read_history(path, order=order, compact=compact)
@@ -157,7 +161,8 @@ def test_the_memory_limit_holds_while_a_file_is_read(line, around, gap, tmp_path
         line({"process": 0, "type": kind, "f": "write", "value": [7, *[[1]] * 200]})
         for kind in ("invoke", "ok")
     )
-    large, small = tmp_path / "large", tmp_path / "small"
+    large = tmp_path / "large"
+    small = tmp_path / "small"
     large.write_text(around % gap.join(call.replace("7", str(at)) for at in range(10_000)))
     small.write_text(around % call)
     command = [sys.executable, "-c", PEAK, large, small, "--model=register", "--memory=100MB"]
@@ -174,7 +179,8 @@ def test_the_memory_limit_holds_while_a_file_is_read(line, around, gap, tmp_path
 @pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")
 @pytest.mark.parametrize(("operations", "fits"), [(10, True), (150_000, False)])
 def test_the_memory_limit_holds_while_the_report_is_written(operations, fits, tmp_path):
-    file, page = tmp_path / "history.edn", tmp_path / "report.html"
+    file = tmp_path / "history.edn"
+    page = tmp_path / "report.html"
     steps = [(kind, key) for key in range(operations) for kind in ("invoke", "ok")]
     file.write_text(
         "".join(

@@ -353,7 +353,8 @@ def test_a_log_without_operations_is_refused(tmp_path: Path) -> None:
 
 def test_formats_are_found_by_content_or_forced(tmp_path: Path) -> None:
     recorded = sorted((op for op in some_ops()), key=lambda op: op.time_ns)
-    lines, columns = tmp_path / "anything", tmp_path / "run" / "columns"
+    lines = tmp_path / "anything"
+    columns = tmp_path / "run" / "columns"
     write_ops(lines, recorded)
     write_columns(columns, recorded)
     (tmp_path / "run" / "run.json").write_text('{"facts":{"nodes":["n1"]}}')

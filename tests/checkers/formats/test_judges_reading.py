@@ -143,7 +143,8 @@ def nested(levels: int, around: str = "[%s]") -> str:
 @pytest.mark.parametrize("around", ["[%s]", '{"a": %s}', '{"a": [%s]}', '[1, {"a": %s}]', '[{"a": 1}, [%s]]'])
 def test_values_may_be_as_deep_as_that_and_no_deeper(around: str) -> None:
     levels = 1 + (len(around) > len('{"a": %s}'))
-    deepest, deeper = nested(MAX_DEPTH // levels, around), nested(MAX_DEPTH // levels + 1, around)
+    deepest = nested(MAX_DEPTH // levels, around)
+    deeper = nested(MAX_DEPTH // levels + 1, around)
     assert parse(deepest) == json.loads(deepest)
     with pytest.raises(ValueError, match="nested more than 100 deep"):
         parse(deeper)

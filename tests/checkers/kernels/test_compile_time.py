@@ -39,7 +39,8 @@ def both_ways(monkeypatch: pytest.MonkeyPatch, judge: Callable[[], object]) -> N
 @pytest.mark.parametrize("name", ["cas-register", "stack"])
 @pytest.mark.slow
 def test_kernels_for_objects_find_the_same_compiled(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    model, rng = LINEAR_MODELS[name], random.Random(name)
+    model = LINEAR_MODELS[name]
+    rng = random.Random(name)
     for number in range(60):
         operations = simulated(rng, model, 5, 40, unique=number % 3 > 0)
         operations = corrupted(rng, operations) if number % 2 else operations
@@ -84,7 +85,8 @@ def compiled_anew(numbers: int) -> int:
 
 
 def test_a_budget_outlasts_whatever_is_compiled_meanwhile() -> None:
-    limits, before_s = Limits.of(0.025), COMPILING.spent_s()
+    limits = Limits.of(0.025)
+    before_s = COMPILING.spent_s()
     compiled: Any = compiler.compiled(compiled_anew, {"cache": False})
     assert compiled(3) == 5
     spent_s = COMPILING.spent_s() - before_s
@@ -98,7 +100,8 @@ def test_loading_what_was_compiled_before_costs_no_budget() -> None:
     first: Any = compiler.compiled(compiled_anew, {"cache": True})
     second: Any = compiler.compiled(compiled_anew, {"cache": True})
     assert first(3) == 5
-    before_s, began_s = COMPILING.spent_s(), time.process_time()
+    before_s = COMPILING.spent_s()
+    began_s = time.process_time()
     assert second(3) == 5
     took_s = time.process_time() - began_s
     assert second.stats.cache_hits
@@ -111,7 +114,8 @@ def compute_until(moment_s: float) -> None:
 
 
 def test_what_is_compiled_at_the_same_time_counts_once_and_while_it_lasts() -> None:
-    before_s, began_s = COMPILING.spent_s(), time.process_time()
+    before_s = COMPILING.spent_s()
+    began_s = time.process_time()
     COMPILING.began()
     limits = Limits.of(0.01)
     compute_until(limits.ends_s)
@@ -119,13 +123,16 @@ def test_what_is_compiled_at_the_same_time_counts_once_and_while_it_lasts() -> N
     assert limits.left_s() > 0
     COMPILING.ended()
     COMPILING.ended()
-    spent_s, lasted_s = COMPILING.spent_s() - before_s, time.process_time() - began_s
+    spent_s = COMPILING.spent_s() - before_s
+    lasted_s = time.process_time() - began_s
     assert 0.01 <= spent_s <= lasted_s
     assert COMPILING.spent_s() - before_s == spent_s
 
 
 def test_a_search_is_not_stopped_while_it_is_compiled() -> None:
-    control, limits, compiled = [0], Limits.of(0.01), threading.Event()
+    control = [0]
+    limits = Limits.of(0.01)
+    compiled = threading.Event()
 
     def search() -> int:
         COMPILING.began()

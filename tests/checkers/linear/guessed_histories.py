@@ -10,7 +10,8 @@ from crosswind.checkers.linear.operations import NEVER, UNKNOWN, Model, Operatio
 from tests.checkers.linear.atomic_objects import READS
 
 # Of each function, what it may have been called with and what it may have returned.
-_VALUES, _TEXTS = st.sampled_from((1, 2, 3)), st.sampled_from(("a", "b"))
+_VALUES = st.sampled_from((1, 2, 3))
+_TEXTS = st.sampled_from(("a", "b"))
 _SETS = st.frozensets(_VALUES, max_size=2)
 _NOTHING = st.none()
 
@@ -75,12 +76,16 @@ def guessed(draw: st.DrawFn, model: Model) -> list[Operation]:
     names = st.sampled_from(sorted(model.functions & guesses.keys()))
     operations: list[Operation] = []
     for number in range(draw(st.integers(1, 6))):
-        f, start, length = draw(names), draw(st.integers(0, 8)), draw(st.integers(0, 6))
+        f = draw(names)
+        start = draw(st.integers(0, 8))
+        length = draw(st.integers(0, 6))
         argument, result = draw(guesses[f])
         # Every rank is used once: those of one instant follow the calls' order, invocations first.
-        invoked, returned = 16 * start + number, 16 * (start + length) + 8 + number
+        invoked = 16 * start + number
+        returned = 16 * (start + length) + 8 + number
         if f not in READS and f != "miss" and draw(st.integers(0, 3)) == 3:
-            result, returned = UNKNOWN, NEVER
+            result = UNKNOWN
+            returned = NEVER
         process = draw(st.integers(0, 2))
         while any(
             op.process == process and op.invoked < returned and invoked < op.returned for op in operations

@@ -221,10 +221,12 @@ def _strange(result: Any) -> Any:
 
 def _moved(rng: random.Random, operations: list[Operation]) -> list[Operation] | None:
     """One call was at another time, and brief."""
-    at, then = rng.randrange(len(operations)), rng.randrange(len(operations))
+    at = rng.randrange(len(operations))
+    then = rng.randrange(len(operations))
     if at == then or operations[at].crashed:
         return None
-    start, process = operations[then].invoked, operations[at].process
+    start = operations[then].invoked
+    process = operations[at].process
     own = [op for op in operations if op.process == process and op is not operations[at]]
     if any(op.invoked <= start < op.returned for op in own):
         return None

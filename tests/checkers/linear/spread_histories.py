@@ -51,7 +51,8 @@ def spread(
             effect = call(state, f, argument, at)
             assert effect is not None
             _, result, state = effect
-        start, end = at - rng.random() * width, at + rng.random() * width
+        start = at - rng.random() * width
+        end = at + rng.random() * width
         if not crashed:
             witness = len(state) if model.name == "append" else None
             calls.append(_Timed(f, argument, result, start, end, at, witness))
@@ -66,12 +67,14 @@ def _damage(rng: random.Random, calls: list[_Timed]) -> None:
     returned = [one for one in calls if one.end is not None]
     if not returned:
         return
-    one, other = rng.choice(returned), rng.choice(returned)
+    one = rng.choice(returned)
+    other = rng.choice(returned)
     assert one.end is not None
     how = rng.randrange(3)
     if how == 0:
         shift = rng.uniform(-3, 3)
-        one.start, one.end = one.start + shift, one.end + shift
+        one.start = one.start + shift
+        one.end = one.end + shift
     elif how == 1:
         one.end = one.start + (one.end - one.start) * rng.random()
     elif one.f == other.f and one.argument == other.argument:

@@ -54,7 +54,8 @@ def chains(rng: Random) -> list[Operation]:
 
 @pytest.mark.slow
 def test_zones_agree_with_brute_force_on_chains() -> None:
-    rng, seen = Random("zones"), {True: 0, False: 0}
+    rng = Random("zones")
+    seen = {True: 0, False: 0}
     for _ in range(6000):
         operations = chains(rng)
         decision = zones(operations)
@@ -85,7 +86,9 @@ def test_zones_and_search_agree_on_many_operations() -> None:
 
 def test_the_compiled_search_agrees_with_the_plain_one() -> None:
     """On histories long enough for slots, marks and crashed operations to be used again and again."""
-    model, rng, seen = CAS_REGISTER, Random("plain"), {Validity.YES: 0, Validity.NO: 0}
+    model = CAS_REGISTER
+    rng = Random("plain")
+    seen = {Validity.YES: 0, Validity.NO: 0}
     for _ in range(400):
         operations = simulated(
             rng, model, rng.randint(2, 6), rng.randint(8, 30), crash=rng.choice([0, 0.05]), unique=False

@@ -29,7 +29,8 @@ from tests.checkers.linear.random_histories import planted, simulated, small
 
 NAMES = tuple(LINEAR_MODELS)
 REPEATS = 400
-W, R = "write", "read"
+W = "write"
+R = "read"
 
 
 def history(*rows: tuple[Any, ...]) -> list[Operation]:
@@ -74,7 +75,8 @@ def some_moment(rng: random.Random, operations: Sequence[Operation]) -> int:
 @pytest.mark.parametrize("name", NAMES)
 @pytest.mark.slow
 def test_what_may_leave_a_valid_history_leaves_it_valid(name: str) -> None:
-    model, smaller = LINEAR_MODELS[name], 0
+    model = LINEAR_MODELS[name]
+    smaller = 0
     for rng, operations in smalls(name, "removals", 2 * REPEATS):
         if not brute_force(model, operations):
             continue
@@ -99,7 +101,8 @@ def test_what_may_leave_a_valid_history_leaves_it_valid(name: str) -> None:
 def test_a_core_is_invalid_and_so_is_the_history_it_is_of(name: str) -> None:
     """Of a valid one nothing is a core, whatever was hinted at."""
     model = LINEAR_MODELS[name]
-    decide, invalid = by_brute_force(model), 0
+    decide = by_brute_force(model)
+    invalid = 0
     for rng, operations in smalls(name, "cores"):
         valid = brute_force(model, operations)
         hint = rng.sample(range(len(operations)), rng.randint(0, len(operations)))
@@ -356,7 +359,8 @@ def test_one_violation_among_thousands_of_operations_is_brought_down_to_a_few(
 ) -> None:
     # Seconds of a machine that may be busy.
     monkeypatch.setattr("crosswind.checkers.linear.core._SHRINK_S", 80.0)
-    model, rng = LINEAR_MODELS[name], random.Random(f"{seed}/{name}")
+    model = LINEAR_MODELS[name]
+    rng = random.Random(f"{seed}/{name}")
     operations: list[Operation] = []
     while not any(op.f in ("pop", "dequeue", "read", "acquire") for op in operations):
         operations = simulated(rng, model, 3, 2000, crash=0.005)

@@ -22,10 +22,13 @@ from tests.checkers.linear.spread_histories import ops
 def overlapping(seed: int, count: int, width: float, crash: float) -> list[Operation]:
     """Calls with few values, one an instant, that begin up to `width` before it and end up to as much after.
     Of those that crash, every second one happens."""
-    rng, state = Random(seed), 0
-    calls, moments = [], []
+    rng = Random(seed)
+    state = 0
+    calls = []
+    moments = []
     for at in range(count):
-        f, new = rng.choice(("read", "read", "write", "cas")), rng.randint(1, 5)
+        f = rng.choice(("read", "read", "write", "cas"))
+        new = rng.randint(1, 5)
         crashed = f != "read" and rng.random() < crash
         argument = {"read": None, "write": new, "cas": (state, new)}[f]
         calls.append((f, argument, state if f == "read" else argument))

@@ -130,7 +130,9 @@ def test_the_judges_agree_on_large_histories(model: Model, unique: bool, damaged
     rng = random.Random(f"{model.name} {unique} {damaged}")
     decided = 0
     for number in range(12):
-        clients, length, crash = 2 + number % 6, 30 + 40 * number, (0.0, 0.01, 0.05)[number % 3]
+        clients = 2 + number % 6
+        length = 30 + 40 * number
+        crash = (0.0, 0.01, 0.05)[number % 3]
         witnessed = number % 2 == 0
         operations = simulated(rng, model, clients, length, crash=crash, unique=unique, witnessed=witnessed)
         if damaged:

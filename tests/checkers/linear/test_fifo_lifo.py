@@ -18,7 +18,8 @@ from crosswind.checkers.verdict import Validity
 from tests.checkers.linear.random_histories import simulated, small
 from tests.checkers.linear.spread_histories import Choose, agree, kind, ops, seen_all, spread
 
-QUEUE, STACK = LINEAR_MODELS["queue"], LINEAR_MODELS["stack"]
+QUEUE = LINEAR_MODELS["queue"]
+STACK = LINEAR_MODELS["stack"]
 BOTH = pytest.mark.parametrize(
     ("model", "algorithm", "put", "take"),
     [(QUEUE, fifo, "enqueue", "dequeue"), (STACK, lifo, "push", "pop")],
@@ -90,8 +91,10 @@ def test_a_queue_keeps_its_order() -> None:
 
 
 def test_what_was_put_in_first_is_gone_by_the_time_that_a_later_value_is() -> None:
-    first, second = ("enqueue", 1, None, 0, 1), ("enqueue", 2, None, 2, 5)
-    taken, crashed = ("dequeue", None, 2, 6, 8), ("dequeue", None, None, 9, None)
+    first = ("enqueue", 1, None, 0, 1)
+    second = ("enqueue", 2, None, 2, 5)
+    taken = ("dequeue", None, 2, 6, 8)
+    crashed = ("dequeue", None, None, 9, None)
     assert kind(fifo, ops(first, second, taken, crashed)) == "left-too-long"
     assert kind(fifo, ops(first, second, taken, ("dequeue", None, None, 7, None))) == "yes"
     # Of two later values the one that is taken first counts.
@@ -140,7 +143,8 @@ def _swapped(operations: list[Operation]) -> list[Operation]:
     takes = [
         at for at, op in enumerate(operations) if not op.crashed and op.f in ("dequeue", "pop") and op.result
     ]
-    first, last = takes[len(takes) // 3], takes[-1]
+    first = takes[len(takes) // 3]
+    last = takes[-1]
     swapped = list(operations)
     swapped[first] = replace(operations[first], result=operations[last].result)
     swapped[last] = replace(operations[last], result=operations[first].result)

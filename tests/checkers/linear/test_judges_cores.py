@@ -14,7 +14,8 @@ from crosswind.checkers.verdict import Validity
 from tests.checkers.linear.test_core import by_brute_force, by_search, history
 
 REGISTER, COUNTER, APPEND = (LINEAR_MODELS[name] for name in ("register", "counter", "append"))
-NO, UNKNOWN_YET = Decision(Validity.NO, "a test"), Decision(Validity.UNKNOWN, "a test")
+NO = Decision(Validity.NO, "a test")
+UNKNOWN_YET = Decision(Validity.UNKNOWN, "a test")
 
 
 def register_core(operations: Sequence[Operation], hint: Sequence[int] = ()) -> Core:

@@ -37,7 +37,10 @@ PATTERNS: dict[str, tuple[Callable[[Scene], Iterator[Told]], ...]] = {
     "fenced-mutex": (fenced_mutex,),
 }
 VALID = 400
-W, R, ADD, GET = "write", "read", "add", "get"
+W = "write"
+R = "read"
+ADD = "add"
+GET = "get"
 
 
 @pytest.mark.parametrize(
@@ -90,9 +93,12 @@ def test_of_many_operations_the_first_are_named() -> None:
 @pytest.mark.slow
 def test_nothing_is_told_of_what_a_correct_object_did(name: str) -> None:
     """By any pattern, whatever part of the history is pointed at, with few values and many that crashed."""
-    model, rng = LINEAR_MODELS[name], random.Random(f"told of {name}")
+    model = LINEAR_MODELS[name]
+    rng = random.Random(f"told of {name}")
     for number in range(VALID):
-        clients, length, crash = 1 + number % 4, 4 + number % 9, (0.0, 0.1, 0.3)[number % 3]
+        clients = 1 + number % 4
+        length = 4 + number % 9
+        crash = (0.0, 0.1, 0.3)[number % 3]
         operations = simulated(rng, model, clients, length, crash=crash, unique=number % 2 == 0)
         positions = sorted(rng.sample(range(len(operations)), (len(operations) + 1) // 2))
         for part in (range(len(operations)), positions):
@@ -148,7 +154,8 @@ QUIET: list[tuple[str, Rows]] = [
 
 @pytest.mark.parametrize(("name", "rows"), QUIET)
 def test_what_has_an_order_is_not_told_of(name: str, rows: Rows) -> None:
-    model, operations = LINEAR_MODELS[name], history(*rows)
+    model = LINEAR_MODELS[name]
+    operations = history(*rows)
     assert brute_force(model, operations)
     scene = Scene.of(model, operations, range(len(operations)))
     assert [one for pattern in PATTERNS[name] for one in pattern(scene)] == []
@@ -257,7 +264,8 @@ TOLD: list[tuple[str, str, str, Rows]] = [
 
 @pytest.mark.parametrize(("name", "kind", "words", "rows"), TOLD)
 def test_what_has_no_order_is_told_of(name: str, kind: str, words: str, rows: Rows) -> None:
-    model, operations = LINEAR_MODELS[name], history(*rows)
+    model = LINEAR_MODELS[name]
+    operations = history(*rows)
     assert not brute_force(model, operations)
     told = explain(model, operations, range(len(operations)))
     assert told.kind == kind and words in told.message, told
@@ -285,7 +293,8 @@ def test_of_the_core_alone_is_told_but_by_what_is_true_of_the_whole() -> None:
 def test_of_a_core_too_large_to_look_through_what_was_hinted_at_is_told() -> None:
     writes = [(W, at, at, 2 * at, 2 * at + 1, 0) for at in range(1, 602)]
     operations = history((R, None, 700, 0, 1, 1), *writes, (R, None, 800, 2000, 2001, 1))
-    model, everything = LINEAR_MODELS["register"], range(len(operations))
+    model = LINEAR_MODELS["register"]
+    everything = range(len(operations))
     assert explain(model, operations, everything, [0]).message.startswith("Read #0 (process 1) returned 700")
     assert explain(model, operations, everything).message.startswith("Read #602 (process 1) returned 800")
     assert explain(model, operations, [0, 1, 602], [1]).message.startswith("Read #0 (process 1) returned 700")
@@ -345,7 +354,8 @@ def test_a_scene_is_in_order_of_invocation_and_ends_where_the_core_does() -> Non
     ],
 )  # fmt: skip
 def test_an_impasse_is_told_with_its_states(name: str, rows: Rows, words: str) -> None:
-    model, operations = LINEAR_MODELS[name], history(*rows)
+    model = LINEAR_MODELS[name]
+    operations = history(*rows)
     scene = Scene.of(model, operations, range(len(operations)))
     assert words in sentence(told(scene, operations).message)
 

@@ -30,7 +30,8 @@ def judged(*did: Did) -> Verdict:
 
 
 def test_a_read_sees_the_last_write_or_one_that_overlaps() -> None:
-    before, during = write(1, "r", 1, 0, 10), write(2, "r", 2, 20, 40)
+    before = write(1, "r", 1, 0, 10)
+    during = write(2, "r", 2, 20, 40)
     for value in (1, 2):
         assert judged(before, during, read(3, "r", value, 30, 35)).valid is Validity.YES
     verdict = judged(before, during, read(3, "r", None, 30, 35))
@@ -171,7 +172,8 @@ def some_registers(rng: Random) -> list[Did]:
         start = rng.randint(0, 12)
         end = start + rng.randint(1, 8)
         kind = rng.choice(["ok", "ok", "ok", "info", "fail"])
-        a, b = rng.choice([None, 1, 2]), rng.choice([1, 2, 3])
+        a = rng.choice([None, 1, 2])
+        b = rng.choice([1, 2, 3])
         more: dict[str, Any] = {"type": kind}
         f = rng.choice(["read", "read", "write", "cas"])
         if f == "read":
@@ -186,7 +188,9 @@ def some_registers(rng: Random) -> list[Did]:
 
 def apply_register(state: Any, call: Call) -> tuple[bool, Any]:
     """Whether the call could happen in this state, and the state after it."""
-    f, argument, completion = call.invoke.f, call.invoke.value[1], call.completion
+    f = call.invoke.f
+    argument = call.invoke.value[1]
+    completion = call.completion
     if f == "read":
         return completion is not None and completion.value[1] == state, state
     if f == "write":
@@ -290,7 +294,8 @@ def of_list(*did: Did) -> list[str]:
     return [anomaly.kind for anomaly in judged(*did).anomalies]
 
 
-A, B = append(1, "k", 1, 0, 10), append(2, "k", 2, 20, 30)
+A = append(1, "k", 1, 0, 10)
+B = append(2, "k", 2, 20, 30)
 
 
 def test_lists_tell_their_own_history() -> None:
@@ -432,7 +437,9 @@ def test_micro_histories() -> None:
     for case in cases:
         did = []
         for process, one in enumerate(case["ops"]):
-            start, end, value = one["start"], one["end"], one["value"]
+            start = one["start"]
+            end = one["end"]
+            value = one["value"]
             did.append(
                 write(process, "r", value, start, end)
                 if one["f"] == "write"

@@ -41,7 +41,8 @@ def judged(model: Model, *all_did: Did, keyed: bool = False, limits: Limits | No
 
 def test_operations_are_ranked_by_time_and_not_by_their_indices() -> None:
     """Of one instant, a return comes after what was invoked then."""
-    first, second = did(1, "write", 1, 20, 30), did(2, "write", 2, 0, 25)
+    first = did(1, "write", 1, 20, 30)
+    second = did(2, "write", 2, 0, 25)
     found = alone(REGISTER, first, second)
     assert sorted((op.argument, op.invoked, op.returned) for op in found) == [(1, 1, 3), (2, 0, 2)]
 
@@ -79,7 +80,8 @@ def test_a_read_without_an_answer_says_nothing() -> None:
 
 def test_processes_are_told_apart() -> None:
     fenced = LINEAR_MODELS["fenced-mutex"]
-    held, by_another = did(1, "acquire", None, 0, 10, result=1), did(2, "release", None, 20, 30)
+    held = did(1, "acquire", None, 0, 10, result=1)
+    by_another = did(2, "release", None, 20, 30)
     assert [op.process for op in alone(fenced, held, by_another)] == [1, 2]
     assert judged(fenced, held, by_another).valid is Validity.NO
     assert judged(fenced, held, did(1, "release", None, 20, 30)).valid is Validity.YES
@@ -93,7 +95,8 @@ def test_a_number_is_no_truth() -> None:
 
 
 def test_every_object_is_judged_by_itself() -> None:
-    write, stale = did(1, "write", ["b", 1], 0, 10), did(2, "read", ["b", None], 20, 30)
+    write = did(1, "write", ["b", 1], 0, 10)
+    stale = did(2, "read", ["b", None], 20, 30)
     good = did(3, "write", ["a", 1], 40, 50)
     for some in ((write, stale, good), (good, write, stale)):
         verdict = judged(REGISTER, *some, keyed=True)
@@ -165,7 +168,8 @@ def test_reads_of_lists_are_for_another_judge() -> None:
 
 
 def test_when_the_time_is_up_nothing_is_looked_at() -> None:
-    write, stale = did(1, "write", 1, 0, 10), did(2, "read", None, 20, 30)
+    write = did(1, "write", 1, 0, 10)
+    stale = did(2, "read", None, 20, 30)
     verdict = judged(REGISTER, write, stale, limits=Limits.of(0))
     assert verdict.valid is Validity.UNKNOWN
     assert "before its 2 operations were looked at" in verdict.summary
@@ -225,7 +229,8 @@ def test_an_argument_may_be_recorded_only_with_the_answer() -> None:
 
 def test_a_register_may_start_from_an_unknown_value() -> None:
     """That is to say from some value, which is either seen or makes no difference."""
-    rng, said = random.Random(9), {True: 0, False: 0}
+    rng = random.Random(9)
+    said = {True: 0, False: 0}
     anywhere = starting_at(CAS, UNKNOWN)
     for _ in range(400):
         operations = corrupted(rng, simulated(rng, CAS, 3, 6, crash=0.1, unique=False))

@@ -20,8 +20,11 @@ from crosswind.checkers.models.register import ANYTHING
 from crosswind.checkers.verdict import Validity
 
 MICRO = Path(__file__).parents[3].parent / "shared" / "histories" / "micro" / "register_interval_cases.json"
-REGISTER, CAS, QUEUE = LINEAR_MODELS["register"], LINEAR_MODELS["cas-register"], LINEAR_MODELS["queue"]
-KV, FENCED = LINEAR_MODELS["kv"], LINEAR_MODELS["fenced-mutex"]
+REGISTER = LINEAR_MODELS["register"]
+CAS = LINEAR_MODELS["cas-register"]
+QUEUE = LINEAR_MODELS["queue"]
+KV = LINEAR_MODELS["kv"]
+FENCED = LINEAR_MODELS["fenced-mutex"]
 
 
 def op(f: str, value: Any, start: int, end: int | None, process: int = 0) -> Operation:

@@ -142,7 +142,8 @@ def test_log_indices_order_equal_elements() -> None:
     tally = []
     for _ in range(1500):
         width = rng.choice((0.3, 1, 2, 4))
-        crash, damage = rng.choice((0.0, 0.2)), rng.choice((0, 0, 1))
+        crash = rng.choice((0.0, 0.2))
+        damage = rng.choice((0, 0, 1))
         choose = mixed("append", _few, 0.6)
         operations = spread(rng, model, choose, rng.randint(3, 7), width=width, crash=crash, damage=damage)
         tally.append(agree(append_by_witness, model, operations, brute_force))
@@ -167,7 +168,8 @@ def test_log_indices_that_explain_nothing_prove_nothing() -> None:
 
 
 def test_names_what_is_wrong_with_a_list() -> None:
-    one, two = ("append", 1, None, 0, 1), ("append", 2, None, 2, 3)
+    one = ("append", 1, None, 0, 1)
+    two = ("append", 2, None, 2, 3)
     assert kind(append_by_content, ops(one, two, ("read", None, (1, 2), 4, 5))) == "yes"
     assert kind(append_by_content, ops(one, two, ("read", None, (2, 1), 4, 5))) == "real-time-order"
     assert kind(append_by_content, ops(one, two, ("read", None, (1,), 4, 5))) == "lost-append"
@@ -188,7 +190,8 @@ def test_names_what_is_wrong_with_a_list() -> None:
 
 
 def test_names_what_is_wrong_with_texts_and_sets() -> None:
-    one, two = ("append", "<1>", None, 0, 1), ("put", "<2>", None, 2, 3)
+    one = ("append", "<1>", None, 0, 1)
+    two = ("put", "<2>", None, 2, 3)
     assert kind(texts, ops(one, two, ("get", None, "<2>", 4, 5))) == "yes"
     assert kind(texts, ops(one, two, ("get", None, "<1>", 4, 5))) == "stale-read"
     assert kind(texts, ops(one, two, ("get", None, "<1><2>", 4, 5))) == "put-without-effect"

@@ -34,7 +34,9 @@ def agrees(model: Model, operations: list[Operation], decision: Decision | None)
 
 @pytest.mark.parametrize(("name", "way"), [("queue", search_fifo), ("stack", search_lifo)])
 def test_the_search_from_element_to_element_agrees_with_brute_force(name: str, way: Way) -> None:
-    rng, model, said = random.Random(name), LINEAR_MODELS[name], Counter[bool]()
+    rng = random.Random(name)
+    model = LINEAR_MODELS[name]
+    said = Counter[bool]()
     for _ in range(1500):
         operations = small(rng, model)
         said[agrees(model, operations, way(operations, Limits()))] += 1
@@ -43,7 +45,9 @@ def test_the_search_from_element_to_element_agrees_with_brute_force(name: str, w
 
 @pytest.mark.parametrize("name", LINEAR_MODELS)
 def test_a_search_in_another_order_agrees_with_brute_force(name: str) -> None:
-    rng, model, said = random.Random(name), LINEAR_MODELS[name], Counter[bool]()
+    rng = random.Random(name)
+    model = LINEAR_MODELS[name]
+    said = Counter[bool]()
     for _ in range(150):
         operations = small(rng, model)
         said[
@@ -54,7 +58,8 @@ def test_a_search_in_another_order_agrees_with_brute_force(name: str) -> None:
 
 @pytest.mark.parametrize("name", ["stack", "kv", "set"])
 def test_a_valid_history_is_found_valid_in_whatever_order_it_is_searched(name: str) -> None:
-    rng, model = random.Random(name), LINEAR_MODELS[name]
+    rng = random.Random(name)
+    model = LINEAR_MODELS[name]
     for _ in range(1000):
         operations = simulated(rng, model, 8, 16, unique=False, reads=0.6)
         varied = (

@@ -24,7 +24,8 @@ from crosswind.checkers.verdict import Validity
 from tests.checkers.linear.spread_histories import ops, spread
 
 search: Callable[[Model, Sequence[Operation], Limits], Decision | None] = wing_gong
-CAS_REGISTER, QUEUE = LINEAR_MODELS["cas-register"], LINEAR_MODELS["queue"]
+CAS_REGISTER = LINEAR_MODELS["cas-register"]
+QUEUE = LINEAR_MODELS["queue"]
 
 
 @pytest.fixture(params=[wing_gong, depth_first], autouse=True)
@@ -80,7 +81,8 @@ def test_many_values_that_one_is_swapped_for() -> None:
 
 def few_values(rng: random.Random, at: int) -> tuple[str, Any]:
     f = rng.choice(("read", "write", "write", "write", "cas"))
-    a, b = rng.choice((1, 2)), rng.choice((1, 2))
+    a = rng.choice((1, 2))
+    b = rng.choice((1, 2))
     return f, None if f == "read" else a if f == "write" else (a, b)
 
 
@@ -90,7 +92,8 @@ def test_writes_of_few_values_that_hide_each_other(crash: float) -> None:
     rng = random.Random(f"few {crash}")
     said: Counter[bool] = Counter()
     for _ in range(400):
-        width, damage = rng.choice((1, 2, 4)), rng.choice((0, 1, 2))
+        width = rng.choice((1, 2, 4))
+        damage = rng.choice((0, 1, 2))
         operations = spread(rng, CAS_REGISTER, few_values, 8, width=width, crash=crash, damage=damage)
         expected = brute_force(CAS_REGISTER, operations)
         assert judged(CAS_REGISTER, operations) is expected, operations
@@ -99,7 +102,8 @@ def test_writes_of_few_values_that_hide_each_other(crash: float) -> None:
 
 
 def test_a_write_of_what_is_there_already_hides_another() -> None:
-    hidden, hiding = ("write", 2, None, 2, 8), ("write", 1, None, 3, 5)
+    hidden = ("write", 2, None, 2, 8)
+    hiding = ("write", 1, None, 3, 5)
     reads = ("read", None, 1, 6, 7), ("read", None, 1, 9, 10)
     assert judged(CAS_REGISTER, ops(("write", 1, None, 0, 1), hidden, hiding, *reads))
     assert not judged(CAS_REGISTER, ops(("write", 1, None, 0, 1), hidden, *reads))
@@ -180,7 +184,8 @@ def hopeless(count: int) -> list[Operation]:
 @pytest.mark.parametrize(("limits", "reason"), [((0.3, 10**10), "time"), ((30, 2_000_000), "memory")])
 @pytest.mark.slow
 def test_a_limit_ends_the_search_and_says_how_far_it_got(limits: tuple[float, int], reason: str) -> None:
-    began_s, compiling_s = time.process_time(), COMPILING.spent_s()
+    began_s = time.process_time()
+    compiling_s = COMPILING.spent_s()
     decision = search(CAS_REGISTER, hopeless(55), Limits.of(*limits))
     assert decision is not None and decision.validity is Validity.UNKNOWN
     assert re.search(rf"{reason}.* \d+ of \d+", decision.reason)

@@ -45,7 +45,9 @@ def columns(operations: Sequence[Operation], keys: Sequence[int]) -> tuple[Calls
     for operation, key in zip(operations, keys, strict=True):
         for element in (operation.argument,) if operation.f == "append" else operation.result or ():
             numbers.setdefault((key, element), len(numbers))
-    contents, first, element_of = [], [0], []
+    contents = []
+    first = [0]
+    element_of = []
     for operation, key in zip(operations, keys, strict=True):
         shown = operation.result or () if operation.f == "read" else ()
         contents += [numbers[key, element] for element in shown]
@@ -127,7 +129,8 @@ def test_as_every_order_has_it() -> None:
 def test_lists_are_independent() -> None:
     rng = random.Random(2)
     for _ in range(ROUNDS // 4):
-        one, other = small(rng), small(rng)
+        one = small(rng)
+        other = small(rng)
         merged = sorted([(op, 0) for op in one] + [(op, 1) for op in other], key=lambda of: of[0].invoked)
         together = judged([op for op, _ in merged], [key for _, key in merged]).validity
         parts = [judged(one).validity, judged(other).validity]

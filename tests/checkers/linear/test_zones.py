@@ -44,7 +44,8 @@ def registers(choose: Choose, crash: float) -> list[list[Operation]]:
     rng = random.Random(f"zones {crash}")
     found = [small(rng, CAS_REGISTER) for _ in range(300)]
     for _ in range(900):
-        width, damage = rng.choice((0.3, 0.6, 1, 2, 4)), rng.choice((0, 1, 2))
+        width = rng.choice((0.3, 0.6, 1, 2, 4))
+        damage = rng.choice((0, 1, 2))
         length = rng.randint(3, 7)
         found.append(spread(rng, CAS_REGISTER, choose, length, width=width, crash=crash, damage=damage))
     return found
@@ -71,19 +72,22 @@ def test_registers_that_begin_with_a_value(crash: float) -> None:
 
 
 def test_a_miss_has_its_place_in_real_time() -> None:
-    write, miss = ("write", 1, None, 0, 1), ("miss", (1, 2), None, 2, 3)
+    write = ("write", 1, None, 0, 1)
+    miss = ("miss", (1, 2), None, 2, 3)
     # What an order does not explain proves nothing: another one might.
     assert kind(zones, ops(write, miss)) is None
     assert kind(zones, ops(write, miss, ("write", 2, None, 4, 5))) is None
     assert kind(zones, ops(("miss", (None, 2), None, 0, 1), ("write", 1, None, 2, 3))) is None
     # The first found 1 or 2, and the second came after it and found 2.
-    first, second = ("miss", (None, 9), None, 0, 5), ("miss", (1, 9), None, 6, 9)
+    first = ("miss", (None, 9), None, 0, 5)
+    second = ("miss", (1, 9), None, 6, 9)
     rows = [first, ("write", 1, None, 1, 2), second, ("write", 2, None, 7, 8)]
     assert kind(zones, ops(*rows)) == "yes"
 
 
 def test_what_zones_know() -> None:
-    write, read = ("write", 1, None, 0, 1), ("read", None, 1, 4, 5)
+    write = ("write", 1, None, 0, 1)
+    read = ("read", None, 1, 4, 5)
     # A compare-and-set to what is there is a read.
     assert kind(zones, ops(write, ("cas", (1, 1), None, 2, 3), read)) == "yes"
     # Two are one too many, and none can be the first of two that need each other.

@@ -164,7 +164,9 @@ def test_keys_are_judged_as_brute_force_judges_them(empty: bool) -> None:
 def test_keys_hold_what_was_put_together() -> None:
     """What a text hangs on, and what is left where one may leave."""
     assert KV.effects is not None and KV.needless is not None
-    put, more, crash = op("put", "a", "a"), op("append", "bc", "bc", at=1), crashed(op("put", "a", at=2))
+    put = op("put", "a", "a")
+    more = op("append", "bc", "bc", at=1)
+    crash = crashed(op("put", "a", at=2))
     got = op("get", None, "abc", at=3)
     _, _, _, (changed, hung_on) = KV.effects([put, more, crash, got])
     assert changed == () and hung_on is not None and {"a", "bc", None} <= set(hung_on)
@@ -197,7 +199,8 @@ def test_an_acquire_leaves_with_the_release_after_it() -> None:
     turns = [op(("acquire", "release")[at % 2], at=at) for at in range(5)]
     effects = LINEAR_MODELS["mutex"].effects
     assert effects is not None
-    pair, next_pair = ((0,), (0,)), ((2,), (2,))
+    pair = ((0,), (0,))
+    next_pair = ((2,), (2,))
     assert effects(turns) == [pair, pair, next_pair, next_pair, (None, ())]
     fenced = LINEAR_MODELS["fenced-mutex"].effects
     assert fenced is not None
@@ -215,15 +218,18 @@ def test_of_an_empty_answer_nothing_hangs_unless_nil_is_an_element() -> None:
 
 @pytest.mark.parametrize("name", ["mutex", "fenced-mutex", "queue", "stack", "set", "cas-register"])
 def test_with_all_that_hangs_on_a_name_an_operation_may_leave(name: str) -> None:
-    model, rng = LINEAR_MODELS[name], random.Random(f"leaving {name}")
+    model = LINEAR_MODELS[name]
+    rng = random.Random(f"leaving {name}")
     assert model.effects is not None
     left = 0
     for number in range(250):
-        clients, crash = 2 + number % 3, (0.0, 0.15, 0.3)[number % 3]
+        clients = 2 + number % 3
+        crash = (0.0, 0.15, 0.3)[number % 3]
         operations = simulated(rng, model, clients, 8, crash=crash, unique=number % 2 == 0)
         effects = model.effects(operations)
         for chosen in {produced[0] for produced, _ in effects if produced}:
-            gone, waiting = set(), [chosen]
+            gone = set()
+            waiting = [chosen]
             while waiting:
                 one = waiting.pop()
                 for at, (produced, observed) in enumerate(effects):
@@ -238,7 +244,8 @@ def test_with_all_that_hangs_on_a_name_an_operation_may_leave(name: str) -> None
     assert left > 100
 
 
-W, R = "write", "read"
+W = "write"
+R = "read"
 NOBODY_KNOWS = (None, ())
 
 
@@ -276,7 +283,8 @@ def test_who_can_have_left_what_was_seen(rows: list[tuple[Any, ...]], sources: t
 
 
 def test_crashed_writes_that_nobody_can_have_seen_are_needless() -> None:
-    lost, read = (W, 1, 1, 0, None, 0), (R, None, 1, 8, 9, 1)
+    lost = (W, 1, 1, 0, None, 0)
+    read = (R, None, 1, 8, 9, 1)
     assert needless_of("cas-register", lost) == [0]
     assert needless_of("cas-register", lost, read) == []
     assert needless_of("cas-register", lost, ("miss", (2, 1), UNKNOWN, 8, 9, 1)) == []
@@ -297,7 +305,8 @@ def test_crashed_takers_are_needless_where_there_is_nothing_to_take() -> None:
 
 
 def test_what_crashed_saw_nothing_and_a_removal_hangs_on_its_element() -> None:
-    register, sets = LINEAR_MODELS["cas-register"], LINEAR_MODELS["set"]
+    register = LINEAR_MODELS["cas-register"]
+    sets = LINEAR_MODELS["set"]
     assert register.observes is not None and sets.observes is not None
     assert register.observes(crashed(op("read"))) == sets.observes(crashed(op("contains", 1))) == ()
     assert effects_of("set", ("remove", 1, 1, 0, 1, 0)) == [((1,), (1,))]
@@ -311,7 +320,8 @@ def taking_turns(*moments: tuple[int, int | None], first: str = "acquire") -> li
 
 
 def test_sections_that_every_order_of_a_lock_keeps_apart() -> None:
-    zero, two = ((0,), (0,)), ((2,), (2,))
+    zero = ((0,), (0,))
+    two = ((2,), (2,))
     crash = taking_turns((0, 1), (2, None), (3, 4), (5, 6), (7, 8))
     assert effects_of("mutex", *crash) == [zero, zero, two, two, NOBODY_KNOWS]
     assert effects_of("mutex", *taking_turns((0, 1), (2, 3), (4, None))) == [NOBODY_KNOWS] * 3

@@ -27,7 +27,8 @@ def explains(order):
 
 @pytest.mark.parametrize(("model", "change"), [("kv", "append"), ("kv", "put"), ("register", "put")])
 def test_deletes_are_judged_as_by_trying_every_order(model, change):
-    rng, verdicts = Random(1), set()
+    rng = Random(1)
+    verdicts = set()
     for _ in range(100):
         ops = []
         for f, value in [("put", "a"), (change, "b"), ("delete", None), ("get", None), ("get", None)]:

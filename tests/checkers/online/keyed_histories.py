@@ -7,8 +7,14 @@ from crosswind.checkers.history import Op
 
 def keyed_ops(rng, steps, *, lists=False, a_key=12, crashes=0.05, wrong=0.0, tick_ns=1000):
     """Yield the operations on a store that is linearizable, but for the share `wrong` of its answers."""
-    indices, values, processes = count(), count(1), count(4)
-    idle, flying, late, store, now_ns = [0, 1, 2, 3], [], [], {}, 0
+    indices = count()
+    values = count(1)
+    processes = count(4)
+    idle = [0, 1, 2, 3]
+    flying = []
+    late = []
+    store = {}
+    now_ns = 0
     empty = [] if lists else None
 
     def op(process, type_, f, value):

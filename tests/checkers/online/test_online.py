@@ -46,7 +46,9 @@ def test_verdicts_equal_those_on_the_whole_history(tmp_path):
             "crashes": rng.choice((0.02, 0.2)),
         }
         ops = [*keyed_ops(rng, 100, **how)][: rng.choice((None, None, rng.randrange(200), rng.randrange(12)))]
-        following, expected, alarms = scan_of(tmp_path, ops), whole(ops), []
+        following = scan_of(tmp_path, ops)
+        expected = whole(ops)
+        alarms = []
         while seed % 2 and following.advance():
             alarms.append(following.is_violated())
         found = following.finish().verdict
@@ -74,10 +76,12 @@ def test_few_keys_stay_in_memory_even_if_all_are_wrong(tmp_path, monkeypatch):
 
 
 def test_a_file_that_grows_by_parts_of_lines(tmp_path):
-    ops, file = [*keyed_ops(Random(2), 50)], tmp_path / "history.jsonl"
+    ops = [*keyed_ops(Random(2), 50)]
+    file = tmp_path / "history.jsonl"
     ops[-1] = replace(ops[-1], value=[ops[-1].value[0], 0.5], error="é")
     columns = ColumnWriter(tmp_path / "columns")
-    following, text = scan_of(tmp_path, ops, columns=columns), file.read_bytes()
+    following = scan_of(tmp_path, ops, columns=columns)
+    text = file.read_bytes()
     for end in range(0, len(text) + 333, 333):
         file.write_bytes(text[:end])
         following.advance()

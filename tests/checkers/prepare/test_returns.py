@@ -36,7 +36,9 @@ def reads(x, y):
     return [["r", "x", x], ["r", "y", y]]
 
 
-WRITE, ADD, ADDS = ("write", 1, "OK"), ("add", 1, True), [("add", ["k", 1], 1), ("add", ["j", 2], 1)]
+WRITE = ("write", 1, "OK")
+ADD = ("add", 1, True)
+ADDS = [("add", ["k", 1], 1), ("add", ["j", 2], 1)]
 SEND = ("send", [["send", "a", 7]], [["send", "a", [0, 7]]])
 MOVE = {"from": 0, "to": 1, "amount": 2}
 CASES = [

@@ -166,7 +166,10 @@ class Model:
 
     def boot(self, node: Node) -> None:
         node.boots.append([])
-        node.up, node.role, node.commit, node.applied = True, "follower", 0, 0
+        node.up = True
+        node.role = "follower"
+        node.commit = 0
+        node.applied = 0
         last_term = node.log[-1].term if node.log else 0
         state = {"term": node.term, "voted_for": node.voted_for, "base_index": 0, "base_term": 0}
         self.note(node, "boot", **state, last_index=len(node.log), last_term=last_term)
@@ -182,7 +185,8 @@ class Model:
 
     def step_down(self, node: Node, term: int) -> None:
         if term > node.term:
-            node.term, node.voted_for = term, None
+            node.term = term
+            node.voted_for = None
             self.note(node, "term", term=term)
         if node.role != "follower":
             self.note(node, "role", role="follower", **{"from": node.role}, term=node.term)
@@ -219,7 +223,8 @@ class Model:
 
     def replicate(self, node: Node) -> None:
         self.step_down(node, self.leader.term)
-        theirs, ours = node.log, self.leader.log
+        theirs = node.log
+        ours = self.leader.log
         same = min(len(theirs), len(ours))
         while same and theirs[same - 1] is not ours[same - 1]:
             same -= 1
@@ -253,7 +258,8 @@ class Model:
         if name in self.firsts:
             return "duplicate"
         self.firsts[name] = index
-        key, value = command["key"], int(command["value"])
+        key = command["key"]
+        value = int(command["value"])
         if command["op"] == "append":
             self.lists.setdefault(key, []).append(value)
         elif command["op"] == "put" or str(self.registers.get(key)) == str(command["expected"]):
@@ -385,7 +391,8 @@ class Model:
             self.elect(self.best())
 
     def heal(self, name: str) -> None:
-        step, node = self.faults.pop(name), self.nodes[name]
+        step = self.faults.pop(name)
+        node = self.nodes[name]
         nemesis = "kill" if not node.up else "partition"
         self.nemesis("invoke", nemesis, "heal", name, step)
         self.cut.discard(name)

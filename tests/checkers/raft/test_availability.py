@@ -203,18 +203,21 @@ def test_a_fault_that_was_never_healed_lasts_to_the_end() -> None:
 
 
 def test_over_what_was_not_healed_nobody_is_accused() -> None:
-    did, stop = [*went_on(1, 5), *hung(5, 30)], outage(["n3"], 5 * S, None)
+    did = [*went_on(1, 5), *hung(5, 30)]
+    stop = outage(["n3"], 5 * S, None)
     verdict = availability(did, stop, facts={"still_harmed": ["n1 is stopped"]})
     assert verdict.valid is Validity.UNKNOWN
     assert verdict.summary == "n1 is stopped, though every fault was healed"
 
 
 def test_a_slow_host_is_no_fault_of_the_system() -> None:
-    did, stop = [*went_on(1, 5), *hung(5, 14)], outage(["n3"], 5 * S, 14 * S)
+    did = [*went_on(1, 5), *hung(5, 14)]
+    stop = outage(["n3"], 5 * S, 14 * S)
     assert availability(did, stop).valid is Validity.NO
     extended = availability(did, stop, lag=[(12 * S * MS, 4 * S * MS)])
     assert extended.valid is Validity.VACUOUS, "8.5 s are within 5 s and the 4 that the host stood still"
-    did, stop = [*went_on(1, 5), *hung(5, 24)], outage(["n3"], 5 * S, 24 * S)
+    did = [*went_on(1, 5), *hung(5, 24)]
+    stop = outage(["n3"], 5 * S, 24 * S)
     slow = availability(did, stop, lag=[(14 * S * MS, 8 * S * MS)])
     assert slow.valid is Validity.UNKNOWN
     assert slow.summary.startswith("host too slow: no command was acknowledged for 18.5 s")

@@ -208,7 +208,8 @@ def test_a_register_holds_what_the_log_says() -> None:
 
 
 def test_nodes_that_disagree_have_no_one_log() -> None:
-    one, other = ran(LIST[:1], append(1, "k2", 85, 1, 2, witness=2)), ran(LIST[1:2])
+    one = ran(LIST[:1], append(1, "k2", 85, 1, 2, witness=2))
+    other = ran(LIST[1:2])
     both = logs(n1=one.events["n1"], n2=other.events["n1"])
     found = history(one.ops, {"n1": both["n1"], "n2": both["n2"]})
     assert "diverged-log" in kinds(judged(found))

@@ -26,7 +26,10 @@ from tests.checkers.raft.test_availability import S, availability, hung, outage,
 from tests.checkers.raft.test_time import STOP, recovery, watched, workers
 from tests.checkers.raft.test_time import ran as led_to
 
-YES, NO, UNKNOWN, VACUOUS = Validity.YES, Validity.NO, Validity.UNKNOWN, Validity.VACUOUS
+YES = Validity.YES
+NO = Validity.NO
+UNKNOWN = Validity.UNKNOWN
+VACUOUS = Validity.VACUOUS
 BEFORE = went_on(1, 5)
 
 

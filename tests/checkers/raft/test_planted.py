@@ -143,7 +143,8 @@ def second_leader_seen(history: History, rng: Random) -> bool:
 
 def leader_without_votes(history: History, rng: Random) -> bool:
     log, at = pick(rng, history, "role", is_win)
-    winner, term = log[at]["node"], log[at]["term"]
+    winner = log[at]["node"]
+    term = log[at]["term"]
     for other in logs_of(history):
         if other[0]["node"] != winner:
             if any(e["event"] == "boot" and e["term"] == term for e in other):
@@ -351,8 +352,10 @@ def swapped_in_log(history: History, rng: Random) -> bool:
     first, second = rng.choice(
         [(a, b) for a in done for b in done if ended(a).time_ns < b.invoke.time_ns],
     )
-    a, b = index_of(first), index_of(second)
-    one, other = command_at(history, a), command_at(history, b)
+    a = index_of(first)
+    b = index_of(second)
+    one = command_at(history, a)
+    other = command_at(history, b)
     sessions = [{name: command[name] for name in ("client", "seq")} for command in (one, other)]
     rewrite(history, a, json.dumps(other | sessions[0]))
     rewrite(history, b, json.dumps(one | sessions[1]))

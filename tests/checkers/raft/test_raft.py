@@ -100,7 +100,8 @@ def test_a_single_node_elects_itself() -> None:
 
 
 def test_a_vote_counts_over_restarts() -> None:
-    before, after = [boot(), term(1), vote(1, "n1")], [boot(term=1, voted_for="n1"), vote(1, "n2")]
+    before = [boot(), term(1), vote(1, "n1")]
+    after = [boot(term=1, voted_for="n1"), vote(1, "n2")]
     verdict = judged("one-vote", history(events=logs(n2=[before, after])))
     assert kinds(verdict) == ["two-votes"]
     assert "n2 voted twice in term 1: for n1 (n2 (boot 1, event 2))" in verdict.summary

@@ -242,7 +242,8 @@ def test_a_violation_says_who_when_and_what() -> None:
 
 
 def test_whoever_asked_is_told_at_once() -> None:
-    story, told = Story(), list[str]()
+    story = Story()
+    told = list[str]()
     story.dog.on_violation = lambda: told.append(story.dog.violations[-1].kind)
     leaders((A, 1), (B, 1))(story)
     assert told == ["two-leaders"]

@@ -62,7 +62,8 @@ def test_only_models_that_allow_stale_reads_wait_for_commits():
 
 @pytest.mark.parametrize("name", sorted(TRANSACTIONAL))
 def test_the_write_that_proves_a_recovery_does_not_only_read(name):
-    workload, rng = WORKLOADS[name](), Random(1)
+    workload = WORKLOADS[name]()
+    rng = Random(1)
     for _ in range(50):
         assert {it[0] for it in _draw_one(workload, workload.write, rng)[1]} != {"r"}
 

@@ -53,7 +53,8 @@ def look(*answers):
 
 def in_turn(*steps):
     """Return the history of one client, as it is read from one of Jepsen's files."""
-    ops, process = [], 0
+    ops = []
+    process = 0
     for f, value, end, answer, error in steps:
         ops.append(Op(len(ops), len(ops), process, "invoke", f, value))
         ops.append(Op(len(ops), len(ops), process, end, f, answer, error=error))
@@ -63,7 +64,8 @@ def in_turn(*steps):
 
 SENT = [send(0, "a"), send(1, "b"), send(2, "c")]
 BANK = [read({"a": 1, "b": 1}), ok("transfer", {"from": "a", "to": "b", "amount": 1})]
-WROTE, LOCKED = ok("write", 1), ok("acquire", None, 1)
+WROTE = ok("write", 1)
+LOCKED = ok("acquire", None, 1)
 BOTH = [["append", 0, 1], ["append", 1, 1]]
 # The model and its flags, the common beginning, an end that is excused, and one that is not.
 EXCUSES = {
@@ -182,7 +184,8 @@ KEYED = [ok("add", ["a", 1]), ok("read", ["a", None], ["a", [1]])]
     ],
 )
 def test_a_yes_says_what_it_passed_over(model, plain, more, warning):
-    clean, warned = judge(in_turn(*plain), model), judge(in_turn(*plain, more), model)
+    clean = judge(in_turn(*plain), model)
+    warned = judge(in_turn(*plain, more), model)
     assert (clean.valid, clean.warnings, warned.valid) == (YES, (), YES)
     assert warning in warned.warnings[0]
 

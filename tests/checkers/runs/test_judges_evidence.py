@@ -35,7 +35,10 @@ from tests.checkers.build import (
     write,
 )
 
-YES, NO, UNKNOWN, VACUOUS = Validity.YES, Validity.NO, Validity.UNKNOWN, Validity.VACUOUS
+YES = Validity.YES
+NO = Validity.NO
+UNKNOWN = Validity.UNKNOWN
+VACUOUS = Validity.VACUOUS
 
 
 def verdict(validity: Validity) -> Verdict:
@@ -100,7 +103,8 @@ def test_evidence_is_put_into_words() -> None:
 
 
 def test_what_was_never_completed_may_have_happened() -> None:
-    late, early = Op(0, 5, 1, "invoke", "write", 1), Op(1, 4, 2, "invoke", "write", 2)
+    late = Op(0, 5, 1, "invoke", "write", 1)
+    early = Op(1, 4, 2, "invoke", "write", 2)
     found = list(History([late, early, Op(2, 6, 1, "ok", "write", 1)]).calls())
     assert [(one.invoke.index, one.type) for one in found] == [(1, "info"), (0, "ok")]
 
@@ -117,7 +121,8 @@ def refusal(*recorded: Op) -> str:
 
 
 def test_a_process_does_one_thing_after_the_other() -> None:
-    begun, done = Op(0, 1, 0, "invoke", "a", 1), Op(1, 2, 0, "ok", "a", 1)
+    begun = Op(0, 1, 0, "invoke", "a", 1)
+    done = Op(1, 2, 0, "ok", "a", 1)
     assert refusal(begun, done, Op(2, 3, 0, "ok", "a", 1)).endswith("without having invoked it")
     assert refusal(begun, Op(1, 2, 0, "what", "a", 1)).startswith("op 1: type 'what'")  # type: ignore[arg-type]
     assert refusal(begun, Op(1, 2, 0, "ok", "b", 1)) == "op 1: completes b, but op 0 invoked a"
@@ -259,7 +264,8 @@ def test_twenty_operations_are_enough() -> None:
 
 
 def test_every_planned_nemesis_struck_while_something_was_under_way() -> None:
-    kill, pause = fault(1, "kill", ["n1"], 20, 30), fault(2, "pause", ["n1"], 40, 50)
+    kill = fault(1, "kill", ["n1"], 20, 30)
+    pause = fault(2, "pause", ["n1"], 40, 50)
     assert run(OK_OPERATIONS, faults=kill + pause, nemeses=["kill", "pause", "none"]).valid is YES
     assert (
         run(OK_OPERATIONS, faults=kill, nemeses=["kill", "pause"]).summary

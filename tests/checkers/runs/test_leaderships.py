@@ -11,7 +11,9 @@ from crosswind.checkers.runs.leaderships import observed
 
 def leaders(polls, **facts):
     """Return the nodes that led. polls: those of a, b and c that claim it, every 0.25 s; a capital does not answer"""
-    observations, terms, numbers = [], {}, count(1)
+    observations = []
+    terms = {}
+    numbers = count(1)
     for at, poll in enumerate(polls):
         for node in (node for node in "abc" if node.upper() not in poll):
             if node not in poll:
@@ -56,11 +58,15 @@ def test_shards_have_leaders_of_their_own(polls, led):
 
 def test_true_changes_are_found_among_denials_and_stale_claims():
     for seed in range(300):
-        rng, led, polls = Random(seed), "a", ["a"] * 3
+        rng = Random(seed)
+        led = "a"
+        polls = ["a"] * 3
         for _ in range(rng.randint(0, 5)):
-            old, new = led[-1], rng.choice([node for node in "abc" if node != led[-1]])
+            old = led[-1]
+            new = rng.choice([node for node in "abc" if node != led[-1]])
             stale = [new + old] * rng.randint(0, 8)
             every = rng.randint(3, 9)
             alone = [new * (at % every != every - 1) for at in range(rng.randint(6, 40))]
-            polls, led = polls + [""] * rng.randint(0, 6) + stale + alone, led + new
+            polls = polls + [""] * rng.randint(0, 6) + stale + alone
+            led = led + new
         assert leaders(polls) == led, seed

@@ -19,7 +19,8 @@ from crosswind.reports.stored.record import Run
 from tests.checkers.build import Did, cas, fault, ops, read, write
 
 FACTS = {"system": "kv.py"}
-WRITTEN, FOUND = write(0, "r", 1, 10, 11, node="a"), read(0, "r", 1, 50, 51)
+WRITTEN = write(0, "r", 1, 10, 11, node="a")
+FOUND = read(0, "r", 1, 50, 51)
 
 
 def refused(expected=1, error=NOT_REPLACED):
@@ -83,12 +84,12 @@ def test_a_false_that_may_be_right_is_not_mentioned(did):
 
 @pytest.mark.parametrize("seed", range(10))
 def test_an_atomic_register_is_never_blamed(seed):
-    rng, held, did = Random(seed), [None], []
+    rng = Random(seed)
+    held = [None]
+    did = []
     for new in range(60):
-        f, span = (
-            rng.choice("rwc"),
-            (10 * new + 30 - rng.choice((1, 25)), 10 * new + 30 + rng.choice((1, 25))),
-        )
+        f = rng.choice("rwc")
+        span = (10 * new + 30 - rng.choice((1, 25)), 10 * new + 30 + rng.choice((1, 25)))
         expected = rng.choice(held[-2:])
         if f == "r":
             did.append(read(new, "r", held[-1], *span))
@@ -110,7 +111,8 @@ def test_another_workload_can_cause_the_conflict():
 
 
 def test_a_run_that_was_judged_on_the_way_is_judged_without_loading_it(tmp_path):
-    file, folder = tmp_path / "history.jsonl", tmp_path / "digest"
+    file = tmp_path / "history.jsonl"
+    folder = tmp_path / "digest"
     write_ops(file, ops(WRITTEN, refused(), FOUND))
     stored = StoredOps(file, folder, Scan(file, folder, keyed=True).finish())
     run = Run(tmp_path, {"plan": {"workload": "register"}}, History(stored, facts=FACTS), None)

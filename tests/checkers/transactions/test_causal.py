@@ -31,7 +31,9 @@ from tests.checkers.transactions.transaction_oracle import allows
 
 def replicated(rng, size, *, lists, forgets=0.0, keys="xy", clients=3, crashes=0.1):
     """Return events of a store whose replicas learn of writes late. Unless it forgets some, with their causes."""
-    events, writes, pasts = [], [], []
+    events = []
+    writes = []
+    pasts = []
     known = [set() for _ in range(clients)]
     processes = list(range(clients))
     for t in range(size):
@@ -40,7 +42,8 @@ def replicated(rng, size, *, lists, forgets=0.0, keys="xy", clients=3, crashes=0
             if rng.random() < 0.2:
                 known[client] |= pasts[other]
         seen = {other for other in known[client] if not forgets or rng.random() >= forgets}
-        body, own = [], {}
+        body = []
+        own = {}
         for key in rng.sample(keys, rng.randint(1, 2)):
             steps = rng.choice(["r", "r", "w", "rw"])
             if "r" in steps:
@@ -62,10 +65,13 @@ def replicated(rng, size, *, lists, forgets=0.0, keys="xy", clients=3, crashes=0
 @pytest.mark.parametrize("kind", ["list-append", "rw-register"])
 @pytest.mark.slow
 def test_verdicts_and_the_names_of_anomalies_agree_with_the_definitions(kind):
-    rng, lists, found = random.Random(kind), kind == "list-append", Counter()
+    rng = random.Random(kind)
+    lists = kind == "list-append"
+    found = Counter()
     for _ in range(600):
         events = replicated(rng, rng.randint(4, 6), lists=lists, forgets=rng.choice([0, 0.3]))
-        verdict, all_of_them = transactions(history(events), kind, "causal"), transactions_of(events)
+        verdict = transactions(history(events), kind, "causal")
+        all_of_them = transactions_of(events)
         assert verdict.valid != "unknown", (verdict.summary, events)
         assert (verdict.valid != "no") == allows("causal", all_of_them, lists), (verdict.summary, events)
         for anomaly in verdict.anomalies:
@@ -179,7 +185,9 @@ def test_a_run_keeps_several_models_together(tmp_path):
 )
 def test_a_session_goes_on_after_a_timeout(tmp_path, model, timed_out, reader, verdict):
     """A read of nil after the session's own write is wrong, unless that write is the one that timed out."""
-    write, other, read = [["w", "x", 1]], [["r", "y", None]], [["r", "x", None]]
+    write = [["w", "x", 1]]
+    other = [["r", "y", None]]
+    read = [["r", "x", None]]
     first, second = (write, other) if timed_out == "r" else (other, write)
     calls = [(0, first, "ok"), (0, second, "info"), (reader, read, "ok"), (2, [["r", "x", 1]], "ok")]
     ops = [

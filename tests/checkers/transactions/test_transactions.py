@@ -27,7 +27,10 @@ from tests.checkers.transactions.transaction_histories import (
 )
 from tests.checkers.transactions.transaction_oracle import compare, wrong
 
-YES, NO, UNKNOWN, VACUOUS = Validity.YES, Validity.NO, Validity.UNKNOWN, Validity.VACUOUS
+YES = Validity.YES
+NO = Validity.NO
+UNKNOWN = Validity.UNKNOWN
+VACUOUS = Validity.VACUOUS
 
 
 def kinds(verdict: Verdict) -> set[str]:
@@ -247,7 +250,8 @@ def test_a_serial_store_passes_and_a_planted_fault_does_not(size: int) -> None:
     ]
     at, number = random_.choice(reads)
     value = [list(micro_op) for micro_op in events[at][2]]
-    key, seen = value[number][1], value[number][2]
+    key = value[number][1]
+    seen = value[number][2]
     faults = (seen[:-6], [*seen[:-2], seen[-1], seen[-2]], [*seen, seen[0]], [*seen[:-1], -1])
     for fault in faults if size < 1000 else faults[:1]:
         value[number] = ["r", key, fault]

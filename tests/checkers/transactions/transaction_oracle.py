@@ -37,12 +37,14 @@ STRONG = {"strong-": "real time", "strong-session-": "sessions", "strict-": "rea
 
 def allows(model: str, all_of_them: Sequence[Transaction], lists: bool) -> bool:
     """Return whether the transactions can have run under the model."""
-    time, rule = "", model
+    time = ""
+    rule = model
     if model == "causal":
         time = "sessions"
     for prefix, what in STRONG.items():
         if model.startswith(prefix):
-            time, rule = what, model.removeprefix(prefix)
+            time = what
+            rule = model.removeprefix(prefix)
     surely = [t for t in all_of_them if t.kind == "ok"]
     crashed = [t for t in all_of_them if t.kind == "info"]
     some = chain.from_iterable(combinations(crashed, size) for size in range(len(crashed) + 1))

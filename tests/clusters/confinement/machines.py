@@ -7,7 +7,8 @@ import struct
 import sys
 
 _UNSHARE, _SECCOMP = (272, 317) if os.uname().machine == "x86_64" else (97, 277)
-_PIDFD_GETFD, _LANDLOCK = 438, 444
+_PIDFD_GETFD = 438
+_LANDLOCK = 444
 _USER = ["unshare", "--map-user=1000", "--map-group=1000"]
 _DOCKER = [sys.executable, "-IS", __file__, f"{_UNSHARE},{_PIDFD_GETFD}"]
 MACHINES = {"overlay": [], "overlay-user": _USER, "copy": _DOCKER, "copy-user": [*_USER, *_DOCKER]}

@@ -58,7 +58,8 @@ def confine(request, tmp_path, monkeypatch):
 
         def run(script, policy=PLAIN):
             with tempfile.TemporaryFile("w+") as output:
-                here, streams = sandbox.view.path(tmp_path / "mine/app"), [output.fileno()] * 3
+                here = sandbox.view.path(tmp_path / "mine/app")
+                streams = [output.fileno()] * 3
                 env = os.environ | {"PYTHON": sys.executable}
                 code = sandbox.run(["bash", "-ec", script], policy, env, here, streams, 120)
                 output.seek(0)
@@ -73,7 +74,8 @@ def confine(request, tmp_path, monkeypatch):
 
 @pytest.mark.slow
 def test_programs_change_only_the_view_and_it_lists_that(confine, tmp_path):
-    mine, app = tmp_path / "mine", tmp_path / "mine/app"
+    mine = tmp_path / "mine"
+    app = tmp_path / "mine/app"
     write(
         mine,
         dict.fromkeys(("app/a", "app/old/b", "media/c", "data/db", "bin/tool", "app/out/report"), "mine"),
@@ -103,7 +105,8 @@ def test_a_mount_and_files_of_another_group_are_in_the_view(confine, tmp_path):
     write(tmp_path / "mine", {"volume/a": "mine", "app/a, b/hidden": "", "app/team/b": "mine"})
     for name in ("team", "team/b", "../home/notes"):
         os.chown(tmp_path / "mine/app" / name, -1, 4242)
-    before, mount = contents(tmp_path / "mine"), 'mount --bind "$0/volume" "$0/app/a, b" && exec "$@"'
+    before = contents(tmp_path / "mine")
+    mount = 'mount --bind "$0/volume" "$0/app/a, b" && exec "$@"'
     _, run = confine(before=["unshare", "-m", "sh", "-c", mount, str(tmp_path / "mine")])
     assert run("echo 2 | tee -a a,*/a team/b kept new ~/notes; cat a,*/a team/b") == ["2", "mine2", "mine2"]
     assert contents(tmp_path / "mine") == before

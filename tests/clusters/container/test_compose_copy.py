@@ -136,7 +136,8 @@ def test_volumes_of_a_node_alone_are_on_its_disk(tmp_path: Path) -> None:
 )
 def test_other_ways_out_of_the_test_are_refused(setting, refused, accepted):
     file = users(**{setting: accepted})
-    file["networks"]["lan"], file["volumes"]["far"] = {"driver": "ipvlan"}, {"driver": "sshfs"}
+    file["networks"]["lan"] = {"driver": "ipvlan"}
+    file["volumes"]["far"] = {"driver": "sshfs"}
     check_data(file)
     file["services"]["db"][setting] = refused
     with pytest.raises(ClusterError, match=r"^db "):

@@ -114,7 +114,8 @@ def test_what_cannot_be_paused_is_not_asked_for_ever(monkeypatch: pytest.MonkeyP
 
 def test_files_are_the_plain_ones_by_their_own_names() -> None:
     link = tarfile.TarInfo("data/link")
-    link.type, link.linkname = tarfile.SYMTYPE, "wal.jsonl"
+    link.type = tarfile.SYMTYPE
+    link.linkname = "wal.jsonl"
     found = engine._files(
         archive(
             (folder("data"), b""),

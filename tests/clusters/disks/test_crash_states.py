@@ -46,7 +46,8 @@ def following(directory, **old):
 
 def play(tree, seed, syncs):
     """Make random calls. Yield the verb of each, and its file."""
-    draw, root = Random(seed), tree.root
+    draw = Random(seed)
+    root = tree.root
     for _ in range(8):
         name, other = draw.sample([b"a", b"b", b"c"], 2)
         node = root.entries.get(name)
@@ -54,7 +55,8 @@ def play(tree, seed, syncs):
             ["write"] * 3 + ["append"] * 2 + ["cut", "rename", "remove", "xattr"] + ["sync"] * syncs
         )
         if node is None:
-            verb, node = "create", tree.make(root, name, FILE, 0, 0)
+            verb = "create"
+            node = tree.make(root, name, FILE, 0, 0)
         elif verb in ("write", "append"):
             offset = node.size_bytes if verb == "append" else draw.choice([0, 5, 600, 4000, 9000])
             write(tree, name, offset, bytes([draw.randint(1, 255)]) * draw.choice([3, 700, 1600]))
@@ -169,7 +171,8 @@ def test_an_append_can_have_its_length_and_only_zeros(tmp_path):
     write(tree, b"a", 4096, b"2" * 4096)
     write(tree, b"a", 8192, b"3" * 100)
     write(tree, b"b", 0, b"4")
-    found, old = contents(tree), b"1" * 4096
+    found = contents(tree)
+    old = b"1" * 4096
     assert {old + bytes(4196) + b"|\0", old + b"2" * 4096 + bytes(100) + b"|4"} <= found.keys()
     assert found[old + bytes(4196) + b"|4"] == (
         "`write a (offset 4096, length 4096)` and 1 more left only zeros: the disk had the length, but not the bytes;"
@@ -196,7 +199,8 @@ def test_a_sample_has_zeros_and_a_replay_also_has_the_states_that_they_displace(
     for number in range(6):
         write(tree, b"a", number * 4096, b"1" * 4096)
     crashed = Crashed(tree)
-    sample, replay = crashed.choose(10, "1"), crashed.choose(10, "1", displace=False)
+    sample = crashed.choose(10, "1")
+    replay = crashed.choose(10, "1", displace=False)
     assert [it.zeros for it in sample.states] == [False] * 8 + [True] * 2
     assert (
         len(sample.states) + sample.equal + sample.others == len(replay.states) + replay.equal + replay.others

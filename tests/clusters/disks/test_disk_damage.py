@@ -25,7 +25,8 @@ def test_damage_hits_data_outlasts_a_power_failure_and_can_be_undone(how, tmp_pa
     for seed in range(30):
         done, facts = damage(tree, how, seed, 0, Counter())
         tree.lose_power(None)
-        at, left = facts["offset"], os.pread(file.content.fd, 99_999, 0)
+        at = facts["offset"]
+        left = os.pread(file.content.fd, 99_999, 0)
         assert LOG[at]
         assert left == LOG[:at] + (
             bytes([LOG[at] ^ 1 << facts["bit"]]) + LOG[at + 1 :] if how == "flip" else b""
@@ -37,7 +38,8 @@ def test_damage_hits_data_outlasts_a_power_failure_and_can_be_undone(how, tmp_pa
 
 def test_only_a_minority_of_each_role_is_ever_damaged():
     roles = {f"{size}-{n}": size for size in range(1, 7) for n in range(size)}
-    damaged, rng = set(), Random(1)
+    damaged = set()
+    rng = Random(1)
     cluster = SimpleNamespace(nodes=roles, roles=roles, workers=(), services=(), damaged_nodes=damaged.copy)
     for _ in range(200):
         damaged.add(rng.choice(candidates(cluster, "")))

@@ -80,12 +80,16 @@ def test_it_answers_as_an_ordinary_folder_does(seed: int, folder: Path, tmp_path
 
 def do_something(draw: Random, roots: tuple[Path, Path], handles: list[list[int]]) -> tuple[str, list[Any]]:
     """Make the same random call in both folders; return its name and both answers. handles: open files."""
-    name, other = draw.choice(NAMES), draw.choice(NAMES)
-    offset, size, byte = draw.randrange(30_000), draw.randrange(1, 12_000), bytes([draw.randrange(1, 256)])
+    name = draw.choice(NAMES)
+    other = draw.choice(NAMES)
+    offset = draw.randrange(30_000)
+    size = draw.randrange(1, 12_000)
+    byte = bytes([draw.randrange(1, 256)])
     flags = os.O_RDWR | draw.choice(
         (0, os.O_CREAT, os.O_CREAT | os.O_TRUNC, os.O_CREAT | os.O_EXCL, os.O_APPEND)
     )
-    at, to = [root / name for root in roots], [root / other for root in roots]
+    at = [root / name for root in roots]
+    to = [root / other for root in roots]
     opened: list[int] = []
     on_names: dict[str, Callable[[int], Any]] = {
         "open": lambda i: opened.append(os.open(at[i], flags)),
@@ -173,7 +177,8 @@ class File:
         self.changed = True
 
     def write(self, offset: int, data: bytes) -> None:
-        end, border = offset + len(data), -(-len(self.now) // PAGE_BYTES) * PAGE_BYTES
+        end = offset + len(data)
+        border = -(-len(self.now) // PAGE_BYTES) * PAGE_BYTES
         if end > len(self.now) and offset < border and border // PAGE_BYTES - 1 in blocks(self.safe):
             self.sizes.append(min(end, border))  # as ext4 does: an append within a block that is on the disk
         self.now = self.now[:offset].ljust(offset, b"\0") + data + self.now[end:]
@@ -182,13 +187,15 @@ class File:
     def sync(self) -> bool:
         """Return whether this writes the journal."""
         writes = self.changed or not blocks(self.now) <= blocks(self.safe)
-        self.safe, self.sizes = self.now, []
+        self.safe = self.now
+        self.sizes = []
         return writes
 
     def settle(self) -> None:
         for size in self.sizes:
             self.safe = self.safe[:size].ljust(size, b"\0")
-        self.sizes, self.changed = [], False
+        self.sizes = []
+        self.changed = False
 
 
 def blocks(data: bytes) -> set[int]:
@@ -207,9 +214,12 @@ def test_a_power_failure_leaves_what_was_synced(seed: int, disk: Disk, folder: P
     now: dict[str, File] = {}
     safe: dict[str, File] = {}
     for step in range(300):
-        name, other = draw.choice("abcde"), draw.choice("abcde")
-        path, file = folder / name, now.get(name)
-        offset, data = draw.randrange(9000), bytes([draw.randrange(1, 256)]) * draw.randrange(1, 9000)
+        name = draw.choice("abcde")
+        other = draw.choice("abcde")
+        path = folder / name
+        file = now.get(name)
+        offset = draw.randrange(9000)
+        data = bytes([draw.randrange(1, 256)]) * draw.randrange(1, 9000)
         match draw.choice(("write", "write", "append", "sync", "resize", "rename", "remove", "link", "off")):
             case "write" | "append" as how:
                 file = now.setdefault(name, File())
@@ -236,7 +246,8 @@ def test_a_power_failure_leaves_what_was_synced(seed: int, disk: Disk, folder: P
                 now.pop(name).changed = True
             case "link" if file and other not in now:
                 (folder / other).hardlink_to(path)
-                now[other], file.changed = file, True
+                now[other] = file
+                file.changed = True
             case "off" if draw.random() < 0.3:
                 assert contents(folder) == {each: now[each].now for each in sorted(now)}, (
                     f"before step {step}"
@@ -245,7 +256,9 @@ def test_a_power_failure_leaves_what_was_synced(seed: int, disk: Disk, folder: P
                 disk.on()
                 now = dict(safe)
                 for each in safe.values():
-                    each.now, each.sizes, each.changed = each.safe, [], False
+                    each.now = each.safe
+                    each.sizes = []
+                    each.changed = False
                 assert contents(folder) == {each: now[each].now for each in sorted(now)}, f"after step {step}"
 
 
@@ -310,7 +323,8 @@ def test_unsynced_bytes_can_be_zeros_of_the_full_length(disk, folder):
 
 def test_a_torn_write(disk: Disk, folder: Path) -> None:
     """Each sector has its old or its new bytes, and what was synced is untouched."""
-    path, seen = folder / "file", set()
+    path = folder / "file"
+    seen = set()
     for seed in range(20):
         path.write_bytes(b"o" * 10_000)
         disk.sync()

@@ -77,7 +77,8 @@ def test_a_locked_database_is_named_and_is_reset_once_it_is_free(app, track):
 
 
 def test_a_damaged_database_is_named_and_left_alone(app, track):
-    tree, damaged = track(), b"SQLite format 3\0" + b"\xff" * 4096
+    tree = track()
+    damaged = b"SQLite format 3\0" + b"\xff" * 4096
     (app / "db").write_bytes(damaged)
     assert reset(tree) == []
     assert [*tree.unreadable] == ["/db"]

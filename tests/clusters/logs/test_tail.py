@@ -15,11 +15,14 @@ WANTED = ["log/db.log"]
 
 class Log:
     def __init__(self, directory):
-        self.directory, self.path = directory, directory / WANTED[0]
+        self.directory = directory
+        self.path = directory / WANTED[0]
         self.path.parent.mkdir()
         self.path.touch()
         self.tail = Tail(lambda file: log_of(file, WANTED))
-        self.written, self.seen, self.numbers = b"", b"", itertools.count(1)
+        self.written = b""
+        self.seen = b""
+        self.numbers = itertools.count(1)
 
     def write(self, text):
         with self.path.open("ab") as file:

@@ -30,7 +30,8 @@ def release(taken: Lease) -> None:
 
 
 def test_two_leases_share_no_address_and_a_released_block_is_free_again() -> None:
-    first, second = lease(NODES, DIALS), lease(NODES, DIALS)
+    first = lease(NODES, DIALS)
+    second = lease(NODES, DIALS)
     assert first.number != second.number
     used = [{*x.book.grpc.values(), *x.book.http.values(), *x.book.links.values()} for x in (first, second)]
     assert not used[0] & used[1]
@@ -53,7 +54,8 @@ def test_a_block_with_a_strangers_port_is_passed_over() -> None:
 
 def test_no_free_block_is_one_clear_line(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(addresses, "BLOCKS", 2)
-    first, second = lease(NODES, DIALS), lease(NODES, DIALS)
+    first = lease(NODES, DIALS)
+    second = lease(NODES, DIALS)
     with pytest.raises(
         ClusterError, match=r"no block .* is free: other runs lease them \(locks in .*; end those"
     ):
@@ -75,7 +77,8 @@ def test_no_two_blocks_share_a_store_s_ports(one_address: bool) -> None:
     others: list[int] = []
     for number in range(addresses.BLOCKS):
         book = plan(number, NODES, services, ["minio"], one_address=one_address)
-        (host, port), others_here = book.grpc.pop("minio"), [*book.grpc.values(), *book.links.values()]
+        (host, port) = book.grpc.pop("minio")
+        others_here = [*book.grpc.values(), *book.links.values()]
         assert host not in [other for other, _ in others_here] or one_address
         assert port == addresses.store_ports(number)[-1]
         ports += addresses.store_ports(number)
@@ -105,7 +108,8 @@ def test_where_other_loopback_addresses_cannot_be_bound_ports_of_one_are_leased(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(addresses, "_can_bind", lambda host: False)
-    first, second = lease(NODES, DIALS), lease(NODES, DIALS)
+    first = lease(NODES, DIALS)
+    second = lease(NODES, DIALS)
     hosts = {host for host, _ in (*first.book.grpc.values(), *first.book.links.values())}
     assert hosts == {"127.0.0.1"}
     assert not set(first.book.links.values()) & set(second.book.links.values())

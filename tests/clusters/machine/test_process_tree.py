@@ -22,8 +22,11 @@ from crosswind.clusters.process.vdso import WallClock
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="only Linux has subreapers")
 
 SERVER = "sh -c 'echo $$; exec sleep 60 >&- 2>&-'"
-OWN_SESSION, OWN_GROUP, ORPHAN = f"setsid {SERVER} &", f"timeout 60 {SERVER} &", f"({SERVER} &);"
-DAEMON, HIDDEN = f"(setsid {SERVER} &);", f"(cd /; env -i setsid {SERVER} &);"
+OWN_SESSION = f"setsid {SERVER} &"
+OWN_GROUP = f"timeout 60 {SERVER} &"
+ORPHAN = f"({SERVER} &);"
+DAEMON = f"(setsid {SERVER} &);"
+HIDDEN = f"(cd /; env -i setsid {SERVER} &);"
 ALL = (OWN_SESSION, OWN_GROUP, ORPHAN, DAEMON, HIDDEN)
 
 
@@ -99,7 +102,8 @@ def test_no_fork_slips_through_a_pause_or_keeps_a_wrong_clock(tmp_path):
 
     async def play():
         async with node(tmp_path, ["sh", "-c", forking]) as (processes, _, _):
-            clocks, pids = wall_clocks.WallClocks(processes), []
+            clocks = wall_clocks.WallClocks(processes)
+            pids = []
             for _ in range(5):
                 await clocks.skew("n", 5000, 0)
                 await printed(tmp_path, len(pids) + 8)

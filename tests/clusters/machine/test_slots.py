@@ -35,7 +35,8 @@ def test_a_slot_is_a_project_of_its_own_on_subnets_of_its_own() -> None:
 
 
 def test_two_leases_never_meet_and_a_released_one_is_free_again() -> None:
-    one, two = slots.lease([]), slots.lease([])
+    one = slots.lease([])
+    two = slots.lease([])
     assert [one.number, two.number] == [1, 2]
     one.release()
     three = slots.lease([])

@@ -34,7 +34,8 @@ def test_a_queue_gets_all_packets_of_its_link_and_no_others(count):
     for harmed in combinations(LINKS, count):
         for a, b in LINKS:
             expected = (a, b) if (a, b) in harmed else None
-            (_, port_of_a, _), (_, port_of_b, _) = ENDS[a].published[0], ENDS[b].published[0]
+            (_, port_of_a, _) = ENDS[a].published[0]
+            (_, port_of_b, _) = ENDS[b].published[0]
             for address in ENDS[a].addresses:
                 assert link_of(harmed, "input", b, address, 40000) == expected
             assert link_of(harmed, "output", a, HOST, port_of_b) == expected

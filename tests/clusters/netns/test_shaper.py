@@ -19,7 +19,8 @@ from crosswind.clusters.netns.shaper.namespace import CLONE_NEWNET
 from tests.required import lacking
 
 pytestmark = pytest.mark.slow
-THERE, BACK = ("a", "b"), ("b", "a")
+THERE = ("a", "b")
+BACK = ("b", "a")
 VERSIONS = (0, 1)  # places in End.addresses
 NUMBERS = list(range(100))
 
@@ -181,7 +182,8 @@ async def test_a_refusing_cut_fails_connections_and_datagrams(lab):
 async def test_a_lost_reply_is_a_reset_after_the_request_has_arrived(lab):
     for version in VERSIONS:
         await lab.lose_replies([THERE], 1)
-        (caller, server), other_way = lab.connect(THERE, version), lab.connect(BACK, version)
+        (caller, server) = lab.connect(THERE, version)
+        other_way = lab.connect(BACK, version)
         await asyncio.sleep(LISTENERS_FRESH_S)
         for sender, receiver in (other_way, other_way[::-1], (caller, server)):
             sender.send(b"data")

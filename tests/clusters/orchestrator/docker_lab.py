@@ -37,7 +37,8 @@ class Running:
             self.runner.close()
             raise
         up = self.cluster._running("test")
-        self.project, self._container = up.slot.project, up.container
+        self.project = up.slot.project
+        self._container = up.container
 
     def stop(self) -> None:
         try:

@@ -26,7 +26,8 @@ class Server:
         return web.Response()
 
     async def put(self, request: web.Request) -> web.Response:
-        key, body = request.match_info["key"], await request.read()
+        key = request.match_info["key"]
+        body = await request.read()
         etag = _etag(body)
         if not self._met(request, key):
             return _error(412, "PreconditionFailed")

@@ -178,7 +178,8 @@ def test_who_looks_on_sees_what_an_observer_here_would(running: Running) -> None
             http_addresses={NODE: cluster.http_address(NODE), "absent": "127.0.0.1:1"},
         )
         assert await looking.serving(NODE, 5.0) and not await looking.serving("absent", 0.1)
-        here, there = await cluster.status(NODE), await looking.status(NODE)
+        here = await cluster.status(NODE)
+        there = await looking.status(NODE)
         assert there is not None and there == here and there["role"] == "leader"
         assert await looking.status("absent") is None
         answer = await looking.get(NODE, "/metrics")

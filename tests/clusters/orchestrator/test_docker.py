@@ -79,7 +79,8 @@ def test_it_is_not_started_twice_and_cuts_packets_only(running: Running) -> None
 
 
 def test_an_isolated_leader_is_replaced_and_follows_after_the_cut(running: Running) -> None:
-    cluster, old = running.cluster, running.leader()
+    cluster = running.cluster
+    old = running.leader()
     links = running.links_of(old)
     facts = running.run(cluster.cut(links, "packets"))
     assert all(facts[f"{old}->{other}"]["held_bytes"] > 0 for other in running.others(old))
@@ -99,7 +100,8 @@ def test_an_isolated_leader_is_replaced_and_follows_after_the_cut(running: Runni
 
 
 def test_a_leader_that_is_not_heard_goes_on_hearing(running: Running) -> None:
-    cluster, old = running.cluster, running.leader()
+    cluster = running.cluster
+    old = running.leader()
     mute: list[Link] = [(old, other) for other in running.others(old)]
     running.run(cluster.cut(mute, "packets"))
     new = running.until(cluster.leader, lambda leader: leader not in (None, old))
@@ -113,7 +115,8 @@ def test_a_leader_that_is_not_heard_goes_on_hearing(running: Running) -> None:
 
 
 def test_one_link_that_is_cut_leaves_the_others_alone(running: Running) -> None:
-    cluster, leader = running.cluster, running.leader()
+    cluster = running.cluster
+    leader = running.leader()
     one, two = running.others(leader)
     pair: list[Link] = [(leader, one), (one, leader)]
     facts = running.run(cluster.cut(pair, "packets"))
@@ -125,7 +128,8 @@ def test_one_link_that_is_cut_leaves_the_others_alone(running: Running) -> None:
 
 
 def test_a_cut_survives_the_restart_of_the_node_it_falls_on(running: Running) -> None:
-    cluster, leader = running.cluster, running.leader()
+    cluster = running.cluster
+    leader = running.leader()
     node = running.others(leader)[0]
     links = running.links_of(node)
     before = running.run(cluster.cut(links, "packets"))
@@ -173,7 +177,8 @@ def test_faults_of_several_kinds_at_once_do_not_disturb_each_other(running: Runn
 
 
 def test_a_cut_is_made_through_the_engine_where_the_host_is_not_ours(running: Running) -> None:
-    cluster, leader = running.cluster, running.leader()
+    cluster = running.cluster
+    leader = running.leader()
     node = running.others(leader)[0]
     links = running.links_of(node)
     with running.forced_fallback():

@@ -75,7 +75,8 @@ def test_subnets_are_the_slots() -> None:
 
 
 def test_two_slots_have_no_name_subnet_or_port_in_common() -> None:
-    one, two = configured(SLOT)["services"], configured(SLOT + 1)["services"]
+    one = configured(SLOT)["services"]
+    two = configured(SLOT + 1)["services"]
     assert not {s["container_name"] for s in one.values()} & {s["container_name"] for s in two.values()}
     assert not set(compose.homes(SLOT).values()) & set(compose.homes(SLOT + 1).values())
     ports = [port for service in one.values() for port in service.get("ports", [])]

@@ -122,7 +122,8 @@ def test_a_cluster_that_cannot_start_says_why_and_leaves_nothing(
 @pytest.fixture(scope="module")
 def sim() -> Iterator[str]:
     """A project as `make sim-up` starts it, in another slot, which counts as its slot here."""
-    number, monkeypatch = UNUSED[1], pytest.MonkeyPatch()
+    number = UNUSED[1]
+    monkeypatch = pytest.MonkeyPatch()
     project = f"{slots.PROJECT}{number}"
     monkeypatch.setattr(slots, "SIM_UP", number)
     for name, value in compose.environment(number).items():

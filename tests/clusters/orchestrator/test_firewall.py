@@ -18,7 +18,9 @@ from crosswind.clusters.orchestrator.firewall import CHAIN, Firewall
 from tests.clusters.lab import finish
 from tests.required import lacking
 
-A, B, C = "cp-aws-1", "cp-gcp-1", "worker-gcp-1"
+A = "cp-aws-1"
+B = "cp-gcp-1"
+C = "worker-gcp-1"
 HOMES = {A: "127.0.10.1", B: "127.0.20.1", C: "127.0.20.2"}
 LISTING = f"""\
 Chain {CHAIN} (1 references)

@@ -133,7 +133,8 @@ def test_a_leader_that_is_not_heard_goes_on_hearing(running: Running) -> None:
         facts = await cluster.link_evidence([(new, leader)])
         return int(facts[f"{new}->{leader}"]["passed_messages"])
 
-    half_seconds, before = 0, running.run(heard())
+    half_seconds = 0
+    before = running.run(heard())
     while half_seconds < 3 or time.monotonic() - cut_s < 3:
         running.run(asyncio.sleep(0.5))  # how long the cut goes on
         before = running.until(heard, before.__lt__)
@@ -290,7 +291,8 @@ def test_a_cluster_whose_supervisor_is_killed_says_so_at_once(tmp_path: Path) ->
 
 @pytest.mark.slow
 def test_the_end_of_another_process_is_no_failure_of_the_one_that_starts(tmp_path: Path) -> None:
-    node, worker = "cp-aws-1", "worker-gcp-1"
+    node = "cp-aws-1"
+    worker = "worker-gcp-1"
 
     async def run() -> None:
         cluster = Scripted(3, nodes=1, data_dir=tmp_path)

@@ -37,8 +37,10 @@ from tests.object_stores import only_store
 from tests.pretended import pretend
 
 DEADLINE_S = 30.0
-FIRST, SECOND = PutObject("k", 1, 70_000), PutObject("k", 2, 70_000)
-NEAR, FAR = "worker-aws-1", "worker-gcp-1"
+FIRST = PutObject("k", 1, 70_000)
+SECOND = PutObject("k", 2, 70_000)
+NEAR = "worker-aws-1"
+FAR = "worker-gcp-1"
 
 
 class Running:

@@ -16,7 +16,9 @@ from crosswind.clusters.orchestrator import shaping
 from crosswind.clusters.orchestrator.shaping import Shaping
 from tests.clusters.lab import finish, until
 
-A, B, C = "cp-aws-1", "cp-gcp-1", "cp-azure-1"
+A = "cp-aws-1"
+B = "cp-gcp-1"
+C = "cp-azure-1"
 HARMS = ("dropped", "duplicated", "reordered", "corrupted", "queued")
 BASE_MS = 25.0
 

@@ -18,7 +18,8 @@ from crosswind.harness.planning.plan import Plan
 from crosswind.harness.run import run_plan
 from crosswind.harness.search.probe import probe
 
-A, B = "cp-aws-1", "cp-gcp-1"
+A = "cp-aws-1"
+B = "cp-gcp-1"
 LINK = [(A, B)]
 Verb = Callable[[SimCluster], Awaitable[Any]]
 

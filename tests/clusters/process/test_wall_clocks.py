@@ -54,7 +54,9 @@ class Routines:
         self.memory = mmap.mmap(-1, mmap.PAGESIZE, prot=mmap.PROT_READ | mmap.PROT_WRITE | mmap.PROT_EXEC)
         self.memory[vdso.CODE_AT : vdso.CODE_AT + len(made)] = made
         self.at = ctypes.addressof(ctypes.c_char.from_buffer(self.memory))
-        word, pointer, start = ctypes.c_int64, ctypes.c_void_p, self.at + vdso.CODE_AT
+        word = ctypes.c_int64
+        pointer = ctypes.c_void_p
+        start = self.at + vdso.CODE_AT
         self.clock_gettime = ctypes.CFUNCTYPE(word, word, pointer)(start + labels["clock_gettime"])
         self.gettimeofday = ctypes.CFUNCTYPE(word, pointer, pointer)(start + labels["gettimeofday"])
         self.time = ctypes.CFUNCTYPE(word, pointer)(start + labels["time"])
@@ -76,7 +78,9 @@ def routines() -> Routines:
 @given(st.integers(-(10**18), 10**18), st.floats(-0.5, 0.5), st.integers(0, 10**15))
 def test_what_programs_are_shown(jump_ns: int, share: float, ago_ns: int) -> None:
     """The three functions agree with the formula, and a fraction of a second is one."""
-    of, shown, whole = routines(), Pair(), ctypes.c_int64()
+    of = routines()
+    shown = Pair()
+    whole = ctypes.c_int64()
     since_ns = time.time_ns() - ago_ns
     of.set(jump_ns, since_ns, share)
 
@@ -106,7 +110,8 @@ def test_what_programs_are_shown(jump_ns: int, share: float, ago_ns: int) -> Non
 
 @given(st.integers(0, 1000))
 def test_a_clock_that_flickers_is_true_in_every_second_period(periods: int) -> None:
-    of, hour_ns = routines(), 3600 * 10**9
+    of = routines()
+    hour_ns = 3600 * 10**9
     of.set(10**15, time.time_ns() - periods * hour_ns - 1, 0.0, hour_ns)
     assert of.time(None) == pytest.approx(time.time() + (0 if periods % 2 else 10**6), abs=60)
     said = dict(zip(vdso.WORDS, struct.unpack_from(f"<{len(vdso.WORDS)}q", of.memory), strict=True))
@@ -114,7 +119,8 @@ def test_a_clock_that_flickers_is_true_in_every_second_period(periods: int) -> N
 
 
 def test_other_clocks_are_true_and_nothing_is_written_to_nowhere() -> None:
-    of, shown = routines(), Pair()
+    of = routines()
+    shown = Pair()
     of.set(-(10**15), 0, 0.0)
     for clock in (time.CLOCK_MONOTONIC, time.CLOCK_BOOTTIME, time.CLOCK_PROCESS_CPUTIME_ID, CLOCK_TAI):
         before_ns = time.clock_gettime_ns(clock)

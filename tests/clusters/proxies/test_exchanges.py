@@ -119,7 +119,8 @@ def test_a_statement_is_named_by_verb_and_table(text, names):
 def test_no_literal_or_comment_of_mysql_enters_a_name(dialect):
     parts = ("'", '"', "`", "\\", ";", "#", "-- ", "/*", "*/", "\n", " FROM swordfish ", "; swordfish ")
     for random in map(Random, range(300)):
-        value, quote = "".join(random.choices(parts, k=8)), random.choice("'\"")
+        value = "".join(random.choices(parts, k=8))
+        quote = random.choice("'\"")
         if dialect is sql.MYSQL:
             escaped = value.replace("\\", "\\\\").replace(quote, random.choice(("\\", quote)) + quote)
         else:

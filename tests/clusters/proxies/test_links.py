@@ -26,7 +26,8 @@ from tests.clusters.punctual import finish, now_s
 def test_round_trips_take_the_links_delay_and_nothing_more() -> None:
     async def run() -> None:
         async with lab((A, B, C), ONE_WAY_S) as here, here.echo(B), here.echo(C):
-            far, near = await here.connect(A, B), await here.connect(A, C)
+            far = await here.connect(A, B)
+            near = await here.connect(A, C)
             await exchange(far, b"opened")
             far_ms = [1e3 * await exchange(far, b"x" * 100) for _ in range(15)]
             near_ms = [1e3 * await exchange(near, b"x" * 100) for _ in range(30)]
@@ -73,7 +74,8 @@ def test_each_direction_has_its_own_delay() -> None:
     async def run() -> None:
         async with lab() as here, here.echo(B), here.echo(A):
             await here.network.delay([(A, B)], 0.05, 0.0)
-            opened_by_a, opened_by_b = await here.connect(A, B), await here.connect(B, A)
+            opened_by_a = await here.connect(A, B)
+            opened_by_b = await here.connect(B, A)
             for connection in (opened_by_a, opened_by_b):
                 assert 0.05 <= await quickest(connection) < 0.08
 
@@ -209,7 +211,8 @@ def test_something_new_after_a_short_cut_brings_back_what_was_lost_before_it() -
 def test_a_long_cut_resets_what_stalled_and_spares_what_was_idle() -> None:
     async def run() -> None:
         async with lab() as here, here.echo(B):
-            idle, busy = await here.connect(A, B), await here.connect(A, B)
+            idle = await here.connect(A, B)
+            busy = await here.connect(A, B)
             for connection in (idle, busy):
                 await exchange(connection, b"up")
             busy[1].write(b"lost")
@@ -384,7 +387,8 @@ def test_bytes_for_a_server_that_is_still_being_dialled_are_not_held_by_a_cut(
     async def run() -> None:
         async with lab() as here, here.echo(B):
             loop = asyncio.get_running_loop()
-            dialled, may_connect = asyncio.Event(), asyncio.Event()
+            dialled = asyncio.Event()
+            may_connect = asyncio.Event()
             connect = loop.sock_connect
 
             async def connect_late(server: socket.socket, address: tuple[str, int]) -> None:
@@ -412,7 +416,8 @@ def test_bytes_for_a_server_that_is_still_being_dialled_are_not_held_by_a_cut(
 def test_a_cut_with_no_traffic_returns_after_two_seconds_and_says_so() -> None:
     async def run() -> None:
         async with lab() as here:
-            began_s, wall_s = now_s(), time.monotonic()
+            began_s = now_s()
+            wall_s = time.monotonic()
             facts = await here.network.cut([(A, B)], "packets")
             assert time.monotonic() - wall_s > 1.9 and now_s() - began_s < 2.5
             assert all(link["held_bytes"] == 0 == link["held_connections"] for link in facts.values())

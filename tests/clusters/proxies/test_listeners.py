@@ -27,7 +27,8 @@ class Lab:
     def __init__(self, stack, harmless):
         self.puppets = {}
         for name in (*PORTS, "client"):
-            command, pipe = [sys.executable, "-ISc", PUPPET], subprocess.PIPE
+            command = [sys.executable, "-ISc", PUPPET]
+            pipe = subprocess.PIPE
             self.puppets[name] = stack.enter_context(
                 subprocess.Popen(command, stdin=pipe, stdout=pipe, text=True)
             )
@@ -39,7 +40,8 @@ class Lab:
         )
         stack.callback(os.close, lock)
         stack.callback(self.doors.close)
-        self.real, self.public = self.doors.real["a"]["kv"], self.doors.public["a"]["kv"]
+        self.real = self.doors.real["a"]["kv"]
+        self.public = self.doors.public["a"]["kv"]
 
     def do(self, name, statement):
         """Run a statement while the links stand still; return what it assigned to `said`."""

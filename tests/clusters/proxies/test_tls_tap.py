@@ -17,16 +17,20 @@ from crosswind.clusters.proxies.tls.tap import DecryptingTap  # noqa: E402
 LINK = ("api", "db")
 OWN = trustme.CA()
 VERSIONS = [ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3]
-GET, VALUE = b"*2\r\n$3\r\nGET\r\n$1\r\nk\r\n", b"$1\r\nv\r\n"
+GET = b"*2\r\n$3\r\nGET\r\n$1\r\nk\r\n"
+VALUE = b"$1\r\nv\r\n"
 
 
 class Connection:
     """{side: its sender's end} and the wire between them. got: the plain text that each side has delivered"""
 
     def __init__(self, seed=0, *, version=VERSIONS[1], remote=None, name="127.77.0.101", adjust=None):
-        self.rng, self.fate, self.taps = Random(seed), None, Taps(print, naming=True)
+        self.rng = Random(seed)
+        self.fate = None
+        self.taps = Taps(print, naming=True)
         self.decryptor = Decryptor({"db": "127.77.0.101"}, {"db": remote} if remote else {})
-        caller, server = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        caller = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        server = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         caller.load_verify_locations(cadata=self.decryptor.authority.certificate)
         caller.verify_flags |= ssl.VERIFY_X509_STRICT
         caller.set_alpn_protocols(["a", "b"])
@@ -38,7 +42,8 @@ class Connection:
         self.ends = {"request": End(caller, name), "reply": End(server)}
         self.ends["request"].receive(b"")
         self.tap = DecryptingTap(self.decryptor, self.taps, LINK, print, self)
-        self.unread, self.got = {"request": b"", "reply": b""}, {"request": b"", "reply": b""}
+        self.unread = {"request": b"", "reply": b""}
+        self.got = {"request": b"", "reply": b""}
         self.refusal = None
 
     def send(self, side, data):
@@ -59,8 +64,10 @@ class Connection:
             self.unread = {side: self.unread[side] + end.encrypt() for side, end in self.ends.items()}
             if not (sides := [side for side, data in self.unread.items() if data]):
                 return self
-            side, size = self.rng.choice(sides), self.rng.choice([1, 3, 40, 900, 70_000])
-            part, self.unread[side] = self.unread[side][:size], self.unread[side][size:]
+            side = self.rng.choice(sides)
+            size = self.rng.choice([1, 3, 40, 900, 70_000])
+            part = self.unread[side][:size]
+            self.unread[side] = self.unread[side][size:]
             self.resume(side, *self.tap.sift(side, part))
 
     def problem(self):
@@ -150,7 +157,8 @@ def test_a_server_that_leaves_without_an_alert_is_noticed_while_the_connection_c
 
 
 def test_the_alert_at_a_health_check_is_no_exchange():
-    both, alert = Connection(), bytes.fromhex("15030300020232")
+    both = Connection()
+    alert = bytes.fromhex("15030300020232")
     assert (both.tap.sift("reply", alert), both.taps.logged, both.problem()) == ((alert, None), 0, "")
 
 
@@ -160,12 +168,14 @@ def test_plain_traffic_passes_as_it_is():
 
 
 def test_a_hello_may_be_in_several_records_or_damaged():
-    rng, whole = Random(0), Connection(name="db.test").ends["request"].encrypt()
+    rng = Random(0)
+    whole = Connection(name="db.test").ends["request"].encrypt()
     parts = [whole[at : at + 3] for at in range(5, len(whole), 3)]
     hello = read_hello(b"".join(whole[:3] + len(part).to_bytes(2) + part for part in parts))
     assert (hello.server_name, hello.protocols) == ("db.test", ("a", "b"))
     assert all(read_hello(whole[:size]) is None for size in range(len(whole)))
-    decryptor, outcomes = Decryptor({}, {}), set()
+    decryptor = Decryptor({}, {})
+    outcomes = set()
     for _ in range(120):
         damaged = bytearray(whole)
         for _ in range(5):

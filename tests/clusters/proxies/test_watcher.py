@@ -109,10 +109,8 @@ def test_what_is_no_parser_is_refused(parser, said):
 @pytest.mark.slow
 def test_the_parser_of_the_manual_names_and_fails_exchanges_in_the_proxies(tmp_path):
     (tmp_path / "counter.py").write_text(COUNTER)
-    code, example = (
-        re.search(r"```python\n(.*?)```", MANUAL, re.DOTALL)[1],
-        {"__file__": str(tmp_path / "test.py")},
-    )
+    code = re.search(r"```python\n(.*?)```", MANUAL, re.DOTALL)[1]
+    example = {"__file__": str(tmp_path / "test.py")}
     exec(code.replace("stream.answer(exchange)", "stream.answer(exchange); print(verb, flush=True)"), example)
 
     with crosswind.start(example["Counter"]) as app:

@@ -21,7 +21,9 @@ class Machine:
 @pytest.mark.parametrize("folder", ["my project", "a (copy), b's", "größe=1"])
 @pytest.mark.parametrize("word", ["{}", "--config={}", 'cat "{}" /no such/file', "a=1,b={},c=2"])
 def test_a_file_in_a_command_is_copied_whatever_its_path(folder, word, tmp_path):
-    file, cluster, machine = tmp_path / folder / "db.conf", tmp_path / "cluster", Machine()
+    file = tmp_path / folder / "db.conf"
+    cluster = tmp_path / "cluster"
+    machine = Machine()
     file.parent.mkdir()
     file.touch()
     argv, env = asyncio.run(

@@ -34,7 +34,8 @@ class Rig:
         options = SimpleNamespace(
             uncertain=(), failed=failed, timeout_s=timeout_s, timeout_of=lambda _: timeout_s
         )
-        calls, routes = Calls(), ClientRoutes(NODES)
+        calls = Calls()
+        routes = ClientRoutes(NODES)
         clients = SimpleNamespace(
             has_sessions=False,
             blocking=not is_async(client),
@@ -86,7 +87,10 @@ def test_times_enclose_the_call_and_each_client_keeps_its_thread():
 
 @pytest.mark.parametrize("hangs_in", ["__init__", "new_id"])
 def test_a_thread_that_timed_out_records_and_sends_nothing_more(hangs_in):
-    release, closed, hung, senders = threading.Event(), threading.Event(), [], []
+    release = threading.Event()
+    closed = threading.Event()
+    hung = []
+    senders = []
 
     def step(client, name):
         if name == hangs_in and not hung:
@@ -124,7 +128,9 @@ class Awaited:
 
 @pytest.mark.parametrize("kind", ["blocking", "async", "awaited"])
 def test_a_slow_constructor_fails_the_rehearsal_and_the_final_reads_and_sends_nothing(kind):
-    sent, made, closed = [], [], threading.Semaphore(0)
+    sent = []
+    made = []
+    closed = threading.Semaphore(0)
 
     async def send(client, *arguments):
         sent.append(arguments)
@@ -156,7 +162,8 @@ def test_a_slow_constructor_fails_the_rehearsal_and_the_final_reads_and_sends_no
 
 
 def test_a_bug_in_one_client_ends_the_others_in_their_calls():
-    numbers, release = count(1), threading.Event()
+    numbers = count(1)
+    release = threading.Event()
     rig = Rig(new_id=lambda _: release.wait() if next(numbers) < 4 else 1 / 0)
     with pytest.raises(ExceptionGroup) as raised:
         rig.run(1)
@@ -180,7 +187,8 @@ def test_a_users_workload_has_no_races_and_keeps_its_event_loop(threaded):
 
 
 def test_many_final_reads_are_shared_and_each_is_made_at_every_node():
-    workload, keys = WORKLOADS["register"](), [f"r{number}" for number in range(700)]
+    workload = WORKLOADS["register"]()
+    keys = [f"r{number}" for number in range(700)]
     workload.final_reads = lambda: [("read", [key, None]) for key in keys]
     rig = Rig(workload, read=lambda *_: 1, write=lambda *_: None)
     roll_call = RollCall(rig.load, "ab", "ab", 0.0, None)
@@ -277,5 +285,6 @@ def test_the_system_is_not_blamed_while_clients_wait_for_a_core(harness, machine
         SimpleNamespace(rate=1000, least_rate=1000, concurrency=1), Recorder(lambda: 0)
     )
     meter.note(0, 0, SimpleNamespace(time_ns=0), SimpleNamespace(time_ns=10**9, type="ok", error=None), 0)
-    meter._ended_ns, meter._used = 10**9, [1, harness, 0, 1 - machine, 1]
+    meter._ended_ns = 10**9
+    meter._used = [1, harness, 0, 1 - machine, 1]
     assert meter.facts()["limit"] == limit

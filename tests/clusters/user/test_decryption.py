@@ -35,7 +35,8 @@ def needs(program):
 def own(tmp_path, monkeypatch):
     """The user's own authority, and its certificate for localhost."""
     monkeypatch.chdir(tmp_path)
-    files, authority = SimpleNamespace(ca=str(tmp_path / "ca"), pem=str(tmp_path / "pem")), trustme.CA()
+    files = SimpleNamespace(ca=str(tmp_path / "ca"), pem=str(tmp_path / "pem"))
+    authority = trustme.CA()
     authority.cert_pem.write_to_path(files.ca)
     authority.issue_cert("localhost", "127.0.0.1").private_key_and_cert_chain_pem.write_to_path(files.pem)
     Path(files.pem).chmod(0o600)
@@ -189,7 +190,8 @@ def test_no_key_is_stored_and_the_roots_go_with_the_test(own):
 def test_grpc_has_names_and_a_passing_error(own):
     import grpc
 
-    pem, server = Path(own.pem).read_bytes(), grpc.server(ThreadPoolExecutor(2))
+    pem = Path(own.pem).read_bytes()
+    server = grpc.server(ThreadPoolExecutor(2))
     handlers = {"Pay": grpc.unary_unary_rpc_method_handler(lambda request, _: request)}
     server.add_generic_rpc_handlers([grpc.method_handlers_generic_handler("Bank", handlers)])
     port = server.add_secure_port("127.0.0.1:0", grpc.ssl_server_credentials([(pem, pem)]))
@@ -199,7 +201,8 @@ def test_grpc_has_names_and_a_passing_error(own):
         with grpc.secure_channel(
             app.address("bank"), credentials, [("grpc.enable_http_proxy", 0)]
         ) as channel:
-            pay, large = channel.unary_unary("/Bank/Pay"), bytes(3_000_000)
+            pay = channel.unary_unary("/Bank/Pay")
+            large = bytes(3_000_000)
             assert pay(large, timeout=30) == large
             with app.fault("error-reply", "client", "bank", at="Pay"), pytest.raises(grpc.RpcError) as error:
                 pay(b"1", timeout=30)

@@ -32,7 +32,9 @@ class Club:
     stubborn = False  # a member that runs cannot leave
 
     def __init__(self) -> None:
-        self.voters, self.guests, self.asked = set(NAMES), set[str](), 0
+        self.voters = set(NAMES)
+        self.guests = set[str]()
+        self.asked = 0
 
     def start(self, node: Node, nodes: Sequence[Node]) -> list[str]:
         again = f"[ -e tried ] || {{ touch tried; exit 1; }}; echo again, with $(ls) >> {node.name}.told"
@@ -193,7 +195,8 @@ def test_the_nodes_must_still_agree_at_the_end(tmp_path: Path) -> None:
             return {*listed}
 
     async def verdicts() -> list[Validity]:
-        cluster, found = SystemCluster(Fickle, 1, NAMES, data_dir=tmp_path), []
+        cluster = SystemCluster(Fickle, 1, NAMES, data_dir=tmp_path)
+        found = []
         await cluster.start()
         try:
             assert not await cluster.last_members()
@@ -223,7 +226,8 @@ def test_a_wiped_node_must_serve_only_if_it_was_added_anew(evidence: Facts, kind
 class Unwelcoming(Club):
     """A new member never gets its vote, and never learns who the others are."""
 
-    catch_up_s, start_s = 0.1, 3.0
+    catch_up_s = 0.1
+    start_s = 3.0
 
     def start(self, node: Node, nodes: Sequence[Node]) -> list[str]:
         return ["sleep", "60"]

@@ -27,7 +27,8 @@ class Handler(BaseHTTPRequestHandler):
 def server_at(address, act):
     host, port = address.split(":")
     server = ThreadingHTTPServer((host, int(port)), Handler)
-    server.act, server.handle_error = act, lambda *_: None
+    server.act = act
+    server.handle_error = lambda *_: None
     return server
 
 

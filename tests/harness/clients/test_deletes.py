@@ -28,7 +28,9 @@ class Store:
 
     def __init__(self, name, erase, checks=(), *, caches=False):
         cache = {}
-        self.values, self.ever, self.workload = {}, {}, WORKLOADS[name](without={"cas"})
+        self.values = {}
+        self.ever = {}
+        self.workload = WORKLOADS[name](without={"cas"})
 
         async def write(_, key, value=None):
             self.values[key] = self.ever[key] = value
@@ -103,12 +105,10 @@ def test_a_method_with_another_meaning_is_left_alone_with_a_warning(name, erase,
 @pytest.mark.parametrize("name", ["register", "set"])
 @pytest.mark.parametrize(("erase", "checks", "why"), [(None, (), "no method"), (erases, ("a.py",), "checks")])
 def test_without_the_method_or_with_checks_of_the_user_a_seed_draws_as_ever(name, erase, checks, why):
-    store, rng, again, plain = (
-        Store(name, erase, checks),
-        Random(1),
-        Random(1),
-        WORKLOADS[name](None, {"cas"}),
-    )
+    store = Store(name, erase, checks)
+    rng = Random(1)
+    again = Random(1)
+    plain = WORKLOADS[name](None, {"cas"})
     assert why in store.facts["deletes"][name]["why_not"] and not store.ever
     assert all(store.workload.draw_for(store, rng) == plain.draw(again) for _ in range(200))
 
@@ -119,7 +119,10 @@ def test_a_client_removes_only_what_its_present_connection_has_shown():
 
         async def add(self, element): ...
 
-    workload, rng, one, other = WORKLOADS["set"](), Random(1), Client(), Client()
+    workload = WORKLOADS["set"]()
+    rng = Random(1)
+    one = Client()
+    other = Client()
     workload.deletes = True
 
     def removes(client):

@@ -40,7 +40,8 @@ Fate = Callable[[Any], Any]
 
 def drive(fate: Fate, concurrency: int = 2, workload: str = "register") -> tuple[list[Op], list[str]]:
     """Some 60 operations of a workload, each with the given fate; also every client's name."""
-    recorder, names = Recorder(), []
+    recorder = Recorder()
+    names = []
     stop = asyncio.Event()
 
     class Stub:
@@ -171,7 +172,8 @@ class Scripted(Place):
 
 def test_whoever_insists_asks_again_after_a_refusal_and_after_doubt() -> None:
     found = Scripted([Refused("not now"), Unresolved("timed out"), Answer("cp-aws-1", 3)])
-    plan, recorder = Plan("storage", ("none",), 1), Recorder()
+    plan = Plan("storage", ("none",), 1)
+    recorder = Recorder()
     load = Load(plan, WORKLOADS["storage"](), found, recorder)
     assert asyncio.run(load.command(5.0))
     assert [(service, type(request)) for service, request in found.asked] == [("control-plane", Append)] * 3

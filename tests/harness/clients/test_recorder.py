@@ -10,7 +10,8 @@ from crosswind.system.interface import Address
 
 
 def test_threads_write_one_ordered_history_and_keep_none_of_it(tmp_path):
-    recorder, path = Recorder(), tmp_path / "history.jsonl"
+    recorder = Recorder()
+    path = tmp_path / "history.jsonl"
     recorder.write_to(path)
 
     def work(process):

@@ -26,8 +26,12 @@ class Cluster:
 @pytest.mark.parametrize("is_stale", [True, False])
 def test_a_read_of_the_newest_write_waits_at_the_paused_node(is_stale, monkeypatch):
     monkeypatch.setattr(rereads, "POLL_S", 0.001)
-    values, copy, asked, resumed = {}, {}, asyncio.Queue(), asyncio.Event()
-    workload, cluster = WORKLOADS["register"](without={"cas"}), Cluster()
+    values = {}
+    copy = {}
+    asked = asyncio.Queue()
+    resumed = asyncio.Event()
+    workload = WORKLOADS["register"](without={"cas"})
+    cluster = Cluster()
 
     async def write(_, key, value):
         values[key] = value
@@ -40,7 +44,9 @@ def test_a_read_of_the_newest_write_waits_at_the_paused_node(is_stale, monkeypat
         return values.get(key)
 
     async def run():
-        work, stop, (old, new, *_) = rig.load, asyncio.Event(), workload.keys.live
+        work = rig.load
+        stop = asyncio.Event()
+        (old, new, *_) = workload.keys.live
         reader = rereads.Rereads(work, workload, RollCall(work, "ab", "ab", 1, None), cluster)
         async with asyncio.timeout(60), asyncio.TaskGroup() as group, work.caller("a") as caller:
             await caller.ask(*workload.write_of(old, Random(1)))

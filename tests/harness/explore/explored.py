@@ -41,8 +41,10 @@ def acknowledges_last(correct, address):
 
 
 def keeps_a_script(correct, address):
-    db, source = connect(address), "return redis.call('LINDEX', 'jobs', 0)"
-    script, digest = db.register_script(source), db.script_load(source)
+    db = connect(address)
+    source = "return redis.call('LINDEX', 'jobs', 0)"
+    script = db.register_script(source)
+    digest = db.script_load(source)
     for guard in rounds(0.05):
         with guard:
             if key := script() if correct else db.evalsha(digest, 0):
@@ -90,7 +92,8 @@ def stores(correct, listen, address):
 def retries_once(correct, listen, address):
     import redis
 
-    db, retries = connect(address), [1]
+    db = connect(address)
+    retries = [1]
 
     def handle(key):
         for write in (db.persist, db.incr):

@@ -14,7 +14,9 @@ from redis.backoff import NoBackoff
 from redis.retry import Retry
 
 db = redis.from_url(f"redis://{os.environ['DB']}", protocol=2, driver_info=None, retry=Retry(NoBackoff(), 0))
-slots, one_at_a_time, seen = threading.Semaphore(3), threading.Lock(), set()
+slots = threading.Semaphore(3)
+one_at_a_time = threading.Lock()
+seen = set()
 counter = itertools.count()
 
 
@@ -186,7 +188,8 @@ class Handler(BaseHTTPRequestHandler):
         try:
             status, body = globals()[self.path[1:]]() or (200, {})
         except (redis.RedisError, OSError):
-            status, body = 500, {}
+            status = 500
+            body = {}
         self.send_response(status)
         self.end_headers()
         self.wfile.write(json.dumps(body).encode())

@@ -12,7 +12,8 @@ from urllib.request import urlopen
 import redis
 
 kind, upstream, *listen = sys.argv[1:]
-kv, mutex = redis.Redis.from_url(f"redis://{upstream}"), threading.Lock()
+kv = redis.Redis.from_url(f"redis://{upstream}")
+mutex = threading.Lock()
 
 
 class Handler(BaseHTTPRequestHandler):

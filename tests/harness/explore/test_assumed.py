@@ -44,10 +44,12 @@ def last_round(monkeypatch, failing=(), **options):
     """Run a last round of two kinds after 50 s of other trials. Each trial takes 2 s."""
     clock = type("Clock", (), {"now_s": 0, "monotonic": lambda self: self.now_s})()
     monkeypatch.setattr(stopping, "time", clock)
-    result, taken = Exploration("system", "scenario", False, "", 1, False, finished=True), []
+    result = Exploration("system", "scenario", False, "", 1, False, finished=True)
+    taken = []
     result.record(Trial(Point("lose-reply", "api", "db", "GET -> ok")))
     with contextlib.closing(Progress(result)) as progress:
-        last, clock.now_s = LastRound(result, progress, Options(**{"seed": 1} | options)), 50
+        last = LastRound(result, progress, Options(**{"seed": 1} | options))
+        clock.now_s = 50
         for name, nth in itertools.product(("GET", "BEGIN"), range(2, 42)):
             last.add(Plan(Point("lose-reply", "api", "db", name, nth), assumption=name), int(nth < 41))
         while plan := last.take():
@@ -157,7 +159,8 @@ def test_a_reply_of_the_first_run_and_of_every_fourth(is_correct):
     runs = Counter()
 
     def log_in(app, key):
-        day, runs[app] = runs[app] // 4, runs[app] + 1
+        day = runs[app] // 4
+        runs[app] = runs[app] + 1
         with connect(app) as db:
             try:
                 is_first = db.sadd("days", day)
@@ -252,7 +255,8 @@ def test_a_long_series_is_tried_from_both_ends():
 
 @pytest.mark.parametrize("statement", ["SET n = ?", "SET n = n + ?"])
 def test_another_statement_under_a_known_name_is_a_gap(statement):
-    usual, selection = updates("SET n = ?"), Selection("lose-request", "", "", 10, "")
+    usual = updates("SET n = ?")
+    selection = Selection("lose-request", "", "", 10, "")
     LaterExchanges(usual, [usual] * 2, (), []).join(updates(statement), selection, (), account := Account())
     assert ["another statement" in it for it in account.gaps()] == ([True] if "+" in statement else [])
 
@@ -366,7 +370,8 @@ def test_a_trigger_makes_a_plain_write_read(lock):
 @twins
 @pytest.mark.filterwarnings("ignore::crosswind.IncompleteExploration")
 def test_the_last_call_of_a_wait_loop_that_may_write(is_correct):
-    lengths, verb = itertools.cycle([4, 7, 5]), "SET" if is_correct else "INCRBY"
+    lengths = itertools.cycle([4, 7, 5])
+    verb = "SET" if is_correct else "INCRBY"
     script = (
         "if redis.call('DECR', 'left') > 0 then return 'pending' end"
         f" redis.call('{verb}', KEYS[1], 1) return 'cleared'"

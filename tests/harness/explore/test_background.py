@@ -38,7 +38,8 @@ def test_a_timer_stays_background_when_later_runs_have_it_equally_often():
             Seen(0, 0, source, "db", side, text, 1, "", False, None, statement=text), time_s=time_s
         )
 
-    background, both = Background(), run("timer's read", "shared read")
+    background = Background()
+    both = run("timer's read", "shared read")
     ticks = [seen("api", "request", it, at) for it in ("timer's read", "shared read") for at in (1, 2)]
     background.watch([seen("client", "reply"), *ticks], {})
     assert background.beside([[both, run("shared read")]]) == {("api", "timer's read")}
@@ -52,7 +53,8 @@ class WithExtra(Simulated):
 
     def __init__(self, programs, **facts):
         super().__init__(programs)
-        self.extra, self.has_passed = facts, False
+        self.extra = facts
+        self.has_passed = False
 
     def go_on(self, place):
         super().go_on(place)
@@ -70,7 +72,8 @@ class WithExtra(Simulated):
 
 
 def scheduled(background=(), **facts):
-    gate, trace = WithExtra([[("a", False), ("b", False)], [("jars", True)]], **facts), Trace()
+    gate = WithExtra([[("a", False), ("b", False)], [("jars", True)]], **facts)
+    trace = Trace()
     stage = Stage(gate.advance, gate.start, bool, [0, 1], {"api": "api"}, [], str, background=background)
     Schedule(stage, deque(), trace).run()
     return gate, trace

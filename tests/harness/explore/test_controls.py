@@ -19,7 +19,8 @@ pytestmark = [pytest.mark.systems, pytest.mark.skipif(not shutil.which("psql"), 
 VOTE = "curl -sS -X POST $URL/vote"
 # The session has expired when the search begins.
 LOG_IN = "j=$(mktemp); curl -sS -c $j -X POST $URL/login; curl -fsS -b $j -X POST $URL/vote; rm $j; sleep 8"
-RACE, LOST = "--faults=race", "--faults=lose-request"
+RACE = "--faults=race"
+LOST = "--faults=lose-request"
 
 
 def explored(folder, habit, broken, faults=RACE, commands=""):
@@ -31,7 +32,8 @@ def explored(folder, habit, broken, faults=RACE, commands=""):
     case = "POST /vote+POST /vote" if faults == RACE else "POST /vote"
     flags = [faults, "--fail-fast", "--", "sh", "-c", LOG_IN if habit == "login" else VOTE]
     if commands:
-        case, flags = "vote", flags[:2]
+        case = "vote"
+        flags = flags[:2]
     command = [sys.executable, "-m", "crosswind", "explore", "app.toml", case, *flags]
     code = subprocess.call(command, cwd=folder)
     [stored] = folder.glob("reports/explorations/2*/exploration.json")
@@ -112,7 +114,8 @@ def rig():
 
 
 def test_a_request_that_needs_restarts_gets_them_in_its_races_too(rig):
-    cached, other = Action("cached", print), Action("other", print)
+    cached = Action("cached", print)
+    other = Action("other", print)
     rig.bench.recovery.forgetful.add(cached.name)
     rig.bench.case = Case((other, cached))
     assert rig.bench.restarted == ["worker"]

@@ -81,7 +81,8 @@ def test_a_failure_is_blamed_reported_and_repeated(monkeypatch):
     [failed] = result.failures
     assert str(failed.point) == "lose-reply client -> db: INCR -> ok #2"
 
-    page, data = result.report.read_text(), result.report.with_name("exploration.json").read_text()
+    page = result.report.read_text()
+    data = result.report.with_name("exploration.json").read_text()
     assert page.count('class="reply broken"') == 1 and "Ready to accept connections" in page
     assert "&lt;b&gt;twice" in page and "<b>twice" not in page
     assert "swordfish" not in page + data + text.summary(result)

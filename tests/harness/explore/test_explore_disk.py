@@ -199,7 +199,8 @@ def points_at_a_record(app, key, finished):
 def test_the_failure_names_the_missing_write_and_the_one_that_overtook_it(monkeypatch):
     monkeypatch.setenv("CROSSWIND_TRIAL", "power-off program -> disk: after the scenario")
     (trial,) = explored(pointer_store(""), run, check=points_at_a_record).trials
-    record, pointer = "write record (offset 0, length 4)", "write pointer (offset 0, length 2)"
+    record = "write record (offset 0, length 4)"
+    pointer = "write pointer (offset 0, length 2)"
     assert trial.outcome == "FAIL"
     assert trial.notes == [f"`{record}` was missing, but the later `{pointer}` had reached the disk"]
 
@@ -238,7 +239,9 @@ def test_a_sample_of_states_is_a_gap():
 
 @pytest.mark.parametrize("habit", ["none", "pops its notes", "runs only once", "scenario looks"])
 def test_the_check_sees_the_truth_in_every_state(habit, tmp_path):
-    noted, seen, wrong = {}, [], []
+    noted = {}
+    seen = []
+    wrong = []
 
     def scenario(app, key):
         noted[key] = "noted"
@@ -389,7 +392,8 @@ def wait_until(holds):
     [("run", signal.SIGTERM), *((it, signal.SIGKILL) for it in ("run", "setup", "server", "server's setup"))],
 )
 def test_nothing_outlives_a_killed_test(tmp_path, where, number):
-    pid, scratch = tmp_path / "pid", tmp_path / "scratch"
+    pid = tmp_path / "pid"
+    scratch = tmp_path / "scratch"
     scratch.mkdir()
     env = {**os.environ, "TMPDIR": str(scratch)}
     with subprocess.Popen([sys.executable, "-c", KILLED, where, pid], env=env) as test:

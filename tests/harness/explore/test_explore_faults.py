@@ -85,7 +85,8 @@ def order(app, key):
 
 
 def test_a_crash_between_the_work_and_its_acknowledgement():
-    line, system = "crash worker -> db: LREM", with_worker("acknowledges_last")
+    line = "crash worker -> db: LREM"
+    system = with_worker("acknowledges_last")
     check_twins(system, lambda _: order, "crash", line, "done twice", only="LREM")
 
 
@@ -143,7 +144,8 @@ def test_stays_outlasts_a_restart_and_then_checks_again():
 
 
 def test_a_fault_that_ends_a_regular_exchange_is_blamed():
-    line, system = "crash worker -> db: SET -> ok", with_worker("sweeps_under_a_lock")
+    line = "crash worker -> db: SET -> ok"
+    system = with_worker("sweeps_under_a_lock")
     check_twins(system, lambda _: order, "crash", line, "worker -> db: DEL", only="SET -> ok$", **QUICK)
 
 
@@ -182,7 +184,8 @@ def two_users(correct):
     def scenario(app, key):
         with connect(app, direct=True) as db:
             db.mset({"ann": "ann", "bob": "bob"})
-        address, answers = app.address("db"), {}
+        address = app.address("db")
+        answers = {}
         with contextlib.ExitStack() as connections:
             db = None
             for user in ("ann", "bob"):

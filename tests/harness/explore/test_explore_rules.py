@@ -70,7 +70,8 @@ def in_every_sixth_run(*command):
 @real
 @pytest.mark.parametrize(("command", "line"), [("INCR", "INCR -> ok"), ("DECR", "DECR -> ok #3")])
 def test_an_exchange_of_a_later_run_joins_the_plan(command, line, monkeypatch):
-    scenario, line = in_every_sixth_run(command), f"lose-reply client -> db: {line} in a later run"
+    scenario = in_every_sixth_run(command)
+    line = f"lose-reply client -> db: {line} in a later run"
     result = explored(Store, scenario, "lose-reply")
     assert failed(result) == [line] and Point.parse(line) == result.failures[0].point
     with pytest.raises(AssertionError, match="twice"):
@@ -106,7 +107,8 @@ def test_a_correct_exchange_of_a_later_run_is_covered():
 @real
 @pytest.mark.parametrize("is_recovery", [False, True])
 def test_an_exchange_that_does_not_come_back_is_a_gap_unless_a_fault_causes_it(is_recovery):
-    runs, owed = itertools.count(1), []
+    runs = itertools.count(1)
+    owed = []
 
     def scenario(app, key):
         if (owed and owed.pop()) if is_recovery else next(runs) == 5:

@@ -72,7 +72,8 @@ def test_each_defect_is_one_finding_and_no_harmless_habit_is_any(capsys):
     assert verdicts == dict.fromkeys(broken.split(), Validity.NO) | dict.fromkeys(
         harmless.split(), Validity.YES
     )
-    said, page = capsys.readouterr().out, result.report.read_text()
+    said = capsys.readouterr().out
+    page = result.report.read_text()
     assert (
         "refused: refuses answered 409, but its work in `db:name` is done, after lose-reply api -> db" in said
     )

@@ -39,7 +39,8 @@ def found(*end, name="order", once=(ORDER, AUDIT)):
 
 
 def explored(*findings, outcome=Outcome.FAIL, untried=0, **options):
-    rules, result = Rules(**options), Judgement("", "app.toml", False, "", 1, False, finished=True)
+    rules = Rules(**options)
+    result = Judgement("", "app.toml", False, "", 1, False, finished=True)
     result.cases.append(CaseResult("order", ["order"], trials=1, validity=Validity.YES))
     result.account.tried(FAULTS, "close")
     if untried:

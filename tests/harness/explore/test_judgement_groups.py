@@ -45,7 +45,8 @@ def call(what, header="Host"):
     return new("bank:calls", store="stub", key=what, call=what, headers={header: "a"})
 
 
-ORDER, CHARGE = new("orders"), call("POST /charges")
+ORDER = new("orders")
+CHARGE = call("POST /charges")
 
 
 def differs(usual, got, in_race=False, **rules):
@@ -56,13 +57,20 @@ def differs(usual, got, in_race=False, **rules):
     return bool(match.suspects)
 
 
-SESSION, TALK = new("django_session", expire_date=NOW), new("sessions", title="a talk")
-USED, PAID = changed("keys", "last_used_at", None, NOW), changed("bills", "paid_at", None, NOW)
-CACHED, HOLD = new("db:price", True, value=1), new("db:hold", True)
-STALE, LIMIT = deleted("db:price", True), new("db:rate_limit:#", True, value=1)
-AUDIT, LEDGER = new("audit_log"), new("ledger")
-BROKEN, CONFLICT = Reply(Answer.ERROR, "500"), Reply(Answer.REFUSAL, "409")
-DEBIT, CREDIT = new("ledger", n=-30), new("ledger", n=30)
+SESSION = new("django_session", expire_date=NOW)
+TALK = new("sessions", title="a talk")
+USED = changed("keys", "last_used_at", None, NOW)
+PAID = changed("bills", "paid_at", None, NOW)
+CACHED = new("db:price", True, value=1)
+HOLD = new("db:hold", True)
+STALE = deleted("db:price", True)
+LIMIT = new("db:rate_limit:#", True, value=1)
+AUDIT = new("audit_log")
+LEDGER = new("ledger")
+BROKEN = Reply(Answer.ERROR, "500")
+CONFLICT = Reply(Answer.REFUSAL, "409")
+DEBIT = new("ledger", n=-30)
+CREDIT = new("ledger", n=30)
 TRIED = new("jobs", attempts=1, status="done")
 
 
@@ -159,7 +167,8 @@ def test_a_value_that_varies_in_one_row_masks_no_other_row():
 
 
 def test_the_user_names_caches_and_what_to_ignore():
-    price, other = new("db:price", value=1), new("db:price", value=2)
+    price = new("db:price", value=1)
+    other = new("db:price", value=2)
     assert differs([ORDER, price], [ORDER]) and not differs([ORDER, price], [ORDER], cache=["^db:"])
     assert differs([ORDER, price], [ORDER, other], cache=["^db:"])
     assert not differs([ORDER, price], [ORDER, other], ignore=["db:price.value"])
@@ -186,7 +195,8 @@ def test_two_entries_may_tell_one_change_of_status_but_not_pay_for_it_twice():
 
 
 def test_a_race_may_void_a_new_token_but_not_bring_a_used_one_back():
-    used, renewed = changed("profiles", "token", "a", ""), changed("profiles", "token", "a", "b")
+    used = changed("profiles", "token", "a", "")
+    renewed = changed("profiles", "token", "a", "b")
     assert not differs([renewed], [used], in_race=True)
     assert differs([used], [renewed], in_race=True) and differs([renewed], [used])
 
@@ -279,14 +289,16 @@ def message(source, side, label, **more):
 
 
 def test_two_deletes_may_both_succeed_but_two_uses_of_a_voucher_may_not():
-    gone, serial = [deleted("vouchers")], (ok(), Reply(Answer.REFUSAL, "404"))
+    gone = [deleted("vouchers")]
+    serial = (ok(), Reply(Answer.REFUSAL, "404"))
     assert race(gone, gone, serial, [ok(), ok()], gone, "POST /vouchers/*/remove").guess
     assert not race(gone, gone, serial, [ok(), ok()], gone).guess
     assert race(gone, gone, serial, [ok(), ok()], gone).name == "serial:redeem+redeem:replies"
 
 
 def test_a_race_shows_only_the_replies_that_differ():
-    gone, serial = [deleted("vouchers")], (ok(), Reply(Answer.REFUSAL, "404"))
+    gone = [deleted("vouchers")]
+    serial = (ok(), Reply(Answer.REFUSAL, "404"))
     [row] = race(gone, gone, serial, [ok(), ok()], gone).rows
     assert "200" in row.found and "404" in row.expected
 
@@ -308,16 +320,17 @@ def test_the_last_line_of_an_incomplete_pass_says_so_and_the_gaps_name_flags():
 
 def test_two_removals_may_both_set_a_flag_but_not_both_take_the_last_item():
     for column in ("active", "stock"):
-        end, serial = [changed("items", column, 1, 0)], (ok(), Reply(Answer.REFUSAL, "409"))
+        end = [changed("items", column, 1, 0)]
+        serial = (ok(), Reply(Answer.REFUSAL, "409"))
         assert bool(race(end, end, serial, [ok(), ok()], end, "remove").guess) == (column == "active")
 
 
 def test_a_request_may_lose_a_race_if_it_says_so_and_leaves_nothing():
-    once, twice, serial = [ORDER], [ORDER, ORDER], (ok(), ok())
-    full, asks = (
-        Reply(Answer.ERROR, "503"),
-        [message("client", "reply", "POST /a -> 503", note="Retry-After")],
-    )
+    once = [ORDER]
+    twice = [ORDER, ORDER]
+    serial = (ok(), ok())
+    full = Reply(Answer.ERROR, "503")
+    asks = [message("client", "reply", "POST /a -> 503", note="Retry-After")]
     assert not race(once, twice, serial, [ok(), CONFLICT], once, deadlock="deadlock: A and B")
     assert not race(once, twice, serial, [ok(), full], once, messages=asks)
     assert race(once, twice, serial, [ok(), ok("busy")], once).guess
@@ -337,7 +350,8 @@ def test_a_5xx_that_no_serial_order_gives_is_a_finding_with_its_cause():
 
 
 def test_other_replies_are_to_review_unless_two_requests_claim_the_work_of_one():
-    first, second = ok("1"), ok("2")
+    first = ok("1")
+    second = ok("2")
     assert race([ORDER], [ORDER] * 2, (first, second), [second] * 2, [ORDER] * 2).guess
     assert not race([ORDER], [ORDER], (first, second), [first] * 2, [ORDER]).guess
     first, second = (ok(it, is_prose=True) for it in ("saved", "sorry"))
@@ -346,7 +360,8 @@ def test_other_replies_are_to_review_unless_two_requests_claim_the_work_of_one()
 
 
 def test_two_successes_may_name_the_one_new_row():
-    ids, bench = iter(range(10, 99)), bench_of([], [], (), [new("tags", key="7", id=7)])
+    ids = iter(range(10, 99))
+    bench = bench_of([], [], (), [new("tags", key="7", id=7)])
 
     def run(actions, *_):
         at = next(ids)
@@ -366,7 +381,8 @@ def test_links_between_new_rows_count_although_their_ids_vary(buyers):
         parts = zip(items, links, buyers, strict=True)
         return (*rows, *(new("items", key=str(at), id=at, x=to, note=it) for at, to, it in parts))
 
-    comparison, usual = Comparison(Rules(), ()), [state(it, it, it) for it in ((1, 2), (3, 4))]
+    comparison = Comparison(Rules(), ())
+    usual = [state(it, it, it) for it in ((1, 2), (3, 4))]
     comparison.learn(usual)
     assert not comparison.match(state((6, 5), (5, 6), (6, 5)), usual[0]).differences
     assert not comparison.match(state((8, 9), (5, 6), (8, 9)), usual[0]).differences
@@ -433,9 +449,11 @@ def test_a_refund_is_a_finding_if_the_work_stays():
 
 def test_a_lock_that_expires_excuses_the_wait_but_not_half_of_the_work():
     def judge(half):
-        once, state = [ORDER, LEDGER], [HOLD, *half]
+        once = [ORDER, LEDGER]
+        state = [HOLD, *half]
         bench = bench_of(once, once * 2, (ok(), ok()), state)
-        bench.read, bench.calls = lambda: tuple(state), list
+        bench.read = lambda: tuple(state)
+        bench.calls = list
         bench.stores.expire = lambda tables: state.remove(HOLD)
         bench.perform = lambda _: (
             Reply(Answer.REFUSAL, "409") if HOLD in state else state.extend(once) or ok()
@@ -447,11 +465,13 @@ def test_a_lock_that_expires_excuses_the_wait_but_not_half_of_the_work():
 
 
 def test_a_reset_writes_through_no_link(tmp_path):
-    ours, theirs = tmp_path / "ours", tmp_path / "theirs"
+    ours = tmp_path / "ours"
+    theirs = tmp_path / "theirs"
     for it in (ours / "sub", theirs):
         it.mkdir(parents=True)
         (it / "jar").write_text(it.name)
-    folder, jar = Folder(ours), ours / "sub" / "jar"
+    folder = Folder(ours)
+    jar = ours / "sub" / "jar"
     jar.unlink()
     jar.symlink_to(theirs / "jar")
     folder.restore({})

@@ -21,8 +21,11 @@ class Simulated:
     """A gate behind which each actor makes the requests of its program: (key, whether it writes)."""
 
     def __init__(self, programs):
-        self.programs, self.futures = [deque(it) for it in programs], {}
-        self.held, self.numbers, self.taken = {}, itertools.count(), ""
+        self.programs = [deque(it) for it in programs]
+        self.futures = {}
+        self.held = {}
+        self.numbers = itertools.count()
+        self.taken = ""
 
     @staticmethod
     def is_one_way(key):
@@ -37,7 +40,8 @@ class Simulated:
         if not self.programs[place]:
             self.futures[place].set_result(None)
             return
-        (key, writes), number = self.programs[place].popleft(), next(self.numbers)
+        (key, writes) = self.programs[place].popleft()
+        number = next(self.numbers)
         self.held[number] = {
             **dict.fromkeys(("outcome", "doubt", "deadlock", "protocol", "autocommits", "is_compound"), ""),
             **{
@@ -70,10 +74,13 @@ def search(programs, most, budget=10**6, alike=None):
 
     A digit is the start of an actor, if that is a step of its own.
     """
-    account, tried = Account(), []
+    account = Account()
+    tried = []
     orders = Orders(most, account)
     while orders and len(tried) < budget:
-        order, gate, trace = orders.take(), Simulated(programs), Trace()
+        order = orders.take()
+        gate = Simulated(programs)
+        trace = Trace()
         stage = Stage(gate.advance, gate.start, bool, alike or range(len(programs)), {}, (), str)
         Schedule(stage, deque(parse_order(order.beginning)), trace).run()
         assert order.is_followed_by(trace.choices)
@@ -156,7 +163,8 @@ def test_a_message_without_a_reply_goes_before_the_request_that_follows_it():
                 return super().advance([], False, 0) | {"steps": [self.held.pop(0) | {"state": "done"}]}
             return super().advance(numbers, keep_reply, wait_s)
 
-    gate, trace = Publishing([[("publish", True), ("commit", True)]]), Trace()
+    gate = Publishing([[("publish", True), ("commit", True)]])
+    trace = Trace()
     Schedule(Stage(gate.advance, gate.start, bool, [0], {}, (), str), deque(), trace).run()
     assert ([it.label for it in trace.steps], trace.doubts) == (["publish True", "commit True"], {})
 
@@ -182,10 +190,8 @@ def test_an_idle_worker_overlaps_only_with_one_whose_job_it_asks_for(steps, expe
 
 @pytest.mark.parametrize("has_job", [True, False])
 def test_a_worker_with_a_job_overlaps_even_if_it_finds_nothing(has_job):
-    push, look = (
-        Step("A", "LPUSH", "client -> db", "ok"),
-        Step("worker", "GET", "w -> db", "empty", has_job=has_job),
-    )
+    push = Step("A", "LPUSH", "client -> db", "ok")
+    look = Step("worker", "GET", "w -> db", "empty", has_job=has_job)
     assert overlaps([push, look, push]) is has_job
 
 
@@ -202,7 +208,9 @@ def test_a_statement_is_released_at_once_also_if_its_actor_has_further_steps():
             for facts in self.held.values():
                 facts |= {"autocommits": True, "is_compound": facts["writes"]}
 
-    gate, trace, orders = Sql([[(0, True), (1, False)]] * 2), Trace(), Orders(1, Account())
+    gate = Sql([[(0, True), (1, False)]] * 2)
+    trace = Trace()
+    orders = Orders(1, Account())
     Schedule(Stage(gate.advance, gate.start, bool, [0, 1], {}, (), str), deque(), trace).run()
     orders.tried(orders.take(), trace.choices)
     assert "A:1& B:1" in [str(orders.take()) for _ in range(len(orders))]

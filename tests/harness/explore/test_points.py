@@ -17,7 +17,8 @@ POLLS = ("GET", "POP")
 
 def run_of(*steps):
     """Return the messages of steps (caller, command and argument)."""
-    polls, messages = Polls(), []
+    polls = Polls()
+    messages = []
     for number, (caller, command) in enumerate(steps):
         name = command.split()[0]
         for side, label in (("request", name), ("reply", f"{name} -> empty")):
@@ -49,7 +50,8 @@ def points_in(run, faults):
 def test_the_numbers_add_up_whatever_is_filtered():
     completeness = Counter()
     for rng in map(Random, range(300)):
-        faults, runs = rng.sample([*AT_EXCHANGE], rng.randint(1, 3)), [drawn_run(rng), drawn_run(rng)]
+        faults = rng.sample([*AT_EXCHANGE], rng.randint(1, 3))
+        runs = [drawn_run(rng), drawn_run(rng)]
         only, skip = rng.choice([("", ""), ("", ""), ("worker", ""), ("", "EVAL")])
         selection = Selection(faults, only, skip, rng.choice([1, 3, 30, 30]), "")
         result = Exploration("system", "scenario", False, "", 1, False, finished=True)
@@ -59,7 +61,8 @@ def test_the_numbers_add_up_whatever_is_filtered():
             result.record(Trial(point, Outcome.NOT_HIT if rng.random() < 0.02 else Outcome.OK))
 
         known = points_in(runs[0], faults) | points_in(runs[1], faults)
-        count, passed = result.account.count(FAULTS), {it.point for it in result.having(Outcome.OK)}
+        count = result.account.count(FAULTS)
+        passed = {it.point for it in result.having(Outcome.OK)}
         assert (count.known, count.tried) == (len(known), len(passed))
         assert count.known == count.tried + count.equivalent + count.missed
         entries = {it.case: it for it in result.account}
@@ -73,7 +76,8 @@ def test_the_numbers_add_up_whatever_is_filtered():
 
 
 def test_every_second_fault_has_an_entry():
-    first, tried = Point("lose-reply", "worker", "db", "EVAL -> empty"), Counter()
+    first = Point("lose-reply", "worker", "db", "EVAL -> empty")
+    tried = Counter()
     for rng in map(Random, range(200)):
         usual = [
             (rng.choice(["client", "worker"]), rng.choice(["EVAL", "SET"])) for _ in range(rng.randrange(5))
@@ -82,7 +86,8 @@ def test_every_second_fault_has_an_entry():
         before = [("worker", "EVAL"), *usual]
         run = run_of(*before[:1], *added, *usual)
         run[1] = replace(run[1], fault="lose-reply")
-        faults, account = rng.sample([*AT_EXCHANGE], rng.randint(1, 3)), Account()
+        faults = rng.sample([*AT_EXCHANGE], rng.randint(1, 3))
+        account = Account()
         selection = Selection(faults, "", rng.choice(["", "OTHER"]), rng.choice([1, 9]), "")
         pairs = selection.pairs(
             {first: [*added_by_recovery([run_of(*before)] * 2, run)]}, {"client"}, account
@@ -97,10 +102,8 @@ def test_every_second_fault_has_an_entry():
 
 
 def test_a_retry_belongs_to_the_recovery_and_the_next_step_does_not():
-    usual, run = (
-        run_of(("api", "SET"), ("api", "DEL")),
-        run_of(("api", "SET"), ("api", "SET"), ("api", "DEL")),
-    )
+    usual = run_of(("api", "SET"), ("api", "DEL"))
+    run = run_of(("api", "SET"), ("api", "SET"), ("api", "DEL"))
     run[:2] = [replace(run[0], fault="lose-request")]
     assert [(it.label, nth) for it, nth in added_by_recovery([usual] * 2, run)] == [
         ("SET", 1),
@@ -121,14 +124,16 @@ def planned(*runs):
 
 
 def test_a_poll_is_tried_again_after_its_caller_has_done_other_work():
-    poll, write = ("worker", "POP"), ("worker", "EVAL")
+    poll = ("worker", "POP")
+    write = ("worker", "EVAL")
     runs = [run_of(*[poll] * n, write, *[poll] * 4) for n in (3, 5)]
     tried = ("", " #2", " #3 without repeats", " #4 without repeats")
     assert [it for it in planned(*runs) if "POP" in it] == [f"worker -> db: POP -> empty{n}" for n in tried]
 
 
 def test_more_idle_polls_in_the_first_run_get_no_trial_but_another_read_does():
-    poll, write = ("worker", "POP"), ("worker", "EVAL")
+    poll = ("worker", "POP")
+    write = ("worker", "EVAL")
     runs = [run_of(write, poll, poll)] * 2
     for extra, expected in (([], False), ([("worker", "POP other")], True)):
         first = run_of(*[poll] * 4, write, *extra, *[poll] * 4)

@@ -43,7 +43,8 @@ def drained(rounds, seed):
     sources = [SimpleNamespace(place=at, left=deque(it)) for at, it in enumerate(rounds)]
     for source in sources:
         source.due = lambda left=source.left: left[0] if left else None
-    queue, taken = Queue(sources, seed), []
+    queue = Queue(sources, seed)
+    taken = []
     while source := queue.take():
         taken.append((source.left.popleft(), source.place))
         queue.put(source)
@@ -55,7 +56,8 @@ def test_each_trial_comes_once_in_its_round_and_the_seed_orders_only_later_round
     draw = Random(seed)
     rounds = [sorted(draw.choices(range(4), k=draw.randrange(40))) for _ in range(12)]
     everything = sorted((number, place) for place, some in enumerate(rounds) for number in some)
-    taken, firsts = drained(rounds, seed), sum(it.count(0) for it in rounds)
+    taken = drained(rounds, seed)
+    firsts = sum(it.count(0) for it in rounds)
     assert sorted(taken) == everything and [it for it, _ in taken] == [it for it, _ in everything]
     assert taken[:firsts] == everything[:firsts]
     assert taken == drained(rounds, seed) != drained(rounds, seed + 1)
@@ -73,16 +75,20 @@ def test_the_first_round_has_one_fault_at_each_write(faults):
 
 
 def test_a_crash_comes_late_if_the_start_is_slow():
-    costs, crash = Costs(SimpleNamespace(start_s=60, late_s=6)), Point.parse("crash api -> db: SET -> ok")
+    costs = Costs(SimpleNamespace(start_s=60, late_s=6))
+    crash = Point.parse("crash api -> db: SET -> ok")
     assert Round.WRITES + costs.delay(crash) > Round.REST
     costs.measure(crash, 0.4)
     assert costs.delay(crash) == 0
 
 
 def first_round(programs, alike):
-    orders, tried = Orders(1, Account(), by_rounds=True), []
+    orders = Orders(1, Account(), by_rounds=True)
+    tried = []
     while orders.likely:
-        order, gate, trace = orders.take(), Simulated(programs), Trace()
+        order = orders.take()
+        gate = Simulated(programs)
+        trace = Trace()
         stage = Stage(gate.advance, gate.start, lambda _: False, alike, {}, [], str)
         Schedule(stage, deque(parse_order(order.beginning)), trace).run()
         orders.tried(order, trace.choices)

@@ -280,7 +280,8 @@ def test_a_deadlock_is_a_finding_unless_it_is_retried(request, server, how):
 @pytest.mark.parametrize("lock", ["checked", long("nx"), "list"])
 def test_locks_in_redis(servers, lock):
     def scenario(app, key):
-        name, client = f"{key}:lock", kv(app)
+        name = f"{key}:lock"
+        client = kv(app)
         client.rpush(f"{key}:token", 1)
 
         def locked():
@@ -595,7 +596,8 @@ def test_a_switch_within_the_recovery_from_a_fault(servers, is_careful):
 def test_late_work_of_a_service_is_a_doubt_and_its_work_for_a_check_is_none(servers):
     back = program("back", "{kv}", "{listen.host}", "{listen.port}", port=8001)
     with crosswind.start(kv=servers["kv"], back=back) as app:
-        url, key = f"http://{app.address('back')}", crosswind.new_key()
+        url = f"http://{app.address('back')}"
+        key = crosswind.new_key()
         with app.in_order("A:1~") as checked:
             assert (
                 app.together(lambda: urlopen(f"{url}/plain/{key}").status, lambda: kv(app).get(key))[0] == 204

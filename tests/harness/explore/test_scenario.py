@@ -8,7 +8,9 @@ from crosswind.harness.explore.running.scenario import Scenario
 
 
 def test_ctrl_c_while_it_closes_leaves_no_thread(monkeypatch):
-    scenario, start, started = Scenario(lambda app, key: None, 1), threading.Thread.start, []
+    scenario = Scenario(lambda app, key: None, 1)
+    start = threading.Thread.start
+    started = []
 
     def interrupted(thread):
         thread.daemon = True

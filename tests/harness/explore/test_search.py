@@ -119,7 +119,8 @@ def test_fail_fast_ends_at_the_first_failure_and_tries_the_write_first(monkeypat
 
 @real
 def test_a_failure_is_confirmed_once_and_another_one_too():
-    retries, clusters = Counter(), set()
+    retries = Counter()
+    clusters = set()
 
     def scenario(app, key):
         clusters.add(app.directory)

@@ -11,8 +11,11 @@ from pathlib import Path
 
 import psycopg
 
-HABIT, BROKEN = os.environ["HABIT"], os.environ["BROKEN"]
-visits, numbers, memory = [], itertools.count(), {}
+HABIT = os.environ["HABIT"]
+BROKEN = os.environ["BROKEN"]
+visits = []
+numbers = itertools.count()
+memory = {}
 
 
 def sql(statement, *values):
@@ -114,7 +117,8 @@ def tick(period_s, task):
 
 class Handler(BaseHTTPRequestHandler):
     def do_POST(self):
-        status, cookie = 200, self.headers.get("Cookie", "").removeprefix("sid=")
+        status = 200
+        cookie = self.headers.get("Cookie", "").removeprefix("sid=")
         try:
             if self.path == "/login":
                 sql("insert into sessions values (%s, now() + '8 s')", cookie := secrets.token_hex())

@@ -35,7 +35,8 @@ def count_stock():
 
 def poll(seconds):
     """Raise the alarm for a job that is still a draft at the next poll."""
-    until_s, before = time.monotonic() + seconds, None
+    until_s = time.monotonic() + seconds
+    before = None
     while time.monotonic() < until_s:
         if (draft := db.get("draft")) and draft == before:
             db.set("alarm", 1)
@@ -57,7 +58,9 @@ class Votes(BaseHTTPRequestHandler):
 
 if __name__ == "__main__":
     kind, version, server, *listen = sys.argv[1:]
-    db, hasty, is_correct = connect(), connect(1), version == "correct"
+    db = connect()
+    hasty = connect(1)
+    is_correct = version == "correct"
     if kind == "subscriber":
         (news := db.pubsub()).subscribe("news")
         news.get_message(timeout=10)

@@ -41,7 +41,8 @@ def any_machine(tmp_path, monkeypatch):
 
 def drawn(plan):
     """Return a plan's schedule. Back to back, each kind has one turn of a second, as far as the time goes."""
-    nodes, known = "abcde"[: plan.nodes], plan.faults()
+    nodes = "abcde"[: plan.nodes]
+    known = plan.faults()
     if not plan.back_to_back:
         return to_json(draw(plan.fault_words, plan.seed, nodes, (), plan.length_s / plan.pace, known=known))
     steps = []
@@ -72,7 +73,8 @@ def answer(model, job):
 
 def hunted(model, earlier=(), **given):
     """Return the summary of a hunt that makes one run at a time."""
-    options, now = Options(**{"system": STORE, "seed": 1, **given}), [0.0]
+    options = Options(**{"system": STORE, "seed": 1, **given})
+    now = [0.0]
 
     def work(job):
         outcome = answer(model, job)
@@ -365,7 +367,8 @@ def test_named_faults_go_before_shapes_that_cost_time_and_before_pairs():
         "power-off",
         "slow-ack",
     )
-    summary, untried = hunted(correct, nemeses=named, time_s=90), {*named}
+    summary = hunted(correct, nemeses=named, time_s=90)
+    untried = {*named}
     for outcome in summary.outcomes:
         mix = outcome.attempt.mix
         assert not (untried and (mix.turns or {"many keys", "quiet time"} & {*mix.shapes}))

@@ -16,7 +16,9 @@ from crosswind.reports.hunt.journal import Failure, Journal, Options, Outcome
 from crosswind.reports.hunt.names import Name
 from tests.harness.hunt.test_hunt import STORE, answer, any_machine, correct  # noqa: F401
 
-TICK_S, GB, S = 0.5, 10**9, 10**9
+TICK_S = 0.5
+GB = 10**9
+S = 10**9
 STUCK = Failure(Name("no-recovery", ("none",)), "node-stuck", "", "node-1 is stuck")
 EXIT = Failure(Name("unexpected-exit", ("none",)), "unexpected-exit", "", "the address is in use")
 
@@ -25,9 +27,12 @@ class Machine:
     """Runs a hunt in virtual time. Each cluster takes half a core and a gigabyte. others: cores that are busy"""
 
     def __init__(self, cores=2, others=0, memory=64 * GB):
-        self.cores, self.others, self.memory = cores, others, memory
+        self.cores = cores
+        self.others = others
+        self.memory = memory
         self.now_s = self.busy_s = 0.0
-        self.running, self.counts = [], []
+        self.running = []
+        self.counts = []
 
     def read(self):
         return Reading(self.now_s, self.cores, self.busy_s, self.memory - GB * len(self.running))
@@ -87,7 +92,8 @@ def test_a_run_that_met_a_stall_is_not_replaced_for_a_while(stalled):
 
 @pytest.mark.parametrize(("again", "verdict"), [(False, "yes"), (True, "no")])
 def test_a_failure_in_a_stall_counts_only_if_it_comes_back_alone(again, verdict):
-    machine, beside = Machine(), []
+    machine = Machine()
+    beside = []
 
     def model(attempt, _):
         beside.extend([len(machine.running)] * bool(attempt.rechecks))

@@ -47,17 +47,20 @@ def test_the_numbers_add_up_whatever_is_filtered_or_lost(seed):
         include=some("bit-rot", "register"),
         without=some("kill", "queue", "nodes=1", "clock"),
     )
-    space, outcomes = Space(options), []
+    space = Space(options)
+    outcomes = []
     expected = {unit: set() for unit in (units.WORKLOADS, units.FAULTS, units.NODES, units.POINTS)}
     for number in range(1, rng.randrange(2, 25)):
         fault, nodes = rng.choice([*space.alone])
         others = [it for it, count in space.alone if count == nodes and "none" not in (it, fault)]
         faults = tuple(dict.fromkeys([fault, *rng.sample(others, min(1, len(others)))]))
-        mix, ending = Mix(rng.choice(space.workloads), faults, nodes), rng.choice([*ENDINGS])
+        mix = Mix(rng.choice(space.workloads), faults, nodes)
+        ending = rng.choice([*ENDINGS])
         proven = tuple(it for it in faults if it != "none" and (ending == "yes" or rng.random() < 0.5))
         point = {"phase": "load", "point": f"write {number % 7}", "seen": 1, "tried": {"kill": 1}}
         outcome = Outcome(Attempt(number, mix), ending, "why", faults=len(proven), effective=proven)
-        outcome.points, outcome.reached = [point], "rehearsal" if ending == "dropped" else "load"
+        outcome.points = [point]
+        outcome.reached = "rehearsal" if ending == "dropped" else "load"
         outcomes.append(outcome)
         space.learn(outcome)
         if ending in ("yes", "no"):

@@ -46,7 +46,8 @@ def own_folder(tmp_path, monkeypatch):
 
 def answer_of(name, more=""):
     Path("mydb.py").write_text(f"{SYSTEM}{more}\nclass Mine({name}): pass")
-    attempt, options = Attempt(1, Mix("set", ("none",), 1)), Options("mydb.py:Mine", 1)
+    attempt = Attempt(1, Mix("set", ("none",), 1))
+    options = Options("mydb.py:Mine", 1)
     with threads(1) as (executor, _):
         task = Job(attempt, options, Sources(str(Path.cwd())), [], 120, "", None, among_hosts=False)
         return executor.submit(carry_out, task).result()

@@ -33,13 +33,21 @@ TICK_S = 0.02
 class Model:
     """Three nodes that serve while one of a majority leads. An election takes election_s."""
 
-    nodes, workers, services = ("a", "b", "c"), (), ()
+    nodes = ("a", "b", "c")
+    workers = ()
+    services = ()
     roles = dict.fromkeys(nodes, "node")
     capabilities = frozenset({"kill", "pause", "lose-reply", "elections"})
 
     def __init__(self, election_s=1.0, lost_replies=(), dies=False):
-        self.election_s, self.lost_replies, self.dies = election_s, list(lost_replies), dies
-        self.out, self.leads, self.led_s, self.pid, self.leaders = set(), "a", 0.0, 1, ["a"]
+        self.election_s = election_s
+        self.lost_replies = list(lost_replies)
+        self.dies = dies
+        self.out = set()
+        self.leads = "a"
+        self.led_s = 0.0
+        self.pid = 1
+        self.leaders = ["a"]
 
     def serves(self):
         up = [node for node in self.nodes if node not in self.out]
@@ -80,9 +88,11 @@ class Model:
 
 def play(kinds=KINDS, seed=1, schedule=None, cluster=None, **options):
     """Return the injector, the history and the seconds that the faults took."""
-    clock, cluster = VirtualClock(), cluster or Model()
+    clock = VirtualClock()
+    cluster = cluster or Model()
     plan = Plan("register", kinds, seed, system=word_of(stores.Led), back_to_back=True, **options)
-    recorder, took_s = Recorder(clock.now_ns), []
+    recorder = Recorder(clock.now_ns)
+    took_s = []
 
     def draft(word, seed, fail_over):
         return draw([word], seed, cluster.nodes, (), DRAFT_S, fail_over=[word] * fail_over)
@@ -91,7 +101,8 @@ def play(kinds=KINDS, seed=1, schedule=None, cluster=None, **options):
     injector = BackToBack(turns, cluster, recorder, plan, lambda: asyncio.sleep(0))
 
     async def run():
-        began_s, faults = now_s(), asyncio.create_task(injector.run())
+        began_s = now_s()
+        faults = asyncio.create_task(injector.run())
         while not faults.done():
             recorder.invoke(0, "read", ["k", None], None)
             serves = cluster.serves()
@@ -110,7 +121,8 @@ def play(kinds=KINDS, seed=1, schedule=None, cluster=None, **options):
 def test_each_kind_has_its_turn_while_the_system_serves_and_the_time_lasts(seed):
     cluster = Model()
     injector, history, took_s = play(seed=seed, cluster=cluster, time_limit_s=25)
-    faults, said = list(history.faults()), history.facts["back_to_back"]
+    faults = list(history.faults())
+    said = history.facts["back_to_back"]
     words = [fault.word for fault in faults]
     assert tuple(words[:4]) == KINDS and sorted(words[4:8]) == sorted(KINDS)
     assert len(faults) >= 10 and all(fault.took_effect for fault in faults) and took_s <= 26

@@ -158,8 +158,10 @@ def test_a_slow_host_leaves_the_clients_time_between_two_faults(monkeypatch: pyt
 
 @pytest.mark.parametrize("other_heal_s", [0, 1.5])
 def test_the_gap_after_a_slow_heal_stays_whatever_other_faults_do(other_heal_s):
-    known, clock = {"noted": Noted(), "other": Noted()}, VirtualClock()
-    known["noted"].slow_heal_s, known["other"].slow_heal_s = 12, other_heal_s
+    known = {"noted": Noted(), "other": Noted()}
+    clock = VirtualClock()
+    known["noted"].slow_heal_s = 12
+    known["other"].slow_heal_s = other_heal_s
     schedule = [replace(step, at_s=at_s) for step, at_s in zip(steps(*SHORT), (0, 1, 4, 5), strict=True)]
     schedule += [Step(2, 10, "other", "inject", "one"), Step(2, 11, "other", "heal", "one")]
     recorder = Recorder(clock.now_ns)

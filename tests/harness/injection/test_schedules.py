@@ -79,7 +79,8 @@ class Noted:
 
 
 def test_a_step_waits_for_its_state_and_has_no_effect_without_it(monkeypatch: pytest.MonkeyPatch) -> None:
-    noted, cluster = Noted(), Electing()
+    noted = Noted()
+    cluster = Electing()
     monkeypatch.setitem(NEMESES, "noted", noted)
     inject = Step(0, 0.0, "noted", "inject", "leader", when="new-leader")
     heal = replace(inject, action="heal", at_s=0.01, when="")

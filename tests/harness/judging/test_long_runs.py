@@ -124,7 +124,8 @@ def test_the_follower_also_finds_a_violation_without_keys(tmp_path):
 @pytest.mark.slow
 @pytest.mark.parametrize("follower_dies", [False, True])
 def test_a_run_stops_at_its_first_violation(tmp_path, all_long, monkeypatch, follower_dies):
-    finish, finished = Follower.finish, []
+    finish = Follower.finish
+    finished = []
 
     def finishing(self):
         if follower_dies:
@@ -151,7 +152,8 @@ def test_a_killed_harness_leaves_a_run_and_no_follower(tmp_path):
         "import sys, pathlib; from crosswind.harness.run import Plan, run_plan;"
         "run_plan(Plan('register', ('kill',), 1, time_limit_s=600, fail_fast=True), pathlib.Path(sys.argv[1]))"
     )
-    run, file = tmp_path / "latest", tmp_path / "latest" / "history.jsonl"
+    run = tmp_path / "latest"
+    file = tmp_path / "latest" / "history.jsonl"
     with subprocess.Popen([sys.executable, "-c", code, tmp_path]) as harness:
         try:
             until(lambda: [*run.glob(".digest.*")] and '"inject"' in file.read_text())

@@ -124,7 +124,8 @@ class Place:
 
 def judged(store: Store, operations: int = 1500) -> Verdict:
     """Under so many operations, and final reads."""
-    recorder, stop = Recorder(), asyncio.Event()
+    recorder = Recorder()
+    stop = asyncio.Event()
 
     def seen() -> None:
         if len(recorder.ops) > 2 * operations:

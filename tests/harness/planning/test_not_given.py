@@ -24,7 +24,8 @@ def plan(system=SlowToFailOver, **options):
 
 
 def test_the_usual_time_is_a_limit_if_it_is_given():
-    given, usual = plan(time_limit_s=12), plan(time_limit_s=None)
+    given = plan(time_limit_s=12)
+    usual = plan(time_limit_s=None)
     assert (given.length_s, round(usual.length_s, 1), usual.time_limit_s) == (12, 26.7, 12)
     assert "time-limit=12" in given.command and "time-limit" not in usual.command
     for made in (given, usual):

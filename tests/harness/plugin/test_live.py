@@ -25,7 +25,8 @@ def watching(status):
 
 
 def progress() -> Progress:
-    plan, recorder = Plan("append", ("pause",), 7), Recorder()
+    plan = Plan("append", ("pause",), 7)
+    recorder = Recorder()
     for process in range(3):
         recorder.invoke(process, "append", ["k", process], None)
     recorder.complete(0, "ok", "append", ["k", 0], "cp-aws-1", witness=3)

@@ -18,22 +18,31 @@ from crosswind.nemesis.schedule import ScheduleError, draw, from_json, to_json
 from crosswind.reports import points
 
 TICK_S = 0.1
-USUAL, RARE = ("before write log", "before sync log"), ("after create dump", "after rename dump")
-AT_START, AT_END = "after truncate log", "after remove lock"
+USUAL = ("before write log", "before sync log")
+RARE = ("after create dump", "after rename dump")
+AT_START = "after truncate log"
+AT_END = "after remove lock"
 
 
 class Model:
     """Three replicas that take a snapshot after nine seconds of work, and one node without files."""
 
     roles = {"a": "db", "b": "db", "c": "db", "api": "api"}
-    nodes, workers, services = tuple(roles), (), ()
+    nodes = tuple(roles)
+    workers = ()
+    services = ()
     leader_deadline_s = 1.0
 
     def __init__(self, writes=True, fragile=()):
-        self.writes, self.fragile = writes, fragile
+        self.writes = writes
+        self.fragile = fragile
         self.seen = {node: Counter() for node in self.nodes}
-        self.tasks, self.armed, self.held, self.pids = {}, {}, {}, Counter()
-        self.ready, self.broken = set(), set()
+        self.tasks = {}
+        self.armed = {}
+        self.held = {}
+        self.pids = Counter()
+        self.ready = set()
+        self.broken = set()
 
     async def call(self, node, point):
         if self.writes and node != "api":
@@ -109,7 +118,8 @@ class Model:
 
 def play(*names, seed=1, limit_s=60, schedule=None, tried=(), **how):
     """Return the injector and the history of a run, after checking that it has left the cluster whole."""
-    clock, cluster = VirtualClock(), Model(**how)
+    clock = VirtualClock()
+    cluster = Model(**how)
     recorder = Recorder(clock.now_ns)
     schedule = schedule or draw(names, seed, cluster.nodes, (), limit_s)
     injector = Injector(schedule, cluster, recorder, limit_s, tried=tried)

@@ -12,7 +12,8 @@ NOTHING = {"lost_bytes": 0, "lost_files": 0, "lost_entries": 0}
 
 @pytest.mark.parametrize(("torn", "seed"), [(False, None), (True, 500), ("zeros", "zeros")])
 def test_it_says_what_was_lost(torn: bool, seed: int | None) -> None:
-    cluster, asked = FakeCluster(), step("power-off", "majority", pick=0.5, torn=torn)
+    cluster = FakeCluster()
+    asked = step("power-off", "majority", pick=0.5, torn=torn)
     wait(POWER_OFF.inject(cluster, asked))
     healed = wait(POWER_OFF.heal(cluster, asked))
     assert healed.took_effect
@@ -21,7 +22,8 @@ def test_it_says_what_was_lost(torn: bool, seed: int | None) -> None:
 
 
 def test_a_system_that_syncs_loses_nothing_and_the_power_was_off_nevertheless() -> None:
-    cluster, asked = FakeCluster(), step("power-off", "all", pick=0.5, torn=False)
+    cluster = FakeCluster()
+    asked = step("power-off", "all", pick=0.5, torn=False)
     cluster.loses = NOTHING
     begun = wait(POWER_OFF.inject(cluster, asked))
     assert begun.took_effect

@@ -46,7 +46,8 @@ def heal(cluster: FakeCluster, name: str, target: str = "leader", **more: Any) -
 def test_harms_these_links_both_ways_and_no_longer(
     name: str, target: str, pick: float, links: tuple[Link, ...]
 ) -> None:
-    cluster, (how, amount) = FakeCluster(), HARMS[name]
+    cluster = FakeCluster()
+    (how, amount) = HARMS[name]
     begun = inject(cluster, name, target, pick=pick)
     assert begun.took_effect, begun.summary
     ended = heal(cluster, name, target, pick=pick)
@@ -87,7 +88,8 @@ def test_of_many_packets_about_the_share_asked_for_was_harmed(
     hits: float, packets: int, proven: bool
 ) -> None:
     cluster = FakeCluster()
-    cluster.hits, cluster.packets = hits, packets
+    cluster.hits = hits
+    cluster.packets = packets
     inject(cluster, "loss")
     ended = heal(cluster, "loss")
     assert ended.took_effect is proven, ended.summary

@@ -75,7 +75,8 @@ def test_only_their_own_targets_cut_clients() -> None:
 def test_no_proof_where_a_link_held_nothing_back(target: str) -> None:
     cluster = FakeCluster()
     cluster.mute = [(A, B)]
-    begun, ended = inject(cluster, target), heal(cluster, target)
+    begun = inject(cluster, target)
+    ended = heal(cluster, target)
     assert not begun.took_effect
     assert not ended.took_effect
     assert "no byte was held back on" in ended.summary

@@ -66,7 +66,8 @@ def test_a_heal_without_its_inject_does_nothing() -> None:
 
 
 def test_two_clusters_do_not_mix() -> None:
-    one, other = FakeCluster(), FakeCluster()
+    one = FakeCluster()
+    other = FakeCluster()
     wait(PAUSE.inject(one, step("pause", "leader")))
     assert not wait(PAUSE.heal(other, step("pause", "leader"))).took_effect
     assert wait(PAUSE.heal(one, step("pause", "leader"))).took_effect

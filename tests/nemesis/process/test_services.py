@@ -30,7 +30,8 @@ def heal(cluster: FakeCluster, name: str, target: str) -> Evidence:
 def test_pauses_and_resumes(name: str, stopped: str) -> None:
     cluster = FakeCluster()
     cluster.stopped = stopped
-    begun, ended = inject(cluster, name, "pause"), heal(cluster, name, "pause")
+    begun = inject(cluster, name, "pause")
+    ended = heal(cluster, name, "pause")
     assert begun.took_effect and ended.took_effect, ended.summary
     assert begun.nodes == (name,)
     assert cluster.calls == [("pause", (name,)), ("resume", (name,))]
@@ -40,7 +41,8 @@ def test_pauses_and_resumes(name: str, stopped: str) -> None:
 @BOTH
 def test_kills_and_starts_again(name: str) -> None:
     cluster = FakeCluster()
-    begun, ended = inject(cluster, name, "kill"), heal(cluster, name, "kill")
+    begun = inject(cluster, name, "kill")
+    ended = heal(cluster, name, "kill")
     assert begun.took_effect and ended.took_effect, ended.summary
     assert cluster.calls == [("kill", (name,), False), ("start", (name,))]
 
@@ -58,7 +60,8 @@ def test_without_the_gateway_no_cloud_hears_from_another(target: str) -> None:
 
 
 def test_a_link_that_the_gateway_and_a_partition_cut_stays_cut_until_both_have_ended() -> None:
-    cluster, cut = FakeCluster(), step("partition", "all-isolated", 1, of="leader", cannot="speak")
+    cluster = FakeCluster()
+    cut = step("partition", "all-isolated", 1, of="leader", cannot="speak")
     inject(cluster, "gateway", "pause")
     wait(NEMESES["partition"].inject(cluster, cut))
     wait(NEMESES["partition"].heal(cluster, cut))
@@ -91,7 +94,8 @@ def test_no_proof_where_it_goes_on(name: str) -> None:
 
 
 def test_a_paused_store_that_is_killed_with_its_cloud_is_started_with_it() -> None:
-    cluster, lost = FakeCluster(), step("cloud", "leader", 1, lose_unsynced=False)
+    cluster = FakeCluster()
+    lost = step("cloud", "leader", 1, lose_unsynced=False)
     inject(cluster, "minio", "pause")
     assert "minio" in wait(NEMESES["cloud"].inject(cluster, lost)).nodes
     assert heal(cluster, "minio", "pause").took_effect

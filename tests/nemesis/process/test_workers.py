@@ -34,7 +34,8 @@ def test_takes_workers_away_and_brings_them_back(how: str, target: str, workers:
 
 
 def test_leaves_to_another_fault_what_that_holds_down() -> None:
-    cluster, lost = FakeCluster(), step("cloud", "leader", 1, lose_unsynced=False)
+    cluster = FakeCluster()
+    lost = step("cloud", "leader", 1, lose_unsynced=False)
     wait(NEMESES["cloud"].inject(cluster, lost))
     assert wait(NEMESIS.inject(cluster, harm("kill"))).nodes == WORKERS[2:]
     assert wait(NEMESES["cloud"].heal(cluster, lost)).took_effect

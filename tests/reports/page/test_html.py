@@ -135,7 +135,8 @@ def test_what_keeps_a_run_from_passing_is_told(page: Callable[[str], Page], kind
 
 def test_lanes_show_faults_roles_and_workers(page: Callable[[str], Page]) -> None:
     good = page("good")
-    text, titles = good.sections["cluster"], "\n".join(good.titles)
+    text = good.sections["cluster"]
+    titles = "\n".join(good.titles)
     for name in (
         *NODES,
         *WORKERS,
@@ -296,7 +297,8 @@ def _many(how_many: int) -> list[Op]:
     """Operations one after the other, each of another length."""
     found = []
     for i in range(how_many):
-        began, took = at(3) + i * 250_000, 1_000_000 + i * 7_919 % 90_000_000
+        began = at(3) + i * 250_000
+        took = 1_000_000 + i * 7_919 % 90_000_000
         kind: OpType = "info" if i % 97 == 0 else "fail" if i % 89 == 0 else "ok"
         found.append(Op(2 * i, began, i, "invoke", "append", [1, i]))
         found.append(Op(2 * i + 1, began + took, i, kind, "append", [1, i]))
@@ -329,7 +331,8 @@ def test_the_report_lies_with_its_run(saved: Callable[[str], Run]) -> None:
 @pytest.mark.slow
 def test_marks_of_direction_and_huge_values_do_no_harm(saved: Callable[[str], Run]) -> None:
     run = saved("good")
-    huge, reversed_ = "x" * 3_000_000, "k1\u202e\u2066"
+    huge = "x" * 3_000_000
+    reversed_ = "k1\u202e\u2066"
     ops = [
         Op(0, at(3), 1, "invoke", "append", [reversed_, huge]),
         Op(1, at(4), 1, "ok", "append", [reversed_, huge], error="\x1b[31m\u202e"),

@@ -47,7 +47,8 @@ def notes(tmp_path_factory):
 
 @pytest.fixture(scope="module")
 def ledger(tmp_path_factory):
-    directory, packages = tmp_path_factory.mktemp("ledger"), "drizzle-orm@0.45.2 postgres@3.4.7 pg@8.23.1"
+    directory = tmp_path_factory.mktemp("ledger")
+    packages = "drizzle-orm@0.45.2 postgres@3.4.7 pg@8.23.1"
     build(directory, "ledger.mjs", f"npm install --prefix . --ignore-scripts --no-audit {packages}")
     return str(directory / "ledger.mjs")
 

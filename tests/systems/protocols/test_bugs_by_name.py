@@ -78,7 +78,8 @@ class Shop:
 
 
 def order(app, key):
-    invoice, broker = app.directory / key, f"amqp://guest:guest@{app.address('mq')}"
+    invoice = app.directory / key
+    broker = f"amqp://guest:guest@{app.address('mq')}"
     for _ in range(3):  # Celery's own retries leave out the opening of a channel
         celery = Celery(broker=broker, broker_transport_options={"confirm_publish": True})
         with contextlib.suppress(OperationalError), celery:

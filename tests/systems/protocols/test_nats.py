@@ -37,7 +37,8 @@ class Mailer:
 
 
 async def order(app, key):
-    server, mail = await nats.connect(str(app.address("nats", direct=True))), app.directory / key
+    server = await nats.connect(str(app.address("nats", direct=True)))
+    mail = app.directory / key
     await server.jetstream().publish(f"orders.{key}", bytes(mail))
     await server.close()
     app.eventually(mail.exists, within_s=6)

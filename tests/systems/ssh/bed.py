@@ -80,7 +80,8 @@ class Bed:
     """
 
     def __init__(self, directory):
-        self._directory, self._servers = directory, {}
+        self._directory = directory
+        self._servers = {}
         for key in ("host", "user"):
             subprocess.run(["ssh-keygen", "-q", "-N", "", "-t", "ed25519", "-f", directory / key], check=True)
         (directory / "sshd_config").write_text(SERVER)

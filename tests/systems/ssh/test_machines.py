@@ -174,7 +174,8 @@ def test_doctor_says_what_each_machine_allows(bed, capsys):
 
 @pytest.mark.long
 def test_a_hunt_on_six_machines_runs_two_clusters_at_once(bed, monkeypatch):
-    at_once, take = set(), hunt.Hunt.take
+    at_once = set()
+    take = hunt.Hunt.take
 
     def taking(self, task, result):
         at_once.add(frozenset(job.options.ssh for job in self._jobs.values()))

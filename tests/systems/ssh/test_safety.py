@@ -44,7 +44,8 @@ def until_broken(bed):
 
 
 def test_a_pulled_cable_ends_the_faults_and_the_run_is_unknown_although_its_store_is_broken(bed, tmp_path):
-    system, ssh = f"{described.__file__}:GoesOnAlone", bed.names(3)
+    system = f"{described.__file__}:GoesOnAlone"
+    ssh = bed.names(3)
     plan = Plan("register", (), 1, system=system, schedule=lasting(tmp_path), ssh=ssh)
     with ThreadPoolExecutor() as threads:
         running = threads.submit(run_plan, plan, tmp_path)

@@ -21,12 +21,16 @@ class Broker:
     """The state of the one node. The first argument of each request is its connection."""
 
     def __init__(self, *bugs):
-        self.bugs, self.chances = bugs, Counter()
+        self.bugs = bugs
+        self.chances = Counter()
         self.logs = {key: [] for key in KEYS}  # of {"value", "state"}
         self.open = {}  # {connection: the records of its transaction}
         self.positions = defaultdict(dict)
-        self.members, self.committed = [], dict.fromkeys(KEYS, 0)
-        self.uncommitted, self.fenced = set(), set()  # members that have polled; before a rebalance
+        self.members = []
+        self.committed = dict.fromkeys(KEYS, 0)
+        # members that have polled; before a rebalance
+        self.uncommitted = set()
+        self.fenced = set()
 
     def breaks(self, bug, every=1):
         self.chances[bug] += 1
@@ -55,7 +59,8 @@ class Broker:
             self.positions[member] = {key: self.committed[key] for key in KEYS[at :: len(self.members)]}
 
     def poll(self, who):
-        found, positions = [], self.positions[who]
+        found = []
+        positions = self.positions[who]
         visible = {"committed", *(state for state in ("aborted", "open") if f"shows-{state}" in self.bugs)}
         for key, position in positions.items():
             for offset, record in enumerate(self.logs[key][position:], position):
@@ -159,7 +164,8 @@ class Forgetful(Durable):
 
 
 def serve(address, journal):
-    broker, lock = Broker(), Lock()
+    broker = Broker()
+    lock = Lock()
 
     def apply(method, *arguments):
         with lock:

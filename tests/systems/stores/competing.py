@@ -37,7 +37,10 @@ class RedisStreams:
         def __init__(self, node, nodes):
             retry = Retry(NoBackoff(), 0)
             self.db = redis.Redis(node.host, node.port, socket_timeout=1, retry=retry, protocol=2)
-            self.name, self.group, self.offsets, self.polled = uuid.uuid4().hex, None, {}, []
+            self.name = uuid.uuid4().hex
+            self.group = None
+            self.offsets = {}
+            self.polled = []
 
         def send(self, partition, value):
             return int(self.db.xadd(partition, {"value": value}, "1-*").split(b"-")[1])
@@ -112,8 +115,10 @@ class JetStream:
 
     class Client:
         def __init__(self, node, nodes):
-            self.url, self.connection = f"nats://{node.host}:{node.port}", nats.NATS()
-            self.pulls, self.polled = {}, []
+            self.url = f"nats://{node.host}:{node.port}"
+            self.connection = nats.NATS()
+            self.pulls = {}
+            self.polled = []
 
         async def connected(self):
             if not self.connection.is_connected:

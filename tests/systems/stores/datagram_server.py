@@ -9,14 +9,19 @@ import itertools
 import json
 import sys
 
-REPEAT_S, TRIES = 0.1, 5
+REPEAT_S = 0.1
+TRIES = 5
 
 
 class Node(asyncio.DatagramProtocol):
     def __init__(self, primary, bug):
-        self.primary, self.bug = tuple(primary), bug
-        self.values, self.applied, self.waiting = {}, {}, {}
-        self.numbers, self.elements = itertools.count(), []
+        self.primary = tuple(primary)
+        self.bug = bug
+        self.values = {}
+        self.applied = {}
+        self.waiting = {}
+        self.numbers = itertools.count()
+        self.elements = []
 
     def apply(self, method, *arguments):
         if method == "add":

@@ -201,7 +201,8 @@ class DropsDamagedEnd(Hopeless, Adopts):
 class Shards(Quorum):
     """An element is only at the node that took it, and a read asks all three."""
 
-    writes, reads = 1, 3
+    writes = 1
+    reads = 3
     syncs = True
 
     def members(self, node):

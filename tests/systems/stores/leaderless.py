@@ -15,12 +15,15 @@ import zlib
 from collections import defaultdict
 from pathlib import Path
 
-TIMEOUT_S, IDLE_S, SLOTS = 1.0, 3.0, 1000
+TIMEOUT_S = 1.0
+IDLE_S = 3.0
+SLOTS = 1000
 EMPTY = [0, "", None]  # version, writer, value
 
 
 class Leaderless:
-    ports, bug = {"store": 7400}, "none"
+    ports = {"store": 7400}
+    bug = "none"
 
     def start(self, node, nodes):
         peers = [other.address["store"] for other in nodes if other.name != node.name]
@@ -66,8 +69,11 @@ def line(message):
 
 class Node:
     def __init__(self, bug, peers):
-        self.bug, self.peers, self.connections = bug, peers, defaultdict(list)
-        self.entries, self.used_s = {}, time.monotonic()
+        self.bug = bug
+        self.peers = peers
+        self.connections = defaultdict(list)
+        self.entries = {}
+        self.used_s = time.monotonic()
         self.log = os.open("log", os.O_WRONLY | os.O_APPEND | os.O_CREAT)
         os.fsync(self.log)
         os.fsync(os.open(".", os.O_RDONLY))
@@ -122,7 +128,8 @@ class Node:
 
     async def ask(self, peer, *request):
         """Return a list with a peer's answer, or an empty one."""
-        idle, writer = self.connections[peer], None
+        idle = self.connections[peer]
+        writer = None
         with contextlib.suppress(OSError, EOFError):
             async with asyncio.timeout(TIMEOUT_S):
                 reader, writer = idle.pop() if idle else await asyncio.open_connection(*peer.split(":"))

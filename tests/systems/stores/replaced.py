@@ -35,7 +35,8 @@ class NoticesWipes(Hopeless, Adopts):
     started = frozenset()
 
     def is_wiped(self, node):
-        has_run, self.started = node.name in self.started, self.started | {node.name}
+        has_run = node.name in self.started
+        self.started = self.started | {node.name}
         return has_run and node.first_start
 
 

@@ -20,7 +20,8 @@ from pathlib import Path
 from types import SimpleNamespace
 
 # How long a node waits for a peer. Nodes whose bug follows a timeout give up sooner.
-TIMEOUT_S, HASTY_S = 2.0, 0.3
+TIMEOUT_S = 2.0
+HASTY_S = 0.3
 HEARTBEAT_S = 0.1
 SUSPECT_S = 0.6
 # An element waits this long in the queue, so that the queue is never empty when a fault begins.
@@ -38,7 +39,8 @@ def line(message):
 
 class Log:
     def __init__(self, bug):
-        self.bug, self.is_old = bug, LOG.exists()
+        self.bug = bug
+        self.is_old = LOG.exists()
         self.file = os.open(LOG, os.O_WRONLY | os.O_APPEND | os.O_CREAT)
 
     def replay(self):
@@ -104,13 +106,15 @@ class Peers:
 
 class Node:
     def __init__(self, settings):
-        self.settings, self.bug = settings, settings.bug
+        self.settings = settings
+        self.bug = settings.bug
         self.log = Log(self.bug)
         self.peers = Peers(HASTY_S if self.bug in ("goes-on-alone", "never-reconnects") else TIMEOUT_S)
         self.entries = {entry[0]: list(entry) for entry in self.log.replay()}
         self.heard = {}
         self.serves = not (self.bug == "stuck-after-restart" and self.log.is_old)
-        self.queue, self.unacknowledged = deque(), {}
+        self.queue = deque()
+        self.unacknowledged = {}
 
     # Requests of other nodes.
 

@@ -23,7 +23,9 @@ def sync(path):
 
 class Store:
     def __init__(self, bug, every):
-        self.bug, self.every, self.lock = bug, every, threading.Lock()
+        self.bug = bug
+        self.every = every
+        self.lock = threading.Lock()
         if bug == "refuses-leftovers" and NEW.exists():
             sys.exit("snapshot.new exists")
         self.log = os.open(LOG, os.O_WRONLY | os.O_APPEND | os.O_CREAT)

@@ -9,8 +9,10 @@ SERVER = Path(__file__).with_name("snapshot_server.py")
 
 
 class Snapshots:
-    ports, Client = Quorum.ports, Quorum.Client
-    bug, every = "none", 50
+    ports = Quorum.ports
+    Client = Quorum.Client
+    bug = "none"
+    every = 50
 
     def start(self, node, nodes):
         return [sys.executable, "-IS", SERVER, *pair(node.listen["store"]), self.bug, self.every]

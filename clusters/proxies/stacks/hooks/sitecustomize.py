@@ -17,7 +17,8 @@ from types import FrameType
 from typing import Any
 
 # How many of the innermost frames may have the socket, and how many attributes may lead to it.
-_FRAMES, _STEPS = 3, 3
+_FRAMES = 3
+_STEPS = 3
 
 
 def listen() -> None:
@@ -62,7 +63,8 @@ def _sender(thread: int, descriptor: int) -> list[FrameType]:
         if frame.f_globals.get("__name__", "").partition(".")[0] in blocking:
             stacks[ident] = _callers(frame)
     distances = {unit: near for unit, frames in stacks.items() if (near := _distance(frames, descriptor))}
-    found, frames = [it for it in distances if distances[it] == min(distances.values())], []
+    found = [it for it in distances if distances[it] == min(distances.values())]
+    frames = []
     while len(found) == 1:  # `wait_for` and `gather` run a call in a task of its own
         frames += stacks.pop(found[0])
         found = [it for it in stacks if isinstance(it, task) and _waits_for(it, stacks[it], found[0])]

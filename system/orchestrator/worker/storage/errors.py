@@ -44,7 +44,8 @@ def _from_answer(doing: str, response: Mapping[str, Any]) -> StoreError:
     """Return the exception for an error response from the store. `response` comes from botocore's ClientError."""
     error = response.get("Error", {})
     metadata = response.get("ResponseMetadata", {})
-    code, status = error.get("Code", "unknown"), metadata.get("HTTPStatusCode", 0)
+    code = error.get("Code", "unknown")
+    status = metadata.get("HTTPStatusCode", 0)
     told = f"cannot {doing}: {code} {error.get('Message', '')}".rstrip()
     # A 404 may come from any server. Only a store names what is missing.
     if code in ("NoSuchKey", "NoSuchBucket"):

@@ -17,7 +17,8 @@ async def _put(store: ObjectStore, arguments: Mapping[str, str]) -> dict[str, st
     if_match:           write only if the object has this ETag, given with its quotes
     if_none_match:      "*": write only if there is no such object
     """
-    number, size_bytes = int(arguments["number"]), int(arguments["size_bytes"])
+    number = int(arguments["number"])
+    size_bytes = int(arguments["size_bytes"])
     data = await asyncio.to_thread(content, number, size_bytes)
     if_match = arguments.get("if_match")
     try:

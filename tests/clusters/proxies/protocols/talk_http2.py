@@ -12,7 +12,10 @@ from crosswind.clusters.proxies.http2 import (
     build,
 )
 
-END_STREAM, END_HEADERS, PADDED, RST_STREAM = 1, 4, 8, 3
+END_STREAM = 1
+END_HEADERS = 4
+PADDED = 8
+RST_STREAM = 3
 MESSAGE = b"\0\0\0\0\x09swordfish"
 GRPC = {"content-type": "application/grpc"}
 OPEN = (CLIENT_PREFACE + build(SETTINGS), build(SETTINGS, b"\0\1\0\1\0\0"))
@@ -47,9 +50,11 @@ def data(stream, payload=MESSAGE, flags=0):
 
 
 def _grpc():
-    caller, server = Peer(), Peer()
+    caller = Peer()
+    server = Peer()
     server.encoder.header_table_size = 65536
-    pay, watch = "/shop.v1.Bank/Pay", "/shop.v1.Bank/Watch"
+    pay = "/shop.v1.Bank/Pay"
+    watch = "/shop.v1.Bank/Watch"
     return [
         (b"", OPEN[1]),  # the server may speak first
         (OPEN[0] + caller.call(1), server.begin(1) + server.end(1), f"{pay} -> ok"),
@@ -65,7 +70,8 @@ def _grpc():
 
 
 def _plain():
-    caller, server = Peer(), Peer()
+    caller = Peer()
+    server = Peer()
     get = {":method": "GET", ":path": "/orders/17?token=swordfish"}
     return [
         (OPEN[0] + caller.headers(1, get, END_STREAM), OPEN[1] + server.headers(1, {":status": "103"})),

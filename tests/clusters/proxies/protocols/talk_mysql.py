@@ -1,8 +1,12 @@
 """Talks with MySQL and MariaDB."""
 
-DEPRECATE_EOF, ATTRIBUTES = 1 << 24, 1 << 27
-IN_TRANSACTION, MORE, CURSOR = 1, 8, 0x40
-COLUMN, ERROR = b"\3def\0\0\0\1a\0", b"\xff\x26\x04#23000swordfish"
+DEPRECATE_EOF = 1 << 24
+ATTRIBUTES = 1 << 27
+IN_TRANSACTION = 1
+MORE = 8
+CURSOR = 0x40
+COLUMN = b"\3def\0\0\0\1a\0"
+ERROR = b"\xff\x26\x04#23000swordfish"
 
 
 def packets(*payloads, first=1):

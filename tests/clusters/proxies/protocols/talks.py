@@ -24,7 +24,8 @@ HUGE = {
 
 def watch(talk, random=None, watcher=None):
     """Return the pieces of a talk, which arrives whole or split at random. Check that it passes unchanged."""
-    watcher, pieces = watcher or Watcher(), []
+    watcher = watcher or Watcher()
+    pieces = []
     for request, reply, *_ in talk:
         for feed, whole in ((watcher.sent, request), (watcher.replied, reply)):
             rest = whole

@@ -64,7 +64,8 @@ def test_a_refused_publish_gets_its_nack_within_a_shared_confirm(refused, size):
 
 
 def test_heartbeats_pass_while_a_refused_publish_waits():
-    watcher, heartbeat = Watcher(), b"\x08" + bytes(6) + b"\xce"
+    watcher = Watcher()
+    heartbeat = b"\x08" + bytes(6) + b"\xce"
     watch([*OPEN, CONFIRMS], watcher=watcher)
     first, *_ = watcher.sent(publish())
     watcher.give_error(first)

@@ -21,7 +21,8 @@ NATS = [(b"", INFO), (message("PUB a _INBOX.a"), message("MSG _INBOX.a 1"))]
 
 
 def armed(kind, at, nth=1, exact=True, **more):
-    taps, back = Taps(print, naming=True), []
+    taps = Taps(print, naming=True)
+    back = []
     taps.armed[0] = Trap(kind, [LINK], at, exact, nth, hit=Future(), gave_up=Future(), **more)
     return Tap(taps, LINK, print, SimpleNamespace(send=lambda side, data: back.append(data))), back
 

@@ -69,7 +69,8 @@ def test_damaged_traffic_passes_unchanged(talk):
 
 @pytest.mark.parametrize("talk", HUGE.values(), ids=HUGE)
 def test_a_huge_message_takes_little_memory(talk):
-    watcher, chunk = Watcher(), b"x" * 65536
+    watcher = Watcher()
+    chunk = b"x" * 65536
     watch(talk, watcher=watcher)
     feed = watcher.replied if talk[-1][1] else watcher.sent
     tracemalloc.start()

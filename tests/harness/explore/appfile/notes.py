@@ -15,7 +15,8 @@ CREATE TABLE IF NOT EXISTS visitors (ticket text PRIMARY KEY, seen timestamptz D
 CREATE TABLE IF NOT EXISTS notes (slug text PRIMARY KEY, title text, starred bool DEFAULT false);
 CREATE TABLE IF NOT EXISTS events (id serial PRIMARY KEY, what text)
 """
-routes, nonces = web.RouteTableDef(), {"once"}
+routes = web.RouteTableDef()
+nonces = {"once"}
 
 
 async def sql(statement, *values):
@@ -76,7 +77,8 @@ async def star(request):
 
 @routes.post("/notes/{slug}/rename")
 async def rename(request):
-    slug, title = request.match_info["slug"], (await request.post())["title"]
+    slug = request.match_info["slug"]
+    title = (await request.post())["title"]
     for (starred,) in await sql("SELECT starred FROM notes WHERE slug = %s", slug):
         kept = None if FIXED else starred
         await sql(

@@ -136,7 +136,8 @@ def lasts(process):
 @pytest.mark.parametrize("is_fixed", [False, pytest.param(True, marks=pytest.mark.long)])
 def test_clicks_in_a_browser_find_a_lost_update(is_fixed, tmp_path):
     (tmp_path / "app.toml").write_text(NOTES)
-    pair, clicks = "POST /notes/*/star+POST /notes/*/rename", "tests.harness.explore.appfile.clicks"
+    pair = "POST /notes/*/star+POST /notes/*/rename"
+    clicks = "tests.harness.explore.appfile.clicks"
     line = f"FIXED={'yes' if is_fixed else 'no'} crosswind explore app.toml '{pair}' -x -- python -m {clicks}"
     code, said = run(line, tmp_path)
     assert (code, "serial:" in said and "starred" in said) == (int(not is_fixed), not is_fixed), said

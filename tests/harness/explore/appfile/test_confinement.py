@@ -51,7 +51,8 @@ def app(tmp_path):
 
 def beside_servers(app, line, machine=()):
     """Run a line, check that no file has changed, and return the output, with the exit code and the servers' keys."""
-    before, keys = contents(app.parent), "$(for it in 6379 7000; do redis-cli -p $it keys '*' | sort; done)"
+    before = contents(app.parent)
+    keys = "$(for it in 6379 7000; do redis-cli -p $it keys '*' | sort; done)"
     script = f"{SERVERS}{shlex.join(machine)} {line}\necho exit $? keys {keys}."
     output = run(shlex.join(["unshare", "-n", "bash", "-c", script]), app)[1]
     assert before.items() <= contents(app.parent).items(), output

@@ -20,10 +20,8 @@ from crosswind.harness.explore.state import Change, Snapshot
 class Handler(BaseHTTPRequestHandler):
     def do_POST(self):
         self.server.paths.append(self.path)
-        form, valid = (
-            dict(parse_qsl(self.rfile.read(int(self.headers["Content-Length"])).decode())),
-            self.server.valid,
-        )
+        form = dict(parse_qsl(self.rfile.read(int(self.headers["Content-Length"])).decode()))
+        valid = self.server.valid
         valid |= {cookie := secrets.token_hex(), token := f"{secrets.token_hex()}+/="}
         needed = {
             "/form": [],
@@ -40,7 +38,8 @@ class Handler(BaseHTTPRequestHandler):
 @pytest.fixture
 def server():
     with HTTPServer(("127.0.0.1", 0), Handler) as it:
-        it.valid, it.paths = set(), []
+        it.valid = set()
+        it.paths = []
         Thread(target=it.serve_forever, args=[0.01], daemon=True).start()
         yield it
         it.shutdown()
@@ -68,11 +67,9 @@ def test_a_login_is_repeated_with_its_form_but_other_work_is_not(server):
     send("/pay", bearer, order=send("/orders", bearer)["it"])
     app = SimpleNamespace(address=lambda _: SimpleNamespace(host="127.0.0.1", port=server.server_port))
     stores = SimpleNamespace(reset=bool, read=lambda since=None: ())
-    bench, keyring, pay = (
-        SimpleNamespace(app=app, stores=stores),
-        Keyring(recording, 60),
-        recording.requests[-1],
-    )
+    bench = SimpleNamespace(app=app, stores=stores)
+    keyring = Keyring(recording, 60)
+    pay = recording.requests[-1]
     credentials = CaseCredentials(keyring, [pay])
 
     def status():

@@ -13,7 +13,8 @@ from crosswind.harness.explore.appfile.file import read
 from crosswind.harness.explore.appfile.replay import Request, visible
 from crosswind.system.interface import Address
 
-DB, API = 'roles.db = "postgres"\n', 'roles.api = { port = 18000, run = "serve" }\n'
+DB = 'roles.db = "postgres"\n'
+API = 'roles.api = { port = 18000, run = "serve" }\n'
 GOOD = DB + API + 'commands.pay = "curl $URL"\n'
 
 

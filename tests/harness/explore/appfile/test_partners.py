@@ -54,7 +54,8 @@ def test_a_race_is_found_and_repeated(race, is_fixed, tmp_path):
 
 def test_a_race_may_use_a_later_example_than_the_one_that_names_it(tmp_path):
     (tmp_path / "app.toml").write_text(CLUB)
-    race, script = "'POST /tags/*+POST /login/*'", posts("tags/1 tags/2 login/2")
+    race = "'POST /tags/*+POST /login/*'"
+    script = posts("tags/1 tags/2 login/2")
     code, output = run(f"FIXED=yes crosswind explore app.toml {race} {script}", tmp_path)
     assert code == 0 and "it changes logins, tags" in output, output
 

@@ -61,7 +61,8 @@ async def use(url):
 
 def test_each_request_is_explored_or_accounted_for(tmp_path):
     (tmp_path / "app.toml").write_text(NOTES)
-    file, account = read(tmp_path / "app.toml"), Account()
+    file = read(tmp_path / "app.toml")
+    account = Account()
     with (
         crosswind.start(roles.system(file)) as app,
         ExitStack() as stack,

@@ -89,10 +89,8 @@ def test_a_finding_arrives_in_a_github_job(tmp_path):
     flags = "--faults=lose-reply --junit-xml=out/junit.xml --format=json"
     code, output = run(f"{job} crosswind explore app.toml pay {flags} >result.json", tmp_path)
     assert code == 1, output
-    result, name = (
-        json.loads((tmp_path / "result.json").read_text()),
-        "acknowledged:pay:provider:calls:doubled",
-    )
+    result = json.loads((tmp_path / "result.json").read_text())
+    name = "acknowledged:pay:provider:calls:doubled"
     assert [it["name"] for it in result["findings"]] == [name]
     assert all(name in (tmp_path / it).read_text() for it in ("summary.md", "out/junit.xml"))
     _, file, line = re.search(

@@ -12,8 +12,11 @@ from crosswind.reports.exploration.finding_text import by_cause, entry_lines
 from crosswind.reports.exploration.order import Step
 from crosswind.reports.exploration.result import Message, Trial
 
-READ, INSERT, COMMIT = "SELECT n FROM t", "INSERT INTO t VALUES (?)", "COMMIT of INSERT t"
-SET, ADD = "UPDATE t SET n = ?", "UPDATE t SET n = n - ?"
+READ = "SELECT n FROM t"
+INSERT = "INSERT INTO t VALUES (?)"
+COMMIT = "COMMIT of INSERT t"
+SET = "UPDATE t SET n = ?"
+ADD = "UPDATE t SET n = n - ?"
 UPSERT = f"{INSERT} ON CONFLICT (id) DO UPDATE SET n = EXCLUDED.n"
 DRIVER = ["/v/site-packages/psycopg/cursor.py", 9, "execute", "wait()"]
 
@@ -24,7 +27,8 @@ def trial_of(rule, *rows, stacks=(), case="pay"):
     for number, row in enumerate(rows):
         actor, text = row.rstrip("!").split(" ", 1)
         name = text if text == COMMIT else statement_names(text.encode())[0]
-        protocol, fault = "redis" if name == "LPUSH" else "postgres", "lose-reply" if "!" in row else None
+        protocol = "redis" if name == "LPUSH" else "postgres"
+        fault = "lose-reply" if "!" in row else None
         more = {"statement": text, "stack": json.dumps(stacks[number]) if stacks else ""}
         trial.messages.append(
             Message(0, "api", protocol, "reply", f"{name} -> ok", number, protocol, False, fault, **more)
@@ -81,10 +85,8 @@ def places(tmp_path, monkeypatch):
         (tmp_path / name).write_text("one\ntwo\nthree\n")
 
     def places(*sent):
-        trial, found = (
-            trial_of("atomic", *(f"A {it[0]}" for it in sent), stacks=[it[1:] for it in sent]),
-            Places(tmp_path),
-        )
+        trial = trial_of("atomic", *(f"A {it[0]}" for it in sent), stacks=[it[1:] for it in sent])
+        found = Places(tmp_path)
         return [found.with_place(it).where for it in found.with_stacks(trial)]
 
     return places

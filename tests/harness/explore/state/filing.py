@@ -9,7 +9,8 @@ import time
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
-FIXED, DATA = os.environ.get("FIXED") == "yes", Path(os.environ.get("DATA", ".data"))
+FIXED = os.environ.get("FIXED") == "yes"
+DATA = Path(os.environ.get("DATA", ".data"))
 
 
 def connect():

@@ -5,7 +5,8 @@ import smtplib
 import uuid
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
-KIND, ADDRESS = os.environ["KIND"], os.environ["STORE"]
+KIND = os.environ["KIND"]
+ADDRESS = os.environ["STORE"]
 if KIND == "mongodb":
     import pymongo
 

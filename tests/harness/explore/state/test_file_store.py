@@ -37,7 +37,9 @@ def test_each_change_is_a_row_and_is_undone(confine, tmp_path):  # noqa: F811
     app = tmp_path / "mine/app"
     write(app, {"old/a": "1", "moved/b": "2", "ledger": "x\n", "count": "5\n"})
     make_database(app / "db")
-    before, (sandbox, shell), remarks = contents(app), confine(), Remarks()
+    before = contents(app)
+    (sandbox, shell) = confine()
+    remarks = Remarks()
     shell("mkdir many; touch many/{1..300}; echo made > many/7")
     sql = "$PYTHON -c \"import sqlite3; db = sqlite3.connect('db'); print(*db.execute('{}')); db.commit()\""
     show = f"grep -r '' --exclude='db*' . | sort; {sql.format('SELECT * FROM stock')}"
@@ -45,7 +47,8 @@ def test_each_change_is_a_row_and_is_undone(confine, tmp_path):  # noqa: F811
     with closing(Files(InView(sandbox, app), pytest.fail, (), remarks)) as files:
         shell("rm -r old; mv moved new; echo x >> ledger; echo 6 > count; echo other > many/7; touch kept")
         shell(sql.format("UPDATE stock SET n = 49"))
-        delta, end = files.delta(), shell(show)
+        delta = files.delta()
+        end = shell(show)
         assert {it.table: it.new for it in files.changes(delta)} == {
             "old/a": None,
             "moved/b": None,

@@ -38,7 +38,8 @@ def said(masks, got, wanted):
 
 @pytest.mark.parametrize("seed", range(5))
 def test_what_varies_is_masked_and_the_rest_still_counts(seed):
-    draw, masks = random.Random(seed), Masks()
+    draw = random.Random(seed)
+    masks = Masks()
     masks.learn([(charge(draw),) for _ in range(3)])
     assert masks.listed() == ["charges.details.took", "charges.id", "charges.link", "charges.ref"]
     usual = (charge(draw),)

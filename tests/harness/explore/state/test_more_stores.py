@@ -56,12 +56,14 @@ def test_a_doubled_receipt_is_found_and_its_twin_passes(kind, table, port, tmp_p
 
 
 def check_random_changes(stores, change, dump, rounds):
-    draw, origin = random.Random(1), dump()
+    draw = random.Random(1)
+    origin = dump()
     kept = [(stores.start, origin)]
     for _ in range(rounds):
         for _ in range(draw.randrange(4)):
             change(draw)
-        now, state = dump(), stores.read()
+        now = dump()
+        state = stores.read()
         assert sum(bool(it.new) for it in state) == len({*now} - {*origin})
         assert sum(bool(it.old) for it in state) == len({*origin} - {*now})
         kept.append((stores.snapshot(), now))
@@ -74,7 +76,8 @@ def check_random_changes(stores, change, dump, rounds):
 @pytest.mark.long
 def test_mongodb_is_read_and_reset():
     def change(draw):
-        one, n = {"_id": draw.randrange(6)}, draw.randrange(9)
+        one = {"_id": draw.randrange(6)}
+        n = draw.randrange(9)
         steps = [
             lambda: db.a.replace_one(one, {"n": n}, upsert=True),
             lambda: db.a.update_one(one, {"$set": {"n": n}}),

@@ -63,7 +63,9 @@ class Sql:
         self.db.close()
 
     def change(self, draw):
-        id, other, text = draw.randrange(1, 9), draw.randrange(1, 9), draw.choice(TEXTS)
+        id = draw.randrange(1, 9)
+        other = draw.randrange(1, 9)
+        text = draw.choice(TEXTS)
         statement = draw.choice(
             [
                 ("insert into parent (id, name, ratio) values (%s, %s, %s)", id, text, draw.random()),
@@ -187,7 +189,8 @@ class Cache:
         self.dbs[0].flushall()
 
     def change(self, draw):
-        key, value = draw.choice([b"a", b"b", b"c", b"d", b"\xff"]), draw.choice([b"x", b"y", b"\xfe"])
+        key = draw.choice([b"a", b"b", b"c", b"d", b"\xff"])
+        value = draw.choice([b"x", b"y", b"\xfe"])
         commands = [
             *(
                 ("SET", key, value),
@@ -232,12 +235,14 @@ def test_random_changes_are_read_and_any_snapshot_comes_back(app, kind, seed=1, 
             db.change(draw)
         with only(app, kind.name) as stores:
             origin = db.dump()
-            kept, tables = [(stores.start, origin)], set()
+            kept = [(stores.start, origin)]
+            tables = set()
             for _ in range(rounds):
                 for _ in range(draw.randrange(8)):
                     db.change(draw)
                 if draw.random() < 0.7:
-                    state, now = stores.read(), db.dump()
+                    state = stores.read()
+                    now = db.dump()
                     assert Counter(it.table for it in state if it.new) == Counter(
                         t for t, _ in (now - origin).elements()
                     )

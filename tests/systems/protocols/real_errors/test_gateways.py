@@ -59,7 +59,8 @@ class Gateway:
     ports = {"http": 8080, "inner": 8081}
 
     def __init__(self, front, back):
-        self.front, self.back = front, back
+        self.front = front
+        self.back = back
 
     def start(self, node, nodes):
         service = next(it for it in nodes if it.role == "service")

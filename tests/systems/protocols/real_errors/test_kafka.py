@@ -24,7 +24,8 @@ BROKERS = {"one": 1, "two": 2}
 
 class Broker(crosswind.Kafka):
     def start(self, node, nodes):
-        at, first = node.listen, next(it for it in nodes if it.role == "one")
+        at = node.listen
+        first = next(it for it in nodes if it.role == "one")
         settings = {
             "node.id": BROKERS[node.role],
             "controller.quorum.voters": f"1@{(at if node.role == 'one' else first.address)['controller']}",
@@ -78,7 +79,8 @@ def ask(app, broker, request, response, version):
 
 
 def produce(app, broker):
-    records, topic = MemoryRecordsBuilder(2, 0, 1000), ProduceRequest.TopicProduceData
+    records = MemoryRecordsBuilder(2, 0, 1000)
+    topic = ProduceRequest.TopicProduceData
     records.append(None, None, b"order")
     records.close()
     data = topic(

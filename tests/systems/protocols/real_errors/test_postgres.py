@@ -56,7 +56,8 @@ def outcome(app, trouble, before, act, after="ROLLBACK"):
         db.execute(before)
         with trouble, pytest.raises(psycopg.Error) as raised:
             act(db) if callable(act) else db.execute(act)
-        said, status = raised.value.diag, db.info.transaction_status
+        said = raised.value.diag
+        status = db.info.transaction_status
         db.execute(after)
         held = [db.execute(f"SELECT v FROM {it} ORDER BY v").fetchall() for it in ("t", "notes")]
         return said.sqlstate, said.severity, said.message_primary, said.message_hint, status, held

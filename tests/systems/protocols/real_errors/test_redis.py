@@ -56,7 +56,8 @@ def loading(app):
 
 def talk(app, trouble, before, during, after):
     """Return the replies, which are one line each, and what the server then holds."""
-    at, replies = app.address("db"), []
+    at = app.address("db")
+    replies = []
     with connect(app, direct=True) as db, socket.create_connection((at.host, at.port), 30) as server:
         db.flushall()
         lines = server.makefile("rb")

@@ -16,7 +16,8 @@ class Name(models.Model):
     name = models.TextField()
 
     class Meta:
-        app_label, db_table = "app", "names"
+        app_label = "app"
+        db_table = "names"
 
 
 def create(request, respond):
