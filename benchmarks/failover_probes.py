@@ -72,7 +72,7 @@ class Probes:
             if cloud(site) != cloud(node)
         }
         near = {node: cluster.grpc_address(node) for node in cluster.nodes}
-        self._far, self._near = ([*map(self._dial, book.values())] for book in (far, near))
+        self._far, self._near = (list(map(self._dial, book.values())) for book in (far, near))
         self._wal = Wal(directory, cluster="probe", node="probe")
         self._heard: asyncio.Future[None]
         self._syncs = 0

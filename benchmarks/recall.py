@@ -168,7 +168,7 @@ def main() -> int:
     parser.add_argument("--table", action="store_true", help="run nothing")
     parser.add_argument("--results", type=Path, default=BUILD / "results", metavar="DIR")
     options = parser.parse_args()
-    if not {*options.parts} <= {*parts} or options.jobs < 1:
+    if not set(options.parts) <= set(parts) or options.jobs < 1:
         parser.error(f"expected --jobs of at least 1, and parts among: {' '.join(parts)}")
     installing = threading.Lock()
     seeds = options.seed or SEEDS
@@ -196,7 +196,7 @@ def main() -> int:
     signal.signal(signal.SIGINT, signal.default_int_handler)  # it is ignored in the background
     with ThreadPoolExecutor(options.jobs) as pool:
         try:
-            measured = [*pool.map(measure, jobs)]
+            measured = list(pool.map(measure, jobs))
         except KeyboardInterrupt:
             _INTERRUPTED.set()
             return 130

@@ -77,7 +77,7 @@ class PlainApp:
     ) -> None:
         """Start a program, which ends with the app."""
         program = subprocess.Popen(
-            [*map(str, command)],
+            list(map(str, command)),
             env=os.environ | {name: str(value) for name, value in (env or {}).items()},
             cwd=self.directory,
             user=user,

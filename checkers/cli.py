@@ -65,7 +65,7 @@ class Parser(argparse.ArgumentParser):
 
     def _get_option_tuples(self, option_string: str) -> Any:
         """Return the options that match an abbreviation. Aliases of the same option count as one match."""
-        return [*{found[0]: found for found in super()._get_option_tuples(option_string)}.values()]
+        return list({found[0]: found for found in super()._get_option_tuples(option_string)}.values())
 
 
 def _escaped(error: UnicodeError) -> tuple[str | bytes, int]:

@@ -146,13 +146,13 @@ class History:
 
         The field's values must be hashable, since `wanted` is called once for each distinct value.
         """
-        found = {*filter(wanted, self.distinct(name))}
+        found = set(filter(wanted, self.distinct(name)))
         rows = compress(range(len(self.ops)), map(found.__contains__, self.column(name)))
         return map(self.ops.__getitem__, rows if found else ())
 
     def distinct(self, name: str) -> set[Any]:
         """Return the set of distinct values of the field `name` in all operations."""
-        return self.ops.distinct(name) if isinstance(self.ops, Table) else {*self.column(name)}
+        return self.ops.distinct(name) if isinstance(self.ops, Table) else set(self.column(name))
 
     def unpacked(self) -> History:
         """Return the history with its operations in a list, for code that goes through them many times."""
@@ -174,7 +174,7 @@ class History:
     def nemesis_ops(self) -> list[Op]:
         """Return the nemesis' operations. For a long run (online/stored.py), this avoids loading all operations."""
         known = getattr(self.ops, "of_nemesis", None)
-        return [*(self.where("process", lambda process: process == NEMESIS) if known is None else known)]
+        return list(self.where("process", lambda process: process == NEMESIS) if known is None else known)
 
 
 def order(op: Op) -> tuple[int, bool, int]:

@@ -286,8 +286,8 @@ def _anomaly(
     do not affect the time, because they may be included only to show that nothing later explains the violation.
     """
     indices = [operation.index for operation in core]
-    named = {*map(int, re.findall(r"#(\d{1,15})\b", message))}.intersection(indices)
-    time_ns = max((call.invoke.time_ns for call in calls.named(named or {*indices}).values()), default=None)
+    named = set(map(int, re.findall(r"#(\d{1,15})\b", message))).intersection(indices)
+    time_ns = max((call.invoke.time_ns for call in calls.named(named or set(indices)).values()), default=None)
     if refused is not None:
         indices = sorted({*indices, refused.invoke.index})
     return Anomaly(kind, message, tuple(indices), time_ns=time_ns)

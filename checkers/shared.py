@@ -20,7 +20,7 @@ def prefix_of(workload: str) -> str:
 
 def workloads_of(history: History) -> list[str]:
     """Return the names of the workloads that share the history, or an empty list if it has only one workload."""
-    return [*map(str, history.facts.get("workloads") or ())]
+    return list(map(str, history.facts.get("workloads") or ()))
 
 
 def part_of(history: History, workload: str) -> History:

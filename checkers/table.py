@@ -43,7 +43,7 @@ class Table(Sequence[Op]):
     def distinct(self, name: str) -> set[Any]:
         """Return the values that a column holds."""
         if name not in self._distinct:
-            self._distinct[name] = {*self._columns[name]}
+            self._distinct[name] = set(self._columns[name])
         return self._distinct[name]
 
     def __len__(self) -> int:
@@ -58,7 +58,7 @@ class Table(Sequence[Op]):
     def __getitem__(self, row: slice) -> list[Op]: ...
     def __getitem__(self, row: int | slice) -> Op | list[Op]:
         fields: list[Any] = [column[row] for column in self._columns.values()]
-        return [*map(Op, *fields)] if isinstance(row, slice) else Op(*fields)
+        return list(map(Op, *fields)) if isinstance(row, slice) else Op(*fields)
 
 
 @dataclass(frozen=True, eq=False)
@@ -84,7 +84,7 @@ class Calls(Sequence[Call]):
         ops += [call.completion for call in calls if call.completion is not None]
         rows = iter(range(len(calls), len(ops)))
         ends = array("i", [OPEN if call.completion is None else next(rows) for call in calls])
-        table = Table([*map(attrgetter(name), ops)] for name in FIELDS)
+        table = Table(list(map(attrgetter(name), ops)) for name in FIELDS)
         return cls(table, range(len(calls)), ends, is_sorted=False)
 
     @classmethod

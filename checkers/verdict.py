@@ -139,13 +139,18 @@ def conclude(
         more = f" ({len(anomalies) - 1} more)" if len(anomalies) > 1 else ""
         first = f"{anomalies[0].kind}: {anomalies[0].message}{more}"
         return Verdict(
-            checker, Validity.NO, first, tuple(anomalies[:ANOMALIES_NAMED]), evidence, warnings=(*warnings,)
+            checker,
+            Validity.NO,
+            first,
+            tuple(anomalies[:ANOMALIES_NAMED]),
+            evidence,
+            warnings=tuple(warnings),
         )
     for validity, reasons in ((Validity.UNKNOWN, unknown), (Validity.VACUOUS, vacuous)):
         if reasons:
             evidence["reasons"] = list(reasons)
             more = f" (and {len(reasons) - 2} more)" if len(reasons) > 2 else ""
             return Verdict(
-                checker, validity, "; ".join(reasons[:2]) + more, evidence=evidence, warnings=(*warnings,)
+                checker, validity, "; ".join(reasons[:2]) + more, evidence=evidence, warnings=tuple(warnings)
             )
-    return Verdict(checker, Validity.YES, summary, evidence=evidence, warnings=(*warnings,))
+    return Verdict(checker, Validity.YES, summary, evidence=evidence, warnings=tuple(warnings))

@@ -80,7 +80,7 @@ class SideSupervisor(Supervisor):
         taps = self._open_taps(self._crash, links["seed"], naming=True)
         self._network = self._routes = Routes([CLIENT, *nodes], taps=taps, **links)
         self._routes.seen_within_s = 0.0  # a script causes its traffic only after a fault has begun
-        self._exits = {name: [*map(tuple, it["exits"])] for name, it in holders.items()}
+        self._exits = {name: list(map(tuple, it["exits"])) for name, it in holders.items()}
         self._escapes = Escapes(
             self._owners,
             Harmless(harmless, {name: {} for name in holders}),

@@ -32,7 +32,7 @@ SAVED_WITHIN_S = 60.0
 def call(function: Callable[[], T]) -> T:
     """Call a copy of the function in a process on the clients' host. Return its result, or raise its exception."""
     __tracebackhide__ = True
-    files = {name: file for name, module in [*sys.modules.items()] if (file := _file_of(module))}
+    files = {name: file for name, module in list(sys.modules.items()) if (file := _file_of(module))}
     with (
         TemporaryFile() as request,
         TemporaryFile() as answer,

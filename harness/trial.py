@@ -223,7 +223,7 @@ class Trial:
         """
         aim = self._aimed[word].aim
         aimed = aimed_at(cluster, aim) if aim else cluster.nodes
-        return not self.clock.virtual and len({*aimed} & {*self._system.candidates(cluster)}) > 1
+        return not self.clock.virtual and len(set(aimed) & set(self._system.candidates(cluster))) > 1
 
     def stop(self, why: str) -> None:
         """End the load and the faults of a real run early, from any thread. Healing and the final reads follow."""

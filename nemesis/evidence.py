@@ -29,7 +29,7 @@ def conclude(
 
     The summary lists the complaints, or gives `proof` if there are none.
     """
-    said = [*complaints] or [proof]
+    said = list(complaints) or [proof]
     return Evidence(not complaints, tuple(nodes), "; ".join([*said, *([note] if note else [])]), facts)
 
 

@@ -60,7 +60,7 @@ class InForce:
         state: the state of the nodes, such as "dead"
         """
         self.end_span(step)
-        span = {"step": step, "nodes": [*nodes], "state": state, "from_ns": from_ns or self.now_ns()}
+        span = {"step": step, "nodes": list(nodes), "state": state, "from_ns": from_ns or self.now_ns()}
         self._open[step] = span
         self.spans.append(span)
 
@@ -82,13 +82,13 @@ class InForce:
 
         how: the states that count, "paused" or "down". If none is given, both count
         """
-        seen = [*self.silenced.items()]
+        seen = list(self.silenced.items())
         begun = len(self._silences)
         return lambda: [node for node, way in (*seen, *self._silences[begun:]) if not how or way in how]
 
     def watch_cuts(self) -> Callable[[], list[Link]]:
         """Return a function that lists the links that were cut at any time from now until it is called."""
-        seen = [*self.cut]
+        seen = list(self.cut)
         begun = len(self._cuts)
         return lambda: seen + self._cuts[begun:]
 

@@ -158,7 +158,7 @@ async def _record_stops(cluster: CanRunUserCode, step: int) -> None:
         stopped = {node: it for node in cluster.nodes if (it := _stopped(_pid(cluster, node)))}
         if stopped != seen:
             seen = stopped
-            span = {"step": step, "nodes": [*stopped], "state": "paused", "from_ns": force.now_ns()}
+            span = {"step": step, "nodes": list(stopped), "state": "paused", "from_ns": force.now_ns()}
         elif stopped:
             if "until_ns" not in span:
                 force.spans.append(span)

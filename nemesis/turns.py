@@ -107,7 +107,7 @@ class Turns:
 def _faults(word: str, seed: int, draw: Draw, fail_over: bool) -> Iterator[tuple[Step, Step]]:
     seeds = Random(f"{seed}/turns/{word}")
     drafts = (pairs(draw(word, seeds.getrandbits(63), fail_over and not at)) for at in itertools.count())
-    first = [*next(drafts)]
+    first = list(next(drafts))
     for _ in range(FURTHER_DRAFTS):
         first += next(drafts) if all(map(_is_weak, first)) else ()
     for draft in itertools.chain([first], drafts):

@@ -71,7 +71,7 @@ def as_json(result: SearchResult) -> str:
         if isinstance(value, dict):
             return {key: shown(it) for key, it in value.items()}
         if isinstance(value, list | tuple):
-            return [*map(shown, value)]
+            return list(map(shown, value))
         return visible(value) if isinstance(value, str) else value
 
     return json.dumps(shown(asdict(result) | {"validity": result.validity.value}), indent=1)

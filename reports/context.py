@@ -182,7 +182,7 @@ def _none(measured: Measured, ns: int) -> str:
 
 
 def _fault(measured: Measured, fault: FaultWindow) -> str:
-    some = fault.nodes and not set(fault.nodes) >= {*measured.nodes}
+    some = fault.nodes and not set(fault.nodes) >= set(measured.nodes)
     on = f" on {', '.join(fault.nodes)}" if some else ""
     for pair, lacking in made_pairs(measured.history):
         if pair["second"] == fault.step and not lacking:

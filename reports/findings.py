@@ -263,7 +263,9 @@ def _finding(measured: Measured, number: int, verdict: Verdict, anomaly: Anomaly
     measured = measured.of(verdict.workload)
     named = [node for node in measured.nodes if node in anomaly.message]
     time_ns = _moment(measured, anomaly)
-    nodes = [*dict.fromkeys([*(str(event["node"]) for event in anomaly.events if "node" in event), *named])]
+    nodes = list(
+        dict.fromkeys([*(str(event["node"]) for event in anomaly.events if "node" in event), *named])
+    )
     rows = rows_of(measured, anomaly)
     if time_ns is not None:
         rows = deletions(measured, anomaly, time_ns) + rows
@@ -286,7 +288,7 @@ def _finding(measured: Measured, number: int, verdict: Verdict, anomaly: Anomaly
         loss=loss,
         crash=_crash(measured, _cited(anomaly), time_ns, loss),
         workload=verdict.workload,
-        sql=[*map(words.visible, statements_of(verdict, anomaly))],
+        sql=list(map(words.visible, statements_of(verdict, anomaly))),
     )
 
 

@@ -36,7 +36,7 @@ def listed_calls(ops: StoredOps, verdicts: Sequence[Verdict]) -> list[Call]:
     ]
     parts = [table.part(0, AT_ENDS), table.part(max(0, len(table) - AT_ENDS), AT_ENDS)]
     if named:
-        wanted = np.array([*named])
+        wanted = np.array(list(named))
         parts += [
             rows[np.isin(rows["invoke"], wanted) | np.isin(rows["completion"], wanted)]
             for rows in table.chunks()

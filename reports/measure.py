@@ -135,7 +135,7 @@ def measure(history: History, time_zero_ns: int | None = None, verdicts: Sequenc
         calls = (
             listed_calls(ops, verdicts)
             if isinstance(ops, StoredOps) and not history.events
-            else [*history.calls()]
+            else list(history.calls())
         )
     except HistoryError as error:
         problem = str(error)

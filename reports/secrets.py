@@ -108,7 +108,7 @@ class Secrets:
     def __init__(self, system: object = None) -> None:
         self.values: list[str] = []
         roles = getattr(system, "roles", None)
-        found = {*_values_of(os.environ)}
+        found = set(_values_of(os.environ))
         for part in (system, *(roles.values() if isinstance(roles, Mapping) else ())):
             for holder in (part, *(part if isinstance(part, type) else type(part)).__mro__):
                 found.update(_values_of(getattr(holder, "__dict__", {})))
@@ -163,7 +163,7 @@ def hide_in(error: BaseException) -> None:
     """Hide the secrets in an error's message and notes, for a caller that will print it."""
     error.args = tuple(hide(it) if isinstance(it, str) else it for it in error.args)
     if notes := getattr(error, "__notes__", None):
-        error.__notes__ = [*map(hide, notes)]
+        error.__notes__ = list(map(hide, notes))
 
 
 def is_secret_table(table: str) -> bool:

@@ -114,7 +114,7 @@ def _compact(value: Any) -> str:
 
 def _items(values: Sequence[Any]) -> str:
     if set(map(type, values)) == {int}:  # most lists are; this is several times faster
-        return repr([*values])[1:-1]
+        return repr(list(values))[1:-1]
     return ", ".join(map(_compact, values))
 
 

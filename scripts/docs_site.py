@@ -36,7 +36,9 @@ def api_page() -> str:
     """Return the API reference. Raises ValueError unless TASKS has each exported name once."""
     names = " ".join(TASKS.values()).split()
     if sorted(names) != sorted(crosswind.__all__):
-        raise ValueError(f"TASKS and crosswind.__all__ differ in {sorted({*names} ^ {*crosswind.__all__})}")
+        raise ValueError(
+            f"TASKS and crosswind.__all__ differ in {sorted(set(names) ^ set(crosswind.__all__))}"
+        )
     lines = ["# API reference", "Each of these names is imported from `crosswind`."]
     for task, listed in TASKS.items():
         lines += [f"## {task}", *(f"::: crosswind.{name}" for name in listed.split())]

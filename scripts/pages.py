@@ -173,7 +173,7 @@ def finding_page(name: str) -> str:
     """Return a finding's page. It ends with the anomaly of its saved run, and the command that repeats the run."""
     run = load(FOUND / name)
     measured, finding = judged(run)
-    told = "\n".join([*story(finding, room=9), *[*_faults(measured, finding)][-6:]])
+    told = "\n".join([*story(finding, room=9), *list(_faults(measured, finding))[-6:]])
     text = (FOUND / f"{name}.md").read_text(encoding="utf-8").partition(SAVED)[0]
     return (
         f"{text}{SAVED}\n<!-- Written by scripts/pages.py. -->\n"

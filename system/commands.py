@@ -39,7 +39,7 @@ class Shell:
     def run(
         self, command: str | Sequence[object], stdin: str, check: bool, timeout_s: float
     ) -> subprocess.CompletedProcess[str]:
-        argv = ["sh", "-c", command] if isinstance(command, str) else [*map(str, command)]
+        argv = ["sh", "-c", command] if isinstance(command, str) else list(map(str, command))
         done = self._execute(argv, stdin.encode(), timeout_s)
         if check:
             self._check(command if isinstance(command, str) else " ".join(argv), done)

@@ -266,7 +266,7 @@ def _misspelled(
             )
             if meant and not is_used(name, kinds):
                 warnings.append(f"{title}.{name} {UNKNOWN}; did you mean {meant}?")
-    return [*dict.fromkeys(warnings)]
+    return list(dict.fromkeys(warnings))
 
 
 def _is_from_library(kind: type) -> bool:

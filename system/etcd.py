@@ -57,7 +57,7 @@ def programs() -> dict[str, str]:
         for it in found.values()
     ]
     versions = [number[1] for text in said if (number := re.match(r"etcd Version: (\S+)", text))]
-    return dict(zip(versions, found.values(), strict=True)) if len({*versions}) == len(found) else found
+    return dict(zip(versions, found.values(), strict=True)) if len(set(versions)) == len(found) else found
 
 
 PROGRAMS = programs()

@@ -112,7 +112,7 @@ class Connection(socketserver.StreamRequestHandler):
 
     def ask_majority(self, request):
         answers = [self.answer(*request)]
-        for peer in [*PEERS]:
+        for peer in list(PEERS):
             if len(answers) == MAJORITY:
                 return answers
             try:

@@ -96,7 +96,7 @@ class Program:
             return _PLACEHOLDER.sub(value, word) if isinstance(word, str) else str(word)
 
         env = self._environment() | {name: fill(text) for name, text in self.env.items()}
-        return Start([*map(fill, self.command)], env, setup=[*map(fill, self.setup)], root=self.root)
+        return Start(list(map(fill, self.command)), env, setup=list(map(fill, self.setup)), root=self.root)
 
     def _values(self, node: Node, nodes: Sequence[Node]) -> dict[str, object]:
         books: dict[str, Mapping[str, Address]] = {}
@@ -111,7 +111,7 @@ class Program:
             **({"version": node.version} if node.version else {}),
         }
         for name, book in (books | {"listen": node.listen, "address": node.address}).items():
-            for port, address in reversed([*book.items()]):  # the first port also goes without its name
+            for port, address in reversed(list(book.items())):  # the first port also goes without its name
                 for key in (name, f"{name}.{port}"):
                     values |= {key: address, f"{key}.host": address.host, f"{key}.port": address.port}
         return values
@@ -135,4 +135,4 @@ class Program:
 def _split(command: Command) -> list[object]:
     if not isinstance(command, Iterable):
         raise TypeError(f"Program got the command {command!r}; expected a string, or a list of words")
-    return [*shlex.split(command)] if isinstance(command, str) else [*command]
+    return list(shlex.split(command)) if isinstance(command, str) else list(command)

@@ -59,7 +59,7 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
 
 def choose_kernels(item: pytest.Item) -> None:
     """Compile kernels at once for the slow tests of checkers. Other tests compile only where a user's run would."""
-    at_once = item.get_closest_marker("slow") and not {*item.path.parents}.isdisjoint(WITH_KERNELS)
+    at_once = item.get_closest_marker("slow") and not set(item.path.parents).isdisjoint(WITH_KERNELS)
     compiled.PLAIN_NUMBERS, search.PLAIN_CONFIGURATIONS = (0, 0) if at_once else COMPILE_AFTER
 
 

@@ -7,7 +7,7 @@ from scripts.long_share import main, shuffled
 
 def test_the_commit_alone_decides_and_any_test_can_be_first():
     assert shuffled("abcde", "1") == shuffled("edcba", "1")
-    assert {shuffled("abcde", str(commit))[0] for commit in range(50)} == {*"abcde"}
+    assert {shuffled("abcde", str(commit))[0] for commit in range(50)} == set("abcde")
 
 
 @pytest.mark.slow

@@ -123,7 +123,7 @@ print(*(f"{{it.checker}}: {{it.summary}}" for it in result.verdicts), sep="\\n")
 
 def test_they_pass_a_right_system_and_the_fault_is_aimed(python):
     code, said = python("-c", program("Right"))
-    assert code == 0 and {"echoed: all are echoes", "paused: node-2"} <= {*said.splitlines()}, said
+    assert code == 0 and {"echoed: all are echoes", "paused: node-2"} <= set(said.splitlines()), said
 
 
 def test_they_fail_a_wrong_system(python):
@@ -139,4 +139,4 @@ print(*space.workloads, *space.faults)
 """
     for words in (("-c", space), ("-m", "crosswind", "hunt", "--help")):
         code, said = python(*words)
-        assert code == 0 and {"echo", "hiccup"} <= {*said.replace(",", " ").split()}, said
+        assert code == 0 and {"echo", "hiccup"} <= set(said.replace(",", " ").split()), said

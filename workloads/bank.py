@@ -59,4 +59,4 @@ class Banks(Workload):
         return [("read", None)]
 
     def is_foreign(self, answer: Value) -> bool:
-        return not {*answer} <= {*map(str, ACCOUNTS)}
+        return not set(answer) <= set(map(str, ACCOUNTS))

@@ -81,7 +81,7 @@ class Phantoms(Workload):
         self._blocks = LIVE_BLOCKS
 
     def draw(self, rng: Random, *, reads_only: bool = False) -> Operation:
-        block = rng.choice([*self._live.values()])
+        block = rng.choice(list(self._live.values()))
         bounds = block.draw_range(rng)
         read = ["r", bounds, None]
         if reads_only or rng.random() < READ_ONLY:

@@ -86,7 +86,11 @@ def with_few_values(path: Path) -> Path:
 
     def reduced(value: Any) -> Any:
         return (
-            [*map(reduced, value)] if type(value) is list else value % VALUES if type(value) is int else value
+            list(map(reduced, value))
+            if type(value) is list
+            else value % VALUES
+            if type(value) is int
+            else value
         )
 
     into = path.with_stem(f"{path.stem}-few")

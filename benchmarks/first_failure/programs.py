@@ -136,7 +136,7 @@ def main(name: str, mode: str) -> None:
     try:
         crosswind.explore(system, scenario, **options)
     finally:
-        clusters = [[*of] for _, of in itertools.groupby(runs, lambda it: it[0])] if mode == "wait" else []
+        clusters = [list(of) for _, of in itertools.groupby(runs, lambda it: it[0])] if mode == "wait" else []
         for old, new in itertools.pairwise(clusters):
             if len(new) > 1:  # a first run without a fault, and then the trial
                 print(f"waited {new[1][1] - old[-1][2]:.3f}")

@@ -131,8 +131,8 @@ def main() -> int:
     parser.add_argument("--directed", action="store_true", help="make runs that are aimed at the bugs")
     parser.add_argument("--build", action="store_true", help="only compile the store")
     options = parser.parse_args()
-    known = [*DIRECTED] if options.directed else names
-    if not {*options.bugs} <= {*known}:
+    known = list(DIRECTED) if options.directed else names
+    if not set(options.bugs) <= set(known):
         parser.error(f"expected bugs among: {' '.join(known)}")
     is_right = True
     try:

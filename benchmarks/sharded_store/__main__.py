@@ -31,7 +31,7 @@ def main() -> int:
     parser.add_argument("bugs", nargs="*", metavar="BUG", help=f"default: {' '.join(names)}")
     parser.add_argument("--seed", type=int, default=SEEDS[0])
     options, others = parser.parse_known_args()
-    if not {*options.bugs} <= {*names}:
+    if not set(options.bugs) <= set(names):
         parser.error(f"expected bugs among: {' '.join(names)}")
     print("| bug | found | after | faults | load |\n|---|---|---|---|---|")
     is_right = True

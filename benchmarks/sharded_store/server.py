@@ -50,7 +50,7 @@ class Shard:
         self.file.truncate(size)
         os.fsync(self.file)
         sync_directory()
-        self.unlocked = {*self.prepared} if bug == "forgets-locks" else set()
+        self.unlocked = set(self.prepared) if bug == "forgets-locks" else set()
 
     def log(self, *record: Any) -> None:
         try:
@@ -231,7 +231,7 @@ class Node:
         self.shard.checkpoint()
 
     async def on_recover(self) -> None:
-        await self.resolve([*self.shard.prepared], hastily=self.bug == "early-recovery")
+        await self.resolve(list(self.shard.prepared), hastily=self.bug == "early-recovery")
 
     async def resolve(self, names: list[str], *, hastily: bool = False) -> None:
         for name in names:
@@ -244,8 +244,8 @@ class Node:
         host, port = listen.split(":")
         await asyncio.start_server(self.serve, host, int(port), limit=MOST_BYTES)
         while True:
-            names = [*self.shard.prepared]
-            decided = [*self.shard.decided.items()][-5:]
+            names = list(self.shard.prepared)
+            decided = list(self.shard.decided.items())[-5:]
             await asyncio.sleep(IN_DOUBT_S)
             await asyncio.gather(self.resolve(names), *(self.deliver(name, **it) for name, it in decided))
 

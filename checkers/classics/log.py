@@ -79,7 +79,7 @@ def log(history: History, *, at_least_once: bool = False, competing_consumers: b
     for call in history.calls():
         _read_sends(logs, call, seen_somewhere)
     anomalies += _read_polls(history, logs, groups, repeats=at_least_once)
-    anomalies += uncommitted_polls([*_polled(history, logs)])
+    anomalies += uncommitted_polls(list(_polled(history, logs)))
     crashed = [call for call in history.calls() if call.type == "info" and _was_to_poll(call)]
     missing = 0
     for one in logs.values():
@@ -398,10 +398,10 @@ def _polled(history: History, logs: dict[str, _Log]) -> Iterator[Polled]:
     }
     stored = {call.invoke.index for call in senders.values()}
     for index, call in calls.items():
-        polls = [*_polls(call)]
+        polls = list(_polls(call))
         if call.type == "info" and index in stored and call.completion is not None:
             with suppress(HistoryError):  # a client that crashed need not record what it had polled
-                polls = [*_polls_of(call.completion)]
+                polls = list(_polls_of(call.completion))
         for poll in polls:
             for key, records in poll:
                 for _, value in records:
@@ -421,7 +421,7 @@ def _outcome(call: Call, logs: dict[str, _Log]) -> str:
     A crashed call committed if its records were polled. It did not commit if a consumer that started at offset 0
     passed their offsets without receiving them.
     """
-    sends = [*_attempted(call)] if call.type == "info" else []
+    sends = list(_attempted(call)) if call.type == "info" else []
     if any(identity(value) in logs[str(key)].stored for key, value, _ in sends):
         return "ok"
     if any(offset is not None and offset <= logs[str(key)].replayed for key, _, offset in sends):
@@ -437,7 +437,7 @@ def _answered(call: Call) -> list[tuple[Any, list[tuple[int, Any]]]] | None:
         return []
     if call.completion is not None:
         with suppress(HistoryError):
-            polls = [*_polls_of(call.completion)]
+            polls = list(_polls_of(call.completion))
             if len(polls) == sum(micro[0] == "poll" for micro in _micro_operations(call.invoke)):
                 return [answer for poll in polls for answer in poll]
     return None
@@ -565,7 +565,7 @@ def _is_record(value: Any) -> bool:
 def _micro_operations(op: Op) -> list[list[Any]]:
     micros = op.value
     if is_list(micros) and all(is_list(m) and m and m[0] in ("send", "poll") for m in micros):
-        return [*micros]
+        return list(micros)
     raise _unknown(op, micros)
 
 

@@ -217,7 +217,7 @@ def _batches(call: Call) -> Sequence[dict[str, Any]]:
             f"op {_end(call).index}: poll returned {value!r:.60}; expected a list of batches, such as"
             ' [{"from": 0, "events": [[position, element]]}]'
         )
-    return [*value]
+    return list(value)
 
 
 def _is_batch(batch: Any) -> bool:

@@ -20,7 +20,7 @@ def make_ops(count: int, columns: Sequence[Iterable[Any]]) -> list[Op]:
     """Create `count` operations from `columns`, which has one column for each field in FIELDS."""
     if len(columns) != len(FIELDS):
         raise ValueError(f"{len(columns)} columns; expected {len(FIELDS)}")
-    return [*islice(map(Op, *columns), count)]
+    return list(islice(map(Op, *columns), count))
 
 
 def sorted_ops(ops: list[Op]) -> list[Op]:

@@ -71,7 +71,7 @@ def op_maps_of(
         except ValueError as error:
             raise HistoryError(f"{locate(number)}: {error}") from None
     ops.sort(key=lambda item: (item[1].time, item[1].type != "invoke"))
-    return [*_one_at_a_time(ops)]
+    return list(_one_at_a_time(ops))
 
 
 def _fields(record: dict[Any, Any]) -> dict[str, Any]:

@@ -59,7 +59,7 @@ class ColumnWriter:
     def __init__(self, folder: Path, functions: Sequence[str] = (), nodes: Sequence[str] = ()) -> None:
         self._folder = folder
         self._count = 0
-        self._names: dict[str, list[str]] = {"type": [*TYPES], "f": [*functions], "node": [*nodes]}
+        self._names: dict[str, list[str]] = {"type": list(TYPES), "f": list(functions), "node": list(nodes)}
         folder.mkdir(parents=True, exist_ok=True)
         for name in _NUMBERS:
             (folder / f"{name}.bin").write_bytes(b"")
@@ -82,7 +82,7 @@ class ColumnWriter:
         for name, values in (("value", [op.value for op in ops]), ("error", [op.error for op in ops])):
             texts = _texts(values)
             start = self._append(f"{name}.blob", b"".join(texts))
-            ends = start + np.cumsum([*map(len, texts)], dtype=np.int64)
+            ends = start + np.cumsum(list(map(len, texts)), dtype=np.int64)
             self._append(f"{name}.offsets.bin", ends.astype("<i8").tobytes())
         self._count += len(ops)
 
@@ -101,7 +101,7 @@ class ColumnWriter:
 
     def _numbered(self, column: str, values: Sequence[Any]) -> list[int]:
         names = self._names[column]
-        names += sorted({*values} - {*names, None})
+        names += sorted(set(values) - {*names, None})
         numbers = {name: number for number, name in enumerate([None, *names], -1)}
         return [numbers[value] for value in values]
 
@@ -272,7 +272,7 @@ def _size(path: Path) -> int:
 def _texts(values: list[Any]) -> list[bytes]:
     """Return each value as JSON. msgspec is ten times as fast, but cannot write NaN, infinity and surrogates."""
     with contextlib.suppress(TypeError, ValueError):
-        texts = [*map(msgspec.json.encode, values)]
+        texts = list(map(msgspec.json.encode, values))
         if msgspec.json.decode(b"[%b]" % b",".join(texts)) == values:
             return texts
     return [json.dumps(value, separators=(",", ":")).encode() for value in values]

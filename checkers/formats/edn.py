@@ -255,7 +255,7 @@ def _map(mark: _Mark, items: list[Any], plain_keys: set[tuple[Any, ...]]) -> dic
     built = dict(zip(names, items[1::2], strict=True))
     if len(built) != len(names):
         raise ValueError("a map has the same key twice")
-    if not mark.namespace and {*map(type, keys)} == {str} and len(plain_keys) < _CACHED_TOKENS:
+    if not mark.namespace and set(map(type, keys)) == {str} and len(plain_keys) < _CACHED_TOKENS:
         plain_keys.add(keys)
     return built
 

@@ -117,7 +117,7 @@ def history_of(
     """
     with collector_paused():
         rest = iter(records)
-        first = [*islice(rest, 1)]
+        first = list(islice(rest, 1))
         if not (first and is_call_record(first[0][1])):
             return _of_op_maps(chain(first, rest), locate, nil_reads, order).unpacked()
         if order == "lines":
@@ -193,7 +193,7 @@ def _history(
 
 
 def _types(column: Sequence[Any]) -> set[type]:
-    return {int} if isinstance(column, array) else {*map(type, column)}
+    return {int} if isinstance(column, array) else set(map(type, column))
 
 
 def _remove(column: Any, rows: Sequence[int]) -> None:
@@ -222,10 +222,10 @@ class _Operations:
         self._locate = locate
         self._names = maps[0]
         position: Sequence[int] = range(len(self._names))
-        others = {name for name in {*self._names} if type(name) is str and name.startswith(NEMESIS)}
+        others = {name for name in set(self._names) if type(name) is str and name.startswith(NEMESIS)}
         self.nemesis: list[tuple[int, OpMap]] = []
         if others:
-            rows = [*compress(position, map(others.__contains__, self._names))]
+            rows = list(compress(position, map(others.__contains__, self._names)))
             self.nemesis = [(at, OpMap(*(column[at] for column in maps))) for at in rows]
             position = array("I", position)
             for column in {id(column): column for column in (position, *maps)}.values():
@@ -429,7 +429,7 @@ class _Timeline:
         ):
             return []
         if self._timed:
-            return [*compress(range(len(self._times)), map(lt, self._times, accumulate(self._times, max)))]
+            return list(compress(range(len(self._times)), map(lt, self._times, accumulate(self._times, max))))
         known = {
             at: time for at, time in enumerate(self._times) if time not in (None, -1)
         }  # -1: Jepsen's none

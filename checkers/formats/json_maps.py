@@ -42,7 +42,7 @@ _UNCUT_BYTES = 1 << 22
 
 def json_op_maps(piece: bytes) -> Columns:
     """Parse a chunk of complete lines into op maps. Raises ValueError if the file must be parsed as a whole."""
-    return _op_maps([*filter(bytes.strip, piece.split(b"\n"))])
+    return _op_maps(list(filter(bytes.strip, piece.split(b"\n"))))
 
 
 def array_op_maps(pieces: Iterable[bytes]) -> Iterator[Columns]:
@@ -77,7 +77,7 @@ def _elements(text: bytes) -> list[bytes]:
 
 def _op_maps(texts: Sequence[bytes]) -> Columns:
     try:
-        return _usual([*map(_DECODER.decode, texts)])
+        return _usual(list(map(_DECODER.decode, texts)))
     except (msgspec.MsgspecError, ValueError):
         return columns_of(map(_unusual, texts))
 

@@ -112,7 +112,7 @@ def expect_shallow(values: Iterable[Any]) -> None:
     """Raise ValueError if a value has more than MAX_DEPTH nesting levels. All values are traversed breadth-first."""
     level = values if isinstance(values, list) else list(values)
     for _ in range(MAX_DEPTH + 1):
-        types = {*map(type, level)}
+        types = set(map(type, level))
         if dict in types:
             level = [
                 item.values() if type(item) is dict else item for item in level if type(item) in _NESTING

@@ -151,7 +151,7 @@ def parse_ops(raw: bytes, path: Path, first_line: int = 1) -> list[Op]:
             return _ops_line_by_line(raw, path, first_line)
         if any(line.process.__class__ is str and line.process != "nemesis" for line in lines):
             return _ops_line_by_line(raw, path, first_line)
-        return [*starmap(Op, map(msgspec.structs.astuple, lines))]
+        return list(starmap(Op, map(msgspec.structs.astuple, lines)))
 
 
 def _ops_line_by_line(raw: bytes, path: Path, first_line: int) -> list[Op]:

@@ -184,7 +184,7 @@ Columns = Sequence[list[Any]]
 
 
 def columns_of(maps: Iterable[OpMap]) -> Columns:
-    return [*map(list, zip(*maps, strict=True))] or [[] for _ in OpMap._fields]
+    return list(map(list, zip(*maps, strict=True))) or [[] for _ in OpMap._fields]
 
 
 def read_op_maps(text: str) -> Columns | None:
@@ -243,7 +243,7 @@ class _Shape:
         found = self._split("\n" + text)
         width = len(self._fields) + 2
         others = found[width - 1 :: width]
-        self.matched += len(others) - len([*filter(None, others)])
+        self.matched += len(others) - len(list(filter(None, others)))
         return {field: found[at::width] for at, field in enumerate(self._fields, 1)}, others
 
 
@@ -263,7 +263,7 @@ class _Reader:
         usual, *rarer = sorted(self._shapes.values(), key=lambda shape: -shape.matched)
         texts, lines = usual.find(piece)
         count = len(lines)
-        rows = [*compress(range(count), lines)]
+        rows = list(compress(range(count), lines))
         for shape in rarer:
             if rows:
                 more, lines = shape.find("\n".join(filter(None, lines)))
@@ -271,7 +271,7 @@ class _Reader:
                     column = texts[field] = texts.get(field) or [None] * count
                     for row, text in zip(rows, found, strict=True):
                         column[row] = text
-                rows = [*compress(rows, lines)]
+                rows = list(compress(rows, lines))
         columns = [self._converted(field, texts, count) for field in OpMap._fields]
         for row, line in zip(rows, filter(None, lines), strict=True):
             for column, value in zip(columns, self._parsed(line), strict=True):
@@ -284,7 +284,7 @@ class _Reader:
             raise ValueError("the line does not start with a map")
         ((_, record),) = Edn(line, "").collections()
         keys = tuple(map(str, record)) if type(record) is dict else ()
-        others = {*keys} - _PATTERNS.keys()
+        others = set(keys) - _PATTERNS.keys()
         renamed = {field for key, field in zip(keys, fields_of(keys), strict=True) if key in others}
         if renamed & KNOWN_FIELDS or (others and "time" not in keys):
             raise ValueError("unknown fields may be aliases of known fields")
@@ -332,7 +332,7 @@ class _Reader:
             return _parsed_as_json(texts)
         except ValueError:
             if len(texts) <= _FEW:
-                return [*map(self._value, texts)]
+                return list(map(self._value, texts))
             half = len(texts) // 2
             return self._all_parsed(texts[:half]) + self._all_parsed(texts[half:])
 

@@ -29,7 +29,7 @@ def joined(
     for piece in pieces:
         for at, more in enumerate(piece):
             if type(columns[at]) is array:
-                if {*map(type, more)} <= {int}:
+                if set(map(type, more)) <= {int}:
                     columns[at].frombytes(pack(f"{len(more)}q", *more))  # three times as fast as extend
                     continue
                 columns[at] = columns[at].tolist()
@@ -47,8 +47,8 @@ def shared(names: list[Any], convert: Callable[[Any], Any] = lambda name: name) 
 
     None stays None.
     """
-    known = {name: None if name is None else convert(name) for name in {*names}}
-    return [*known.values()] * len(names) if len(known) == 1 else [*map(known.__getitem__, names)]
+    known = {name: None if name is None else convert(name) for name in set(names)}
+    return list(known.values()) * len(names) if len(known) == 1 else list(map(known.__getitem__, names))
 
 
 def shared_values(texts: Sequence[Any], parse: Callable[[list[Any]], list[Any]]) -> list[Any]:
@@ -56,7 +56,7 @@ def shared_values(texts: Sequence[Any], parse: Callable[[list[Any]], list[Any]])
 
     Long lists also share their equal elements.
     """
-    distinct = [*dict.fromkeys(texts)]
+    distinct = list(dict.fromkeys(texts))
     values = dict(zip(distinct, parse(distinct), strict=True))
     elements: dict[Any, Any] = {}
     for value in [values[text] for text in distinct if len(text) > _LONG]:
@@ -64,4 +64,4 @@ def shared_values(texts: Sequence[Any], parse: Callable[[list[Any]], list[Any]])
             items = value[-1] if type(value[-1]) is list else value
             if _PLAIN.issuperset(map(type, items)):
                 items[:] = map(elements.setdefault, items, items)
-    return [*map(values.__getitem__, texts)]
+    return list(map(values.__getitem__, texts))

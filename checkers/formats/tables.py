@@ -50,16 +50,16 @@ def read_table(text: str, path: Path, order: Order | None = None) -> History:
         raise HistoryError(
             f"{path}: no header in the first {HEADER_LINES} lines; expected process,type,f,value"
         )
-    if "type" not in header.fields and not {"call", "return"} <= {*header.fields}:
+    if "type" not in header.fields and not {"call", "return"} <= set(header.fields):
         raise HistoryError(
             f"{path}:{header.line}: expected a column named `type`, or columns named `start` and `end`"
         )
     named = [field for field in header.fields if field]
-    if len({*map(str.lower, named)}) < len(named):
+    if len(set(map(str.lower, named))) < len(named):
         raise HistoryError(f"{path}:{header.line}: two columns have the same name; remove or rename one")
     limit = csv.field_size_limit(len(text))
     try:
-        rows = [*_rows(text, path, header)]
+        rows = list(_rows(text, path, header))
     finally:
         csv.field_size_limit(limit)
     return history_of(_records(rows, path, header), lambda line: f"{path}:{line}", order=order)
@@ -73,7 +73,7 @@ def _header(text: str) -> _Header | None:
         for delimiter in filter(line.__contains__, ",;\t|"):
             cells = next(csv.reader([line], delimiter=delimiter, skipinitialspace=True))
             fields = fields_of(tuple(map(str.strip, cells)))
-            if any(needed <= {*fields} for needed in _NEEDED):
+            if any(needed <= set(fields) for needed in _NEEDED):
                 return _Header(number, delimiter, fields)
     return None
 
@@ -87,7 +87,7 @@ def _rows(text: str, path: Path, header: _Header) -> Iterator[tuple[int, list[st
     names = None
     try:
         for row in rows:
-            cells = [*map(str.strip, row)]
+            cells = list(map(str.strip, row))
             names = names or cells
             is_comment = not any(cells[1:]) and "".join(cells).startswith("#")
             if any(cells[width:]):
@@ -109,7 +109,9 @@ def _records(rows: list[tuple[int, list[str]]], path: Path, header: _Header) -> 
         return {cells[columns[field]] for _, cells in rows if columns.get(field, len(cells)) < len(cells)}
 
     texts = {"type", "f", "node", "error"}
-    if {"append", "get"} <= {*map(plain, column("f"))}:  # kv appends texts, also those that look like numbers
+    if {"append", "get"} <= set(
+        map(plain, column("f"))
+    ):  # kv appends texts, also those that look like numbers
         texts |= {"value", "input", "output"}
     commas = header.delimiter != ","
     for field in filter(None, columns.keys() - texts if commas else ()):

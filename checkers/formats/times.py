@@ -55,7 +55,7 @@ def nanoseconds(times: Sequence[Time]) -> list[int | None]:
     too large for seconds.
     """
     scale = 1
-    if float in {*map(type, times)}:
+    if float in set(map(type, times)):
         latest = max(abs(time) for time in times if time is not None)
         scale = next((scale for scale in (10**9, 10**6, 10**3) if latest * scale < LATEST), 1)
     return [None if time is None else round(time * scale) for time in times]

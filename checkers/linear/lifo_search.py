@@ -140,7 +140,7 @@ class Stack:
                 change[at] += op.argument == value
             elif not op.crashed:
                 change[self._last[at]] -= op.result == value
-        return [*accumulate(reversed([*accumulate(change)]), min)][::-1]
+        return list(accumulate(reversed(list(accumulate(change))), min))[::-1]
 
     def known(self, now: _Configuration) -> tuple[Hashable, int]:
         return (now.done, now.now), now.closed

@@ -120,7 +120,7 @@ class Register:
 
     def _enter_seen(self, crashed: dict[Hashable, list[int]]) -> None:
         """Record the crashed operations that certainly took effect, because another operation saw their value."""
-        left = [*reversed(crashed)]
+        left = list(reversed(crashed))
         while left:
             value = left.pop()
             if value in self._reads or value in self._swap:
@@ -244,7 +244,7 @@ def in_chains(operations: Sequence[Operation], values: Collection[Hashable]) -> 
         joined[expected].append(new)
         joined[new].append(expected)
     found = set()
-    left = [*values]
+    left = list(values)
     while left:
         found.add(value := left.pop())
         left += joined.pop(value, ())

@@ -59,7 +59,7 @@ class Scan:
             return False
         ops = parse_ops(block, self._file, self._lines + 1)
         ends = np.flatnonzero(np.frombuffer(block, np.uint8) == ord("\n")) + (self.bytes + 1)
-        if [op.index for op in ops] != [*range(self._lines, self._lines + len(ends))]:
+        if [op.index for op in ops] != list(range(self._lines, self._lines + len(ends))):
             raise IrregularError(
                 f"{self._file}: the indices of the operations do not match their line numbers"
             )
@@ -91,7 +91,7 @@ class Scan:
         verdict, suspects = (None, []) if self._keys is None else self._keys.conclude()
         span_ns = (self._first_ns, self._last_ns)
         digest = Digest(
-            stamp, self._lines, self._calls, span_ns, [*self._kinds], self._nemesis, suspects, verdict
+            stamp, self._lines, self._calls, span_ns, list(self._kinds), self._nemesis, suspects, verdict
         )
         (self._folder / DIGEST).write_text(json.dumps(asdict(digest)), encoding="ascii")
         return digest

@@ -105,7 +105,7 @@ class StoredOps(Sequence[Op]):
 
     @cached_property
     def loaded(self) -> list[Op]:
-        return sorted_ops([*self.in_file()])
+        return sorted_ops(list(self.in_file()))
 
     def in_file(self) -> Iterator[Op]:
         """Yield the operations in file order, without keeping them in memory."""

@@ -172,4 +172,4 @@ class CallTable:
         counts = np.zeros(len(self.kinds), np.int64)
         for rows in self.chunks():
             counts += np.bincount(rows["kind"], minlength=len(self.kinds))
-        return [*map(int, counts)]
+        return list(map(int, counts))

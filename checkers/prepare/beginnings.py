@@ -98,7 +98,7 @@ def may_suggest(model: str, history: History, wrong: Sequence[int]) -> bool:
     If no state can be guessed for that key, the caller need not guess states for the other keys.
     """
     calls = Calls.of(history.paired)
-    call = next(iter(calls.named({*wrong}).values()), None)
+    call = next(iter(calls.named(set(wrong)).values()), None)
     if call is None:
         return True
     key = call.invoke.value[0]

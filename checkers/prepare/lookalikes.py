@@ -116,8 +116,8 @@ def _keys(value: Any, keyed: bool) -> Iterator[Any]:
 
 def _only_whole_numbers(level: list[Any]) -> bool:
     """Return whether nested lists hold only integers and nil, which cannot be mistaken for each other."""
-    while (others := {*map(type, level)} - {int, type(None)}) == {list}:
-        level = [*chain.from_iterable([value for value in level if type(value) is list])]
+    while (others := set(map(type, level)) - {int, type(None)}) == {list}:
+        level = list(chain.from_iterable([value for value in level if type(value) is list]))
     return not others
 
 

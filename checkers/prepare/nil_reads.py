@@ -85,7 +85,7 @@ def after_writes(history: History) -> list[str]:
     calls = Calls.of(history.paired)
     table = calls.table
     ends = calls.ends
-    if not (nils := {*nil_rows(History(table), "ok", _READS)}):
+    if not (nils := set(nil_rows(History(table), "ok", _READS))):
         return []
     types, fs, values = table.columns("type", "f", "value")
     reads = array("I")

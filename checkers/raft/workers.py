@@ -146,8 +146,8 @@ class _Judge:
         The next two responses may still show it online, because a leader that fails right after marking the worker
         offline may not have committed that change.
         """
-        seen = [*self._seen(worker, since_ns, until_ns)]
-        later = [*dropwhile(lambda answer: answer[1], seen)]
+        seen = list(self._seen(worker, since_ns, until_ns))
+        later = list(dropwhile(lambda answer: answer[1], seen))
         self.unnoticed += not later
         back = [at for at, (_, is_online) in enumerate(later) if is_online]
         # A heartbeat may still be on its way when the worker stops.

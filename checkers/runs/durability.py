@@ -67,7 +67,7 @@ class Commits:
     def missed_by(self, read: Any) -> dict[str, Any] | None:
         """Return a "writer" that the result of a final read does not show, and "what" is wrong; or None."""
         ((_, where, result),) = read
-        shown = {*result} if isinstance(result, list) else {result}
+        shown = set(result) if isinstance(result, list) else {result}
         is_range = isinstance(where, list)
         for key in range(where[0], where[1] + 1) if is_range else [where]:
             for value, (is_there, writer) in self._expected.get(key, {}).items():

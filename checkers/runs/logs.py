@@ -24,7 +24,7 @@ def judge_logs(nodes: Mapping[str, Mapping[str, Any]]) -> Verdict:
     if the node has patterns.
     """
     searched = {node for node, said in nodes.items() if said["patterns"]}
-    patterns = [*dict.fromkeys(pattern for said in nodes.values() for pattern in said["patterns"])]
+    patterns = list(dict.fromkeys(pattern for said in nodes.values() for pattern in said["patterns"]))
     lines = sum(said["lines"] for node, said in nodes.items() if node in searched or not searched)
     matches = [(node, match) for node, said in nodes.items() for match in said["matches"]]
     unread = {
@@ -32,7 +32,7 @@ def judge_logs(nodes: Mapping[str, Mapping[str, Any]]) -> Verdict:
         for node, it in nodes.items()
         if it["unread"]
     }
-    missing = [*_missing({node: said for node, said in nodes.items() if node not in unread})]
+    missing = list(_missing({node: said for node, said in nodes.items() if node not in unread}))
     return conclude(
         NAME,
         f"none of {count(lines, 'line')} matches {' or '.join(f'`{it}`' for it in patterns)}"

@@ -28,7 +28,7 @@ def members(history: History) -> Verdict:
     ]
     if not disagreements and not still_harmed(history) and (last := history.facts.get("last_members")):
         lists = {node: listed for node, listed in last["members"].items() if listed is not None}
-        if len({*map(tuple, lists.values())}) > 1:
+        if len(set(map(tuple, lists.values()))) > 1:
             disagreements.append((last | {"members": lists}, "the last fault"))
         if silent := " and ".join(node for node in last["members"] if node not in lists):
             unknown.append(f"{silent} listed the members before a change, but not at the end of the run")

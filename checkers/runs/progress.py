@@ -42,7 +42,7 @@ def progress(history: History) -> Verdict:
     amid = sum(_served_during(history, fault, calls) for fault in faults)
     during = f" during {amid} of {count(len(faults), 'fault')}, and after the last" if faults else ""
     anomalies, unknown = _stuck(history) if "roll_call" in history.facts else _no_recovery(history)
-    unserved = [*_no_service(history, faults, calls)]
+    unserved = list(_no_service(history, faults, calls))
     return conclude(
         NAME,
         f"clients were served{during}{led}",
@@ -137,7 +137,7 @@ def _stuck(history: History) -> tuple[list[Anomaly], list[str]]:
 
 
 def _only_restarts(fault: FaultWindow) -> bool:
-    return fault.does.restarts and {*fault.does.harms} <= {"processes", "unsynced"}
+    return fault.does.restarts and set(fault.does.harms) <= {"processes", "unsynced"}
 
 
 def _damages(fault: FaultWindow) -> bool:

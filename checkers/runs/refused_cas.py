@@ -89,7 +89,7 @@ def with_refused_cas(verdict: Verdict, history: History) -> Verdict:
     own = table_of(history)
     everything = table_of(whole_of(history))
     if wrong := [it for it in refusals if _is_undisturbed(it, history, own, everything)]:
-        anomalies = [*map(_anomaly, wrong)]
+        anomalies = list(map(_anomaly, wrong))
         return conclude(
             verdict.checker, "", anomalies=anomalies, evidence=verdict.evidence, warnings=verdict.warnings
         )

@@ -50,7 +50,7 @@ def unproven_upgrades(history: History, faults: Sequence[FaultWindow], calls: Ca
     The other is that no operation succeeded while the versions were mixed.
     """
     yield from [it.summary for it in faults if it.nemesis == UPGRADE and it.evidence.get("refuted")][:1]
-    mixed = [*_mixed(history, moves(faults))]
+    mixed = list(_mixed(history, moves(faults)))
     if mixed and not any(calls.served(*window) for window in mixed):
         yield "no operation succeeded while the versions were mixed; if they can work together, raise --time-limit"
 
@@ -75,10 +75,10 @@ def failing_while_mixed(history: History, faults: Sequence[FaultWindow], calls: 
     Only fault-free periods are measured. The first baseline is the time before the first upgrade. That time is short,
     so all periods without mixed versions serve as a second baseline.
     """
-    mixed = [*_mixed(history, moves(faults))]
+    mixed = list(_mixed(history, moves(faults)))
     if not mixed:
         return []
-    calm = [*_calm(history, faults)]
+    calm = list(_calm(history, faults))
     during = [span for span in calm if any(since <= span[0] < until for since, until in mixed)]
     seen = calls.kinds_within(during, skip=RECOVERY)
     baselines = {
@@ -162,5 +162,5 @@ def _mixed(history: History, changes: Sequence[Move]) -> Iterator[tuple[int, flo
     for move, later in pairwise([*changes, None]):
         assert move is not None
         now[move.node] = move.version
-        if len({(roles.get(node), it) for node, it in now.items()}) > len({*map(roles.get, now)}):
+        if len({(roles.get(node), it) for node, it in now.items()}) > len(set(map(roles.get, now))):
             yield move.time_ns, later.time_ns if later else math.inf

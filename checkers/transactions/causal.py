@@ -59,7 +59,7 @@ class Causes:
 
         Raises TooLargeError if the time or memory limit is exceeded.
         """
-        continued = {*self._previous.values()}
+        continued = set(self._previous.values())
         own: dict[int, int | None] = {}
         free: set[int] = set()
         entries = 0

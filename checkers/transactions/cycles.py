@@ -115,7 +115,7 @@ def _kind(cycle: Cycle, rule: str) -> str:
     if not any(missed):
         return "G1c" if WR in relations else "G0"
     of_one_key = len(relations) == 2 and cycle.steps[0].key == cycle.steps[1].key
-    if rule == "cursor-stability" or (of_one_key and {*relations} <= {RW, WW}):
+    if rule == "cursor-stability" or (of_one_key and set(relations) <= {RW, WW}):
         return "lost-update"  # each wrote a key that it had read, or the later of the two did
     if sum(missed) == 1:
         return "G-single-item"

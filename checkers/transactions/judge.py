@@ -163,7 +163,7 @@ class _Judge:
             except TooLargeError as error:
                 self.outcome.unknown.append(str(error))
                 return None
-            cycles = [*map(causes.explained, closed)]
+            cycles = list(map(causes.explained, closed))
         if cycles:
             return [
                 Anomaly(

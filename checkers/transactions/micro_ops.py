@@ -181,7 +181,7 @@ class _Table:
         """
         names, ids = self.longest[key]
         common = min(len(names), len(value))
-        if value[:common] != names[:common] or not {*map(type, value)} <= {int, str}:
+        if value[:common] != names[:common] or not set(map(type, value)) <= {int, str}:
             self.elements.extend(self._version(key, element) for element in value)
             return
         if len(value) > common:

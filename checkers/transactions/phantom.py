@@ -54,7 +54,7 @@ def phantom(
     return conclude(
         NAME,
         f"{count(transactions, 'transaction')} in {count(judged, 'group')} of ranges, each group {listed(names)}",
-        anomalies=[*found],
+        anomalies=list(found),
         unknown=unknown,
         vacuous=[] if judged else ["no committed transaction read a range into which a row was inserted"],
         evidence={
@@ -156,8 +156,8 @@ class _Judge:
         for index, at, bounds, rows in _reads(group):
             reader = group.calls[index]
             returned.update((index, row) for row in rows)
-            snapshot_ns = self._snapshot_ns(reader, bounds, {*rows})
-            for row in {*group.within(*bounds)}.difference(rows):
+            snapshot_ns = self._snapshot_ns(reader, bounds, set(rows))
+            for row in set(group.within(*bounds)).difference(rows):
                 remover = group.removes.get(row)
                 if (
                     self._allows_phantoms
@@ -190,7 +190,7 @@ class _Judge:
         """Judge the transactions as ones on registers. An absence that is not given constrains nothing."""
         ops: list[Op] = []
         for call in self._group.calls.values():
-            if done := [*self._on_registers(call, absences)]:
+            if done := list(self._on_registers(call, absences)):
                 asked = [[f, key, None if f == "r" else value] for f, key, value in done]
                 ops.append(replace(call.invoke, value=asked))
                 if call.completion is not None:

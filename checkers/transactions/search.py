@@ -258,7 +258,7 @@ class Search:
             return [cycle]
         if self.decisions:
             self.graph.undo(self.decisions[0].size)
-        for step in [*self._missed()]:
+        for step in list(self._missed()):
             self.graph.link(*self.ends(step), step)
         stuck = self.graph.sort(self.hints)
         shorter = worst_cycles(self.graph, stuck) if stuck else []

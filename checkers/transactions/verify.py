@@ -28,7 +28,7 @@ def verify(
     acknowledged = {t for t in range(c.transactions) if c.plain.status[t] == OK}
     commits = [t for t, committed in order if committed]
     starts = [t for t, committed in order if not committed]
-    if len({*commits}) < len(commits) or {*commits} != {*starts} or not acknowledged <= {*commits}:
+    if len(set(commits)) < len(commits) or set(commits) != set(starts) or not acknowledged <= set(commits):
         raise WrongOrderError("the order does not contain every acknowledged transaction exactly once")
     if model.time:
         _check_time(c, model.time, order)
@@ -144,7 +144,7 @@ class _Versions:
                 self.last[key, t] = versions[-1]
 
     def check(self) -> None:
-        reads = {t: [*self._reads(t)] for t in self.place if self.c.plain.status[t] == OK}
+        reads = {t: list(self._reads(t)) for t in self.place if self.c.plain.status[t] == OK}
         for t, seen in reads.items():
             for read in seen:
                 self._check_view(t, read, seen)
@@ -188,7 +188,7 @@ class _Versions:
                 walked[key] = max(walked[key], seen)
 
         for t in session:
-            waiting = [*causes(t)]
+            waiting = list(causes(t))
             while waiting:
                 if (cause := waiting.pop()) not in reached and self.place[cause] >= first:
                     reached.add(cause)

@@ -49,7 +49,7 @@ class Sandbox:
             "folders": [projects, others, may_write, sockets],
             "log": log,
             "write_log": write_log,
-            "strangers": [*strangers],
+            "strangers": list(strangers),
         }
         self._process = subprocess.Popen(
             [sys.executable, "-m", warden.__name__, json.dumps(plan, default=str)],
@@ -106,7 +106,7 @@ class Sandbox:
         directory: a path as confined programs see it. streams: its standard input, output and error
         """
         request = {
-            "command": [*map(self.view.text, command)],
+            "command": list(map(self.view.text, command)),
             "policy": json.dumps(asdict(policy)),
             "env": self.view.environment(env),
             "directory": str(directory),

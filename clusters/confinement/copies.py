@@ -46,7 +46,7 @@ class Copier:
         self._tree = tree
         self._entries_left = _MOST_ENTRIES
         self._bytes_left = _MOST_BYTES
-        self._view = View(tree, tree, [*map(str, folders.projects)])
+        self._view = View(tree, tree, list(map(str, folders.projects)))
         home = real("~")
         self._emptied = {home / it for it in _EMPTIED}
         self._linked = {*folders.may_write, *(home / it for it in _LINKED)}

@@ -149,7 +149,7 @@ class Warden:
             if is_copy and policy.has_view and self._handles:
                 held |= WATCHED
             self._held.update(held)
-            how = {"is_copy": is_copy, "held": [] if "seccomp" in self.lacks else [*held.items()]}
+            how = {"is_copy": is_copy, "held": [] if "seccomp" in self.lacks else list(held.items())}
             socket.send_fds(peer, [json.dumps(how).encode()], self._handles if policy.has_view else [])
 
     def _execute(self, request: Facts, streams: list[int]) -> NoReturn:

@@ -167,7 +167,7 @@ def stack_of(
             service = replace(service, kind="server", login=None, gap=gaps[-1])
         if other or service.login:
             service = replace(service, is_store=True)
-            data |= {*_data_folders(it)}
+            data |= set(_data_folders(it))
         elif not service.once and "kind" not in said.get(it.name, {}) and compose_stores.is_unknown_image(it):
             service = replace(service, unknown_image=_unknown_image(it))
         gaps += _hook_gaps(it)
@@ -185,12 +185,12 @@ def stack_of(
     copies = private_copies.replace_mounts(file, data)
     for name, given in private_copies.replace_contents(file).items():
         copies[name] += given
-    if (refusals := [*ways_out(file)]) and not is_dry:
+    if (refusals := list(ways_out(file))) and not is_dry:
         raise ClusterError(refusals[0])
     secrets = {f"{it.name}.{key}": value for it in settings for key, value in it.of_file.items()}
     secrets |= {f"{name}.login_password": it.login.password for name, it in services.items() if it.login}
     services = {name: replace(it, copies=copies[name]) for name, it in services.items()}
-    return Stack(file, services, [*dict.fromkeys(gaps)], notes, secrets, refusals)
+    return Stack(file, services, list(dict.fromkeys(gaps)), notes, secrets, refusals)
 
 
 def _unknown_image(service: Settings) -> str:
@@ -243,7 +243,7 @@ def _kind(it: Settings) -> str:
     waits = [other.get("depends_on", {}).get(it.name, {}) for other in it.users["services"].values()]
     if any(how.get("condition") == "service_completed_successfully" for how in waits):
         return "once"
-    if it.programs and {*it.programs} <= {"chown", "chmod", "mkdir", "cp", "echo", "true"}:
+    if it.programs and set(it.programs) <= {"chown", "chmod", "mkdir", "cp", "echo", "true"}:
         return "once"
     # In `migrate && serve`, the last command tells.
     last = " ".join(it.commands[-1]) if it.commands else ""

@@ -44,7 +44,7 @@ class Settings:
         """The variables that the Compose file sets. If X_FILE is the path of a secret, X is set to that secret."""
         said = self.said.get("environment") or {}
         found = {key: _unescaped(value) for key, value in said.items() if value is not None}
-        for key, path in [*found.items()]:
+        for key, path in list(found.items()):
             if key.endswith("_FILE") and "\n" not in (text := self.text(path).rstrip("\n")) and text:
                 found[key.removesuffix("_FILE").rstrip("_")] = text
         return found
@@ -64,7 +64,7 @@ class Settings:
             words = self.image.get("Cmd") or []
         for at, word in enumerate(words[1:-1], 1):
             if re.fullmatch(r"-\w*c\w*", word) and any(Path(it).name in _SHELLS for it in words[:at]):
-                return [*self._commands_of(words[at + 1])]
+                return list(self._commands_of(words[at + 1]))
         return [words] if words else []
 
     @property

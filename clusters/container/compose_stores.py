@@ -122,7 +122,7 @@ def likely_protocol(service: Settings) -> Protocol | None:
         return None
     others = service.users["services"].keys() - {service.name}
     values = (value for name, value in service.of_file.items() if re.search("HOST|UR[LI]|DSN|SERVER", name))
-    if any(others & {*re.findall(r"(?:^|@|//)([\w.-]+)(?:$|:\d|/)", it)} for it in values):
+    if any(others & set(re.findall(r"(?:^|@|//)([\w.-]+)(?:$|:\d|/)", it)) for it in values):
         return None  # it calls another service, as a pooler does
     return next((it for it, signs in SIGNS.items() if _count_signs(service, signs) >= 2), None)
 
@@ -149,7 +149,7 @@ def is_unknown_image(service: Settings) -> bool:
 def is_tool(service: Settings) -> bool:
     """Return whether a service uses a store's image only to run a tool against another service, as a backup does."""
     has_command = service.said.get("command") or service.said.get("entrypoint")
-    programs = {*service.programs}
+    programs = set(service.programs)
     runs_server = any(it.startswith("-") for it in programs) or _image_name(service) in programs
     words = {word for command in service.commands for it in command for word in re.findall(r"[\w.-]+", it)}
     others = service.users["services"].keys() - {service.name}

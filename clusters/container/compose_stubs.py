@@ -35,7 +35,7 @@ def with_stubs(stack: Stack, stubs: Mapping[str, Path]) -> Stack:
             services[name] = _trusting(file["services"][name], services[name], roots)
     # The stub's only import of Crosswind is for an annotation.
     code = Path(stub.__file__).read_text("utf-8").replace("from crosswind.", "# ").encode()
-    callers = [*file["services"].values()]
+    callers = list(file["services"].values())
     for entry, replies in stubs.items():
         host, port = split(entry)
         name = host.replace(".", "-")

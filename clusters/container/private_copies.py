@@ -81,7 +81,7 @@ def replace_mounts(users: Facts, empty: Collection[Path]) -> dict[str, list[Copy
         covered = {source / it for it in _mounted_below(service, mount["target"])}
         hidden[source] = hidden.get(source, covered) & covered
     copies: dict[str, list[Copy]] = {name: [] for name in users["services"]}
-    filled = {*empty}
+    filled = set(empty)
     for name, service, mount, source in binds:
         is_locked = bool(service.get("read_only"))
         target = mount["target"]
@@ -119,7 +119,7 @@ def replace_contents(users: Facts) -> dict[str, list[Copy]]:
     copies: dict[str, list[Copy]] = {name: [] for name in users["services"]}
     for kind, folder in (("secrets", "/run/secrets"), ("configs", "/")):
         things = users.get(kind, {})
-        contents = {name: things.pop(name)["content"] for name in [*things] if "content" in things[name]}
+        contents = {name: things.pop(name)["content"] for name in list(things) if "content" in things[name]}
         for name, service in users["services"].items():
             for use in [it for it in service.get(kind, ()) if it["source"] in contents]:
                 service[kind].remove(use)

@@ -219,7 +219,7 @@ class Crashed:
         tree = self._tree.successor()
         outcome = self._outcome(state)
         copies = {
-            node: replace(node, times_ns=[*node.times_ns], xattrs={**node.xattrs}) for node in self._nodes
+            node: replace(node, times_ns=list(node.times_ns), xattrs={**node.xattrs}) for node in self._nodes
         }
         for node, copy in copies.items():
             copy.entries = {name: copies[it] for name, it in node.entries.items()}
@@ -414,9 +414,9 @@ def _write(file: _File, write: Write, state: State, at: int) -> tuple[bool, bool
     numbers = [number for number in write.sectors if number not in file.held]
     if state.tear and at == state.end - 1:
         numbers = TEARS[state.tear](numbers)
-    ends_early = numbers == [*write.sectors][: len(numbers)] and not (state.zeros and state.tear)
+    ends_early = numbers == list(write.sectors)[: len(numbers)] and not (state.zeros and state.tear)
     if not ends_early:
-        file.unplaced |= write.new_pages & {*map(_page_of, write.sectors.keys() - set(numbers))}
+        file.unplaced |= write.new_pages & set(map(_page_of, write.sectors.keys() - set(numbers)))
     numbers = [number for number in numbers if _page_of(number) not in file.unplaced]
     if not journaled:
         numbers = [

@@ -237,7 +237,7 @@ class Tree:
         waiting = [(b"", self.root)]
         while waiting:
             path, folder = waiting.pop()
-            for name, node in [*folder.entries.items()]:  # another thread may change them
+            for name, node in list(folder.entries.items()):  # another thread may change them
                 yield path + name, node
                 if node.entries:
                     waiting.append((path + name + b"/", node))

@@ -97,7 +97,7 @@ class Keeper:
         return None, size
 
     def tables(self, old: str, new: str) -> list[object]:
-        return [*databases.differences(*(self._contents.read(it) if it else b"" for it in (old, new)))]
+        return list(databases.differences(*(self._contents.read(it) if it else b"" for it in (old, new))))
 
 
 def main() -> None:

@@ -39,7 +39,7 @@ class Watcher:
             if name and watch in self._watched:
                 paths.add(f"{self._watched[watch]}/{name}")
         if thoroughly or self._is_blind or self._size < _FEW:
-            paths = {*self._search("")}
+            paths = set(self._search(""))
             self._size = len(paths)
             return paths, True
         folders = [it for it in paths if (path := Path(self._folder + it)).is_dir() and not path.is_symlink()]

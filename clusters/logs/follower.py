@@ -153,12 +153,12 @@ class _NodeLogs:
                 self._matches[pattern.pattern]["count"] += 1
 
     def facts(self) -> Facts:
-        unreadable = [f"{file}: {why}" for file, why in [*self._tail.unreadable.items()]]
+        unreadable = [f"{file}: {why}" for file, why in list(self._tail.unreadable.items())]
         return {
             "patterns": [pattern.pattern for pattern in self._settings.patterns],
             "files": {name: name in self._seen for name in self._settings.files},
-            "lines": sum([*self._lines.values()]),
-            "matches": [dict(match) for match in [*self._matches.values()]],
+            "lines": sum(list(self._lines.values())),
+            "matches": [dict(match) for match in list(self._matches.values())],
             "vanished": sorted(self._tail.vanished),
             "unread": "; ".join(filter(None, (self.trouble, *unreadable))),
         }

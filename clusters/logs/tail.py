@@ -45,7 +45,7 @@ class _Read:
             at = mark[0]
             if checksum != mark[1]:
                 return self.marks[:number]
-        return [*self.marks]
+        return list(self.marks)
 
 
 class Tail:
@@ -86,7 +86,7 @@ class Tail:
     @property
     def vanished(self) -> set[str]:
         """The logs that were deleted or overwritten while their writer ran, perhaps with unread lines."""
-        return self._vanished | self._lost([*self._gone])
+        return self._vanished | self._lost(list(self._gone))
 
     def _lost(self, gone: Sequence[tuple[str, _Read]]) -> set[str]:
         return {self._log_of(name) for name, read in gone if read.last and not read.complete}

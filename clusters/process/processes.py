@@ -167,7 +167,7 @@ class Processes:
 
         `pause` must see the processes in the stopped state to confirm the fault, and an exiting node leaves that state.
         """
-        if under_way := [pausing for pausing, nodes in self._pausing.items() if {*nodes} & {*names}]:
+        if under_way := [pausing for pausing, nodes in self._pausing.items() if set(nodes) & set(names)]:
             await asyncio.wait(under_way)
 
     async def _each(self, names: Sequence[str], act: Callable[[Child], Awaitable[Facts]]) -> Facts:

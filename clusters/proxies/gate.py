@@ -192,7 +192,7 @@ class Gate:
         began_s = time.monotonic()
         while time.monotonic() < began_s + limit_s and self._taps.gate is self:
             # A reply cannot overtake a push on its connection.
-            self._deliver([*filter(self._awaits_reply, self.pushes.held)])
+            self._deliver(list(filter(self._awaits_reply, self.pushes.held)))
             # A database may push after it has replied, so one that has a listener is watched.
             events = self._events
             databases = self._databases() - {it.link[1] for it in self._taps.open if it.listens}
@@ -213,7 +213,7 @@ class Gate:
         """
         requests = [it for it in self._requests.values() if it.is_step or it.state == "waits"]
         self._requests = {key: it for key, it in self._requests.items() if it.state != "done"}
-        return [*map(_facts, requests)]
+        return list(map(_facts, requests))
 
     def unasked(self, nodes: Collection[str]) -> list[Facts]:
         """Describe the requests that these nodes have sent by themselves: how long ago, and over how long a time."""
@@ -248,7 +248,7 @@ class Gate:
         Requests that were already known to be blocked are checked last.
         """
         databases = self._databases()
-        behind = {*self.pushes.held}
+        behind = set(self.pushes.held)
         due = []
         for request in self._requests.values():
             if request.state != "done" and request.tap not in behind:
@@ -353,8 +353,8 @@ def _facts(request: _Request) -> Facts:
         "is_step": request.is_step,
         "one_way": bool(exchange.one_way),
         "content": request.content,
-        "touches": [*map(hash, itertools.islice(touches, 32))],
-        "script_keys": [*map(hash, script_keys(exchange.request)[:32])],
+        "touches": list(map(hash, itertools.islice(touches, 32))),
+        "script_keys": list(map(hash, script_keys(exchange.request)[:32])),
         "writes": writes,
         "harmless": exchange.harmless,
         "autocommits": _autocommits(exchange),

@@ -132,7 +132,7 @@ class Doors(Routes):
         self._hosts = _hosts(block, PUBLIC, ports)
         real, public = self.real, self.public = _book(real_hosts | external, ports), _book(self._hosts, ports)
         self._node_at = {host: node for hosts in (real_hosts, self._hosts) for node, host in hosts.items()}
-        ends = [CLIENT, *real] if taps else [*real]
+        ends = [CLIENT, *real] if taps else list(real)
         super().__init__(ends, delay_s=delay_s, stall_limit_s=stall_limit_s, seed=seed, taps=taps)
 
         def of_nodes() -> dict[int, str]:

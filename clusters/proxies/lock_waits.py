@@ -139,7 +139,7 @@ class LockWaits:
         reply = await self._ask(b"Q" + (len(query) + 4).to_bytes(4) + query)
         if not (found := re.search(rb"pids\{([\d,]*)\}", reply)):
             raise EOFError
-        return bool({*map(_backend, peers)} & {*map(int, re.findall(rb"\d+", found[1]))})
+        return bool(set(map(_backend, peers)) & set(map(int, re.findall(rb"\d+", found[1]))))
 
     async def _in_mysql(self, opening: Sequence[Exchange]) -> bool:
         """Return whether this connection waits for a lock, according to InnoDB's status and the process list.

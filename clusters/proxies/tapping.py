@@ -79,7 +79,7 @@ class Tapping:
 
     async def undecrypted(self) -> Facts:
         """Return the decryption problems as {"problem": [link, reason] or None, "doubts": [warning messages]}."""
-        return {"problem": await self._decryptor.problem(), "doubts": [*self._decryptor.doubted.values()]}
+        return {"problem": await self._decryptor.problem(), "doubts": list(self._decryptor.doubted.values())}
 
     async def set_trap(
         self,

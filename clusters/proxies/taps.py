@@ -231,7 +231,7 @@ class Taps:
     def lift_gate(self) -> None:
         """Remove the gate, and forward all pieces that it was holding."""
         self.gate = None
-        for tap in [*self.open]:
+        for tap in list(self.open):
             tap.ask_again()
             tap.go_on()
 
@@ -259,7 +259,7 @@ class Taps:
                 self.asked[link[0]] = piece.exchange
             for armed in self.armed.values():
                 armed.follow(self._log[-1])
-            for listener in [*self.listeners]:
+            for listener in list(self.listeners):
                 listener(link, piece)
         if trap := self._spring(link, piece):
             self.amend(piece.exchange, piece.side, fault=trap.kind)

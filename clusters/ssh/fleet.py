@@ -79,7 +79,7 @@ class Fleet:
                     f"{self.of[twin].name} and {it.name} have the same address {self.dialled[node]}{_name_it(it)}"
                 )
         bound = await self.each(
-            lambda node, it: it.ask("listen", address=self.listen[node], ports=[*ports[node]])
+            lambda node, it: it.ask("listen", address=self.listen[node], ports=list(ports[node]))
         )
 
         async def call(caller: str, node: str) -> None:
@@ -123,7 +123,9 @@ class Fleet:
         }
         if CLIENTS in self._callers[node] or seen[CLIENTS] not in owners:
             known[CLIENTS] = [seen[CLIENTS]]
-        return {CLIENTS: []} | {peer: [*dict.fromkeys(filter(None, found))] for peer, found in known.items()}
+        return {CLIENTS: []} | {
+            peer: list(dict.fromkeys(filter(None, found))) for peer, found in known.items()
+        }
 
     def confusion(self) -> str:
         """Return an error message if some machine sees two senders at the same source address, or else ""."""

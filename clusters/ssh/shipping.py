@@ -78,7 +78,7 @@ class Shipping:
                 files |= {library / name: file for name, file in _package(package).items()}
             env["PYTHONPATH"] = os.pathsep.join(filter(None, (env.get("PYTHONPATH"), str(library))))
         await self._send(files)
-        return [*map(fit, argv)], env
+        return list(map(fit, argv)), env
 
     def forget(self, outbox: Path) -> None:
         """Empty the node's local directory. Call this after its directory on the machine was emptied."""

@@ -103,7 +103,7 @@ class Decryption:
         except ClusterError:
             await self.check()
             raise
-        await self._ask("decrypt", links=[*self.links])
+        await self._ask("decrypt", links=list(self.links))
 
     async def check(self) -> list[str]:
         """Return a message for each indication that a TLS peer may have rejected the proxy.

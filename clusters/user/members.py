@@ -55,7 +55,9 @@ class Members(Roles):
     async def wipe(self, name: str) -> Facts:
         listed = await self.run_on(name, ["sh", "-c", FILES])
         found = {it.removeprefix("./") for it in listed.stdout.decode(errors="replace").splitlines()}
-        files = [it for it in found - {*self._given[name]} if not log_of(it, self._log_settings[name].files)]
+        files = [
+            it for it in found - set(self._given[name]) if not log_of(it, self._log_settings[name].files)
+        ]
         self._wiped.add(name)
         await self._start_over(name, joins=False)
         return {"files": len(files)}
@@ -133,8 +135,8 @@ class Members(Roles):
                 for it, listed in (await self._members()).items()
                 if it not in self._removed - {name}
             }
-            wanted = {*self.nodes} - self._removed | {name}
-            is_complete = all(wanted <= {*listed} for listed in lists.values())
+            wanted = set(self.nodes) - self._removed | {name}
+            is_complete = all(wanted <= set(listed) for listed in lists.values())
             return agreement.is_over(lists, has_begun=name in lists.get(name, ()), is_complete=is_complete)
 
         try:

@@ -242,7 +242,7 @@ class Roles(Described, Supervised):
             raise ClusterError(str(error)) from None
         if node.first_start:
             self._empty.discard(name)
-            self._given[name] = [*map(str, how.files)]
+            self._given[name] = list(map(str, how.files))
             for file, content in how.files.items():
                 (node.directory / file).write_text(str(content))
         command = command_of(how, first=node.first_start, is_root=self._is_root(name))

@@ -328,7 +328,7 @@ class Subject(System[Described]):
             served = {layout.roles[node] for node in layout.served}
             restarting = [it for it, (_, takes) in actions.items() if "restart" in takes]
             return Maintenance(
-                [*actions], restarting, dict.fromkeys(SCHEMA_CHANGES if self.has_sql else (), served)
+                list(actions), restarting, dict.fromkeys(SCHEMA_CHANGES if self.has_sql else (), served)
             )
         if name == Upgrade.name:
             return self._upgrade()

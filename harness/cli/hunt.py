@@ -239,13 +239,13 @@ def _word(word: str) -> str:
 def _words(given: str) -> list[str]:
     if not all(names := [word.strip() for word in given.split(",")]):
         raise argparse.ArgumentTypeError(f"{given!r}; expected comma-separated names")
-    return [*map(_word, names)]
+    return list(map(_word, names))
 
 
 def _counts(given: str) -> list[int]:
     if not all(word.isdecimal() for word in given.split(",")):
         raise argparse.ArgumentTypeError(f"{given!r}; expected whole numbers, such as 1,3,5")
-    return [*map(int, given.split(","))]
+    return list(map(int, given.split(",")))
 
 
 class _Progress:

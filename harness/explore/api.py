@@ -186,7 +186,7 @@ def explore(
         )
     on_disk = check is not None
     trial = options.trial
-    names = fault_names(([*AT_DISK] if on_disk else "lose-reply,crash") if faults is None else faults)
+    names = fault_names((list(AT_DISK) if on_disk else "lose-reply,crash") if faults is None else faults)
     others = [it for it in names if it != RACE]
     is_race = RACE in names
     watch_s, timeout_s, late_s, recover_s = map(float, (watch_s, timeout_s, late_s, recover_s))

@@ -144,7 +144,7 @@ class Chooser:
         self._harms = {fault: harms(plan.fault_words)[0] for (fault, _), plan in space.alone.items()}
         # Faults that are known to fail would end broad runs early, and take the blame for other bugs.
         self._known = {it for known in space.options.exclude for it in Name.parse(known).faults}
-        self._masking = {*self._known}
+        self._masking = set(self._known)
         self._blamed: dict[Name, set[str]] = defaultdict(set)
 
     def count(self, mix: Mix) -> None:
@@ -188,7 +188,7 @@ class Chooser:
         The remaining faults were not the cause, so later runs may choose them again.
         """
         names = {name for name, _, _ in self._failed}
-        for key in [*self._failed]:
+        for key in list(self._failed):
             name, workload, _ = key
             if any(len(it.faults) < len(name.faults) and it.covers(name, workload) for it in names):
                 del self._failed[key]
@@ -203,7 +203,7 @@ class Chooser:
         self._deep_finds += outcome.ending == "no" and _sort(mix) == "deep" and mix.nemeses != CALM
         had_no_effect = outcome.ending == "vacuous" and not outcome.faults
         if not outcome.stall_s and not mix.turns:
-            in_vain = {*map(_family, outcome.unproven or (mix.nemeses if had_no_effect else ()))}
+            in_vain = set(map(_family, outcome.unproven or (mix.nemeses if had_no_effect else ())))
             if self._space.is_sharded:  # only one node may read the time, and a pair visits them all
                 in_vain.discard(Clock.name)
             # One crash point that never came says nothing against the others.
@@ -377,7 +377,7 @@ class Chooser:
         have used least.
         """
         scores = {it: (ONE_NODE**2 if it == 1 else 1) / (1 + self._runs[sort, it]) for it in counts}
-        owed = {*self._space.options.nodes} - {nodes for _, nodes in +self._runs}
+        owed = set(self._space.options.nodes) - {nodes for _, nodes in +self._runs}
         return _best(rng, {it: score for it, score in scores.items() if it in owed} or scores)
 
     def _room_s(self, nodes: int, most_s: float) -> float:
@@ -440,7 +440,14 @@ class Chooser:
         faults = kinds_in(turns)
         length_s = self._length_of_turns_s(round_s, room_s)
         return Mix(
-            self._shared(rng, faults, nodes), faults, nodes, 1, length_s, AUTO_RATE, CLIENTS, turns=(*turns,)
+            self._shared(rng, faults, nodes),
+            faults,
+            nodes,
+            1,
+            length_s,
+            AUTO_RATE,
+            CLIENTS,
+            turns=tuple(turns),
         )
 
     def _in_doubt_mix(self, pairs: Sequence[Pair], nodes: int, room_s: float) -> Mix | None:
@@ -511,7 +518,7 @@ class Chooser:
         # Slow links stretch the phases of a commit across shards, and cost little time.
         has_latency = Latency.name in costs and not self._spoiled[Latency.name]
         if self._space.is_sharded and has_latency and not self._owes_faults:
-            faults = [*dict.fromkeys([Latency.name, *faults])]
+            faults = list(dict.fromkeys([Latency.name, *faults]))
         faults.sort(key=lambda fault: does_of(fault).opt_in)  # their damage stays
         while not self._workloads(faults, nodes):
             faults.pop()
@@ -590,7 +597,7 @@ class Chooser:
         transactional = [it for it in on_hot_key.split("+") if it in self._space.transactional]
         if mix.nemeses != CALM and transactional and all(map(has_keys, transactional)):
             useful = [it for it in useful if it != HOT_KEY]  # no transaction would have several keys
-        kept = [*filter(self._is_due, useful)][:1] or [it for it in useful if rng.random() < SHAPE_SHARE]
+        kept = list(filter(self._is_due, useful))[:1] or [it for it in useful if rng.random() < SHAPE_SHARE]
         if HOT_KEY in kept:
             shaped = fitted(replace(shaped, workload=on_hot_key))
         return shaped.without(*(it for it in fitting if it not in kept))

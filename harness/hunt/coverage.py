@@ -49,7 +49,7 @@ def account_of(space: Space, outcomes: Sequence[Outcome]) -> Account:
     _enter_choices(account, space, WORKLOADS, space.known_workloads, outcomes)
     _enter_choices(account, space, FAULTS, space.known_faults, outcomes)
     _enter_choices(account, space, NODES, [f"nodes={count}" for count in space.known_nodes], outcomes)
-    _enter_choices(account, space, SHAPES, [*SHAPE_FIELDS], outcomes)
+    _enter_choices(account, space, SHAPES, list(SHAPE_FIELDS), outcomes)
     _enter_deletes(account, outcomes)
     _enter_pairs(account, space, outcomes)
     _enter_combinations(account, space, outcomes)
@@ -130,7 +130,7 @@ def _enter_combinations(account: Account, space: Space, outcomes: Sequence[Outco
         for it in outcomes
         if it.is_judged and it.reached == "load"
         for workload in it.attempt.mix.workloads
-        for fault in (*it.faults_tried, *{NO_FAULT} & {*it.attempt.mix.nemeses})
+        for fault in (*it.faults_tried, *{NO_FAULT} & set(it.attempt.mix.nemeses))
     }
     sizes = Counter[str]()
     done = 0

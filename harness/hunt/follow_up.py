@@ -181,7 +181,7 @@ def _smaller(
     """
     failure = case.failure
     likeliest = [fault for fault in faults if fault[0].number == failure.blamed]
-    kinds = [*dict.fromkeys(inject.word for inject, _ in (*likeliest, *reversed(faults)))]
+    kinds = list(dict.fromkeys(inject.word for inject, _ in (*likeliest, *reversed(faults))))
     # A kind that came before more failures with this symptom is the likelier cause.
     alike = [it.failure.name.faults for it in others if it.failure.name.symptom == failure.name.symptom]
     kinds.sort(key=lambda word: -sum(harms([word])[0] in names for names in alike))

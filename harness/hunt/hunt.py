@@ -172,7 +172,7 @@ class Hunt:
             return False
         if self.spent_s < self.options.time_s + JUDGED_WITHIN_S + 3 * GRACE_S:
             return True
-        for job in [*self._jobs.values()]:  # jobs end in time, unless their worker is lost
+        for job in list(self._jobs.values()):  # jobs end in time, unless their worker is lost
             self.take(
                 job, Answer(Outcome(job.attempt, "unknown", "its worker never answered", "start", broke=True))
             )
@@ -192,7 +192,7 @@ class Hunt:
         """Write the hunt's page, and return its summary."""
         space = self._space
         directory = self._journal.directory
-        offered = {"workloads": space.workloads, "faults": space.faults, "nodes": [*map(str, space.nodes)]}
+        offered = {"workloads": space.workloads, "faults": space.faults, "nodes": list(map(str, space.nodes))}
         account = account_of(space, self.outcomes)
         summary = Summary(
             directory, self.options, self.outcomes, offered, space.left_out, self.spent_s, complete, account

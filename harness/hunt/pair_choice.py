@@ -39,7 +39,7 @@ class PairChooser:
         If the run started no pair at all, its pairs still count as tried, so that later runs choose other pairs.
         """
         if begun := {*outcome.pairs, *outcome.unproven_pairs}:
-            self._tries.subtract({*outcome.attempt.mix.turns} - begun)
+            self._tries.subtract(set(outcome.attempt.mix.turns) - begun)
 
     def in_order(
         self,
@@ -80,7 +80,7 @@ class PairChooser:
         places = {sort: rng.expovariate(weight**4 + 1e-9) for sort, weight in heaviest.items()}
         if at_commits:  # slow links keep every commit open for longer
             places |= {sorts[it]: 0.0 for it in does if _slows_links(does[it])}
-        left = [*pairs]
+        left = list(pairs)
         for turn in itertools.count(1):
             fresh = [it for it in left if it in named and not tries[it]]
             if turn % 3 and not fresh:

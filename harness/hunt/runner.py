@@ -126,7 +126,7 @@ def _outcome(job: Job, run: Run, crash: str, error: BaseException | None) -> Out
     outcome.culprits = tuple(it for it in culprits if it in attempt.mix.workloads)
     if "load" in facts.get("phases", ()):
         proven = [fault.word for fault in run.history.faults() if fault.took_effect]
-        named = [*zip(attempt.mix.nemeses, facts.get("nemeses", ()), strict=False)]
+        named = list(zip(attempt.mix.nemeses, facts.get("nemeses", ()), strict=False))
         unproven = facts.get("back_to_back", {}).get("unproven", ())
         outcome.unproven = tuple(it for it, word in named if word in unproven)
         outcome.reached, outcome.operations = "load", measured.counts.get("ok", 0)

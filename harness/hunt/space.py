@@ -107,7 +107,7 @@ class Space:
         self._named = kinds_in(options.nemeses)
         usual_nodes = [len(system.layout(count).roles) for count in (NODES, 1)]
         self.nodes = self._nodes(options.nodes or usual_nodes)
-        self.asked_pairs = [*filter(None, map(Pair.parse, options.nemeses))]
+        self.asked_pairs = list(filter(None, map(Pair.parse, options.nemeses)))
         self.unwanted_pairs = {
             word: why
             for words, why in ((system.options.not_promised, _UNPROMISED), (options.without, _WITHOUT))
@@ -119,20 +119,22 @@ class Space:
         self.groups = machines.groups(options.ssh, max(self.nodes)) if options.ssh else []
         self._check_groups(self._plan_of(NO_FAULT, max(self.nodes)))
         self._supported = self._supported_on(self._plan_of(NO_FAULT).network)
-        faults = [*self._named] or [name for name in self._supported if not does_of(name).mixes] + own_faults
+        faults = (
+            list(self._named) or [name for name in self._supported if not does_of(name).mixes] + own_faults
+        )
         faults += [word for word in options.include if word not in added]
         for fault in self._wanted([NO_FAULT, *faults]):
             self._add_fault(fault)
         self.needs = {key: plan.needs for key, plan in self.alone.items()}
         self._with_disks = {key for key, plan in self.alone.items() if plan.needs_disks}
-        self.faults = [*dict.fromkeys(fault for fault, _ in self.alone)]
-        self.known_workloads = [*dict.fromkeys([*self.workloads, *own_workloads, *added, *WORKLOADS])]
+        self.faults = list(dict.fromkeys(fault for fault, _ in self.alone))
+        self.known_workloads = list(dict.fromkeys([*self.workloads, *own_workloads, *added, *WORKLOADS]))
         aimed = {Aimed.parse(word).name for word in (*self.faults, *self._unfit) if not is_own(word)}
         others = [word for word in (*faults, *own_faults, *NEMESES) if word not in aimed]
         self.known_faults = [
             it for it in dict.fromkeys([*self.faults, *self._unfit, *others]) if it != NO_FAULT
         ]
-        self.known_nodes = [*dict.fromkeys([*self.nodes, *usual_nodes])]
+        self.known_nodes = list(dict.fromkeys([*self.nodes, *usual_nodes]))
         for pair in self.asked_pairs:  # the plan says why it is refused
             self._plan_of(str(pair), max(self.nodes))
 
@@ -147,13 +149,13 @@ class Space:
         }
         names = {fault: plan.fault_words[0] for fault, plan in plans.items()}
         faults = {name: it for plan in plans.values() for name, it in plan.faults().items()}
-        halves_only = {*self._named} - {*self.options.nemeses}
+        halves_only = set(self._named) - set(self.options.nemeses)
         kinds = [] if ALL_PAIRS in self.unwanted_pairs else [it for it in plans if it not in halves_only]
         wanted = [it for it in self.asked_pairs if it.first in plans and it.second in plans]
         wanted += [Pair(*each) for each in product(kinds, kinds, (DURING, AFTER))]
         roles = self.system.layout(nodes).roles
         found = (it._replace(on=way.on) for it in wanted for way in ways(it.renamed(names), faults, roles))
-        unwanted = {*map(Pair.parse, self.unwanted_pairs)}
+        unwanted = set(map(Pair.parse, self.unwanted_pairs))
         return [it for it in dict.fromkeys(found) if unwanted.isdisjoint((it, it._replace(on="")))]
 
     def why_not(self, word: str) -> str:
@@ -226,7 +228,7 @@ class Space:
     @cached_property
     def has_background(self) -> bool:
         """Return whether maintenance can run in the background of other faults."""
-        return {NO_FAULT, Maintenance.name} < {*self.faults} and bool(self.system.background_actions)
+        return {NO_FAULT, Maintenance.name} < set(self.faults) and bool(self.system.background_actions)
 
     @property
     def is_shared(self) -> bool:
@@ -247,7 +249,7 @@ class Space:
 
     def has_served(self, mix: Mix) -> bool:
         """Return whether the system has served any workload with these nodes and disks."""
-        return self._has_worked(self._parts(mix) - {*mix.workloads})
+        return self._has_worked(self._parts(mix) - set(mix.workloads))
 
     def is_proven(self, mix: Mix) -> bool:
         """Return whether the system has served this workload with these nodes and disks."""
@@ -323,7 +325,7 @@ class Space:
             for word in words:
                 is_count = where != "--include" and re.fullmatch(r"nodes=\d+", word)
                 is_pair = where != "--include" and (
-                    word == ALL_PAIRS or {*kinds_in([word])} <= {*names, *own}
+                    word == ALL_PAIRS or set(kinds_in([word])) <= {*names, *own}
                 )
                 if word not in (*names, *own) and not is_count and not is_pair:
                     raise PlanError(
@@ -338,13 +340,13 @@ class Space:
 
     def _wanted(self, words: Sequence[str]) -> list[str]:
         """Return `words` without the excluded workloads and faults, and without faults that include an excluded one."""
-        unpromised = {*self.system.options.not_promised}
+        unpromised = set(self.system.options.not_promised)
         for word in words:
             if self.is_asked(word):
                 continue
-            if _names(word) & {*self.options.without}:
+            if _names(word) & set(self.options.without):
                 self.left_out[word] = _WITHOUT
-            elif _names(word) & (unpromised - {*self.options.include}):
+            elif _names(word) & (unpromised - set(self.options.include)):
                 self.left_out[word] = _UNPROMISED
             elif does_of(word).opt_in:
                 self.left_out[word] = "few systems promise to survive it; add it with --include"
@@ -381,7 +383,7 @@ class Space:
                 self.left_out[word] = str(error)
             else:
                 self.system.check_machine(plans[0])
-                self.nodes = [*dict.fromkeys(plan.nodes for plan in plans)]
+                self.nodes = list(dict.fromkeys(plan.nodes for plan in plans))
                 usable.append(word)
         if not usable:
             remedy = "give Client the methods of one, or name your own with --workload=FILE.py:Name"

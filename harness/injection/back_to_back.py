@@ -108,9 +108,9 @@ class BackToBack(Injector):
         if self._turns is not None:
             self._adaptive = {name: it for name, it in known.items() if isinstance(it, Adaptive)}
             self._numbers = itertools.count()
-        asked = self._turns.words if self._turns else [*map(_word_of, _turns_in(self._schedule))]
+        asked = self._turns.words if self._turns else list(map(_word_of, _turns_in(self._schedule)))
         self._words = kinds_in(asked)
-        self._asked_pairs = [*dict.fromkeys(filter(Pair.parse, asked))]
+        self._asked_pairs = list(dict.fromkeys(filter(Pair.parse, asked)))
         self._pairs: list[dict[str, Any]] = []  # those whose second half began (checkers/runs/pairs.py)
         self._away: set[str] = set()  # the nodes that the active faults have ended, paused or cut off
         # While an inject or a heal is under way: when it began, and which of the two it is.
@@ -272,7 +272,7 @@ class BackToBack(Injector):
 
     async def _is_led(self, without: Collection[str]) -> None:
         """Wait until a node that is not in `without` is the leader. Return at once if the system has no leaders."""
-        while "elections" in self._cluster.capabilities and not {*await self._leaders()} - {*without}:
+        while "elections" in self._cluster.capabilities and not set(await self._leaders()) - set(without):
             await asyncio.sleep(LEADER_POLL_S)
 
     async def _leaders(self) -> list[str]:
@@ -416,7 +416,7 @@ class BackToBack(Injector):
         self._note(step, LINGER_S)
         force = in_force(self._cluster)
         cuts = len(force.cut)
-        silenced = {*force.silenced.items()}
+        silenced = set(force.silenced.items())
         with self._timed("inject"):
             begun = await self.act(step)
             if not adaptive:
@@ -495,7 +495,7 @@ class BackToBack(Injector):
                     await self._is_led(self._away)
                     await self._serves(math.inf)
         effect_s = now_s() if hit else since_s
-        is_all_away = not self._has_replicas and hit < self._away == {*self._cluster.nodes}
+        is_all_away = not self._has_replicas and hit < self._away == set(self._cluster.nodes)
         linger_s = 0.0 if is_all_away else LINGER_S
         until_s = min(since_s + most_s, max(since_s + least_s, effect_s + linger_s))
         await asyncio.sleep(max(0.0, until_s - now_s()))
@@ -513,7 +513,7 @@ def _turns_in(schedule: Sequence[Step]) -> list[list[Turn]]:
             turns[inject.follows.step].append(Turn(inject, least_s))
         else:
             turns[inject.number] = [Turn(replace(inject, follows=None), least_s)]
-    return [*turns.values()]
+    return list(turns.values())
 
 
 def _word_of(halves: Sequence[Turn]) -> str:

@@ -53,7 +53,7 @@ class Background:
         """
         shortest_s: dict[str, float] = {}
         deposed = Counter[str]()
-        names = deque(self._rng.sample([*self.facts], len(self.facts)))
+        names = deque(self._rng.sample(list(self.facts), len(self.facts)))
         await self._wait(now_s(), stop)
         while names and not stop.is_set():
             await self._before_restart(names)

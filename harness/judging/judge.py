@@ -62,11 +62,11 @@ def judge(run: Run, crash: str | None = None, **options: Any) -> list[Verdict]:
     if run.meta["plan"].get("system", ORCHESTRATOR) == ORCHESTRATOR:
         names = {*RUN_CHECKERS, *requested}
     else:
-        names = {*OF_ANY_SYSTEM, *requested} - {*OF_THE_ORCHESTRATOR}
+        names = {*OF_ANY_SYSTEM, *requested} - set(OF_THE_ORCHESTRATOR)
     if run.history.facts.get("logs"):  # the class names log files or patterns
         names.add("logs")
     if run.is_simulated:
-        names |= {*OF_THE_SIMULATOR}
+        names |= set(OF_THE_SIMULATOR)
         if run.history.facts.get("workers") == []:  # a swarm's cluster need not have any
             names.discard("workers")
     verdicts = [_check(name, CHECKERS[name], run.history) for name in CHECKERS if name in names]
@@ -82,7 +82,7 @@ def judge(run: Run, crash: str | None = None, **options: Any) -> list[Verdict]:
         else:
             crash = crash or f"it was stopped ({stopped}), but the whole history shows no violation"
     if lost := _lost_machines(run.history.facts):
-        verdicts = [*map(_in_doubt, verdicts)]
+        verdicts = list(map(_in_doubt, verdicts))
         crash = lost
     if crash is not None:
         verdicts.insert(0, Verdict("run", Validity.UNKNOWN, f"the run did not finish: {crash}"))
@@ -200,7 +200,7 @@ def _without(verdict: Verdict, kinds: Collection[str]) -> Verdict:
     first = next((anomaly for anomaly in verdict.anomalies if anomaly.kind in kinds), None)
     others = [anomaly for anomaly in verdict.anomalies if anomaly.kind not in kinds]
     # A verdict lists only its first anomalies, but counts all.
-    if first is None or (not others and {*verdict.evidence.get("anomalies", ())} - {*kinds}):
+    if first is None or (not others and set(verdict.evidence.get("anomalies", ())) - set(kinds)):
         return verdict
     lost = "remove" if first.kind == "revived-element" else "element"
     return conclude(

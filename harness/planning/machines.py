@@ -85,7 +85,7 @@ async def _survey(chosen: Sequence[Machine], names: Collection[str]) -> None:
     try:
         await fleet.open()
         lacks, found = await asyncio.gather(
-            fleet.lacks(ABILITIES), fleet.each(lambda _, it: it.ask("find", names=[*names]))
+            fleet.lacks(ABILITIES), fleet.each(lambda _, it: it.ask("find", names=list(names)))
         )
     finally:
         await fleet.close()

@@ -348,7 +348,7 @@ class Plan:
     def id(self) -> str:
         """Return the run's id, such as append-partition-local-s7. Options with unusual values are appended."""
         parts = [
-            _joined([*map(name_of, self.workloads)]),
+            _joined(list(map(name_of, self.workloads))),
             _joined(self.turn_words),
             self.subject.where(self),
             f"s{self.seed}",
@@ -438,7 +438,7 @@ class Plan:
                 )
             return shlex.join([*(f"{variable(name)}={kept[name]}" for name in kept), *sys.orig_argv])
         words = ["pytest", f"{flag('workload')}={self.workload}"]
-        if named := (self.turns or self.nemeses) if schedule is None else [*filter(is_own, self.nemeses)]:
+        if named := (self.turns or self.nemeses) if schedule is None else list(filter(is_own, self.nemeses)):
             words.append(f"{flag('nemesis')}={','.join(named)}")
         for option in fields(self)[2:]:
             value = schedule if option.name == "schedule" else getattr(self, option.name)
@@ -458,15 +458,15 @@ class Plan:
         return shlex.join(words)
 
     def to_json(self) -> dict[str, Any]:
-        plan = asdict(self) | {"nemeses": [*map(str, self.nemeses)], "checks": [*map(str, self.checks)]}
+        plan = asdict(self) | {"nemeses": list(map(str, self.nemeses)), "checks": list(map(str, self.checks))}
         del plan["tried"]
-        return plan | {"not_given": [*self.not_given], "turns": [*map(str, self.turns)]}
+        return plan | {"not_given": list(self.not_given), "turns": list(map(str, self.turns))}
 
     @classmethod
     def from_json(cls, plan: dict[str, Any]) -> Plan:
         """Read a stored plan. Raises PlanError, or TypeError for a plan of another version."""
         # Older plans do not say these. In them, a usual value stood for "not given".
-        plan = {"network": "proxies", "not_given": [*_USUAL], **plan}
+        plan = {"network": "proxies", "not_given": list(_USUAL), **plan}
         if plan.get("system", ORCHESTRATOR) != ORCHESTRATOR and shapes.applies(
             "first_key", [plan.get("workload", "")]
         ):

@@ -358,7 +358,7 @@ class App:
         wait_s = seconds("wait_s", wait_s)
         late_s = seconds("late_s", late_s)
         aim = Aim(kind, links, at, exact, nth, wait_s, distinct, before, after, late_s)
-        for node in {server for _, server in links} & {*self.external} if kind == "restart" else ():
+        for node in {server for _, server in links} & set(self.external) if kind == "restart" else ():
             raise PlanError(
                 f"{node} is an external server, so Crosswind cannot restart it;"
                 " make it a role that Crosswind starts"

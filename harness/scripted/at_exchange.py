@@ -258,7 +258,7 @@ class AtExchange(Block):
             why = "the fault in `after` hit nothing"
         elif aim.kind == "error-reply":
             errors = dict.fromkeys(f"{each.label} ({each.error})" for each in ours if each.error)
-            able = ", ".join([*errors][:MOST_LISTED]) or "none"
+            able = ", ".join(list(errors)[:MOST_LISTED]) or "none"
             why = f"no exchange that matched `at` has a passing error; these have one: {able}"
         elif tls := next((each for each in ours if each.protocol == "tls"), None):
             link = " -> ".join(self._steps.roles.get(end, end) for end in (tls.source, tls.target))

@@ -111,7 +111,7 @@ class Choice:
 
     @property
     def awaits_timer(self) -> bool:
-        return self.mark == STARTS and self.actor not in {*NAMES}
+        return self.mark == STARTS and self.actor not in set(NAMES)
 
     @property
     def is_request(self) -> bool:
@@ -334,7 +334,7 @@ class Schedule:
         if not (running or self._deliveries()) and (retry := self._retries(last := self._running)):
             code = NAMES[kinds[NAMES.index(last)]] if last in self._functions else self._link(retry)
             choice.poll = last, code, self._label(retry)
-        elif self._running in {*able} - {*ready, *slow, *choice.early, *self._functions}:
+        elif self._running in set(able) - {*ready, *slow, *choice.early, *self._functions}:
             choice.resting = self._running
         is_switch = bool(running or slow) and actor != self._running
         self._running = actor
@@ -508,9 +508,9 @@ class Schedule:
             self._note_job_poll(self._open[held[0]])
             self._rest(held[:1])
         until_s = time.monotonic() + PATIENCE_S
-        while {*self._stage.workers} - self._idle - {it.facts["source"] for it in self._open.values()}:
+        while set(self._stage.workers) - self._idle - {it.facts["source"] for it in self._open.values()}:
             if time.monotonic() > until_s:
-                self._idle |= {*self._stage.workers} - self._nodes.keys()
+                self._idle |= set(self._stage.workers) - self._nodes.keys()
                 break
             self._rest(wait_s=_LOOK_S)
         self._await_timer()
@@ -573,12 +573,12 @@ class Schedule:
                 return
             elif time.monotonic() - began_s < self._patience_s(silent):
                 self._rest(wait_s=_LOOK_S)
-            elif self._deliveries() and {*silent} & {*self._functions}:  # it may wait for the push
+            elif self._deliveries() and set(silent) & set(self._functions):  # it may wait for the push
                 self._deliver(min(self._deliveries()))
                 began_s = time.monotonic()
             else:
                 self._given_up.update(silent)
-                for actor in {*silent} & {*self._functions}:
+                for actor in set(silent) & set(self._functions):
                     self._doubt(
                         f"{actor} waited for something that Crosswind cannot see, such as a timer or a lock within"
                         " a process, so the owners of later steps are a guess"
@@ -590,7 +590,7 @@ class Schedule:
             self._slept_s = time.monotonic()
         if time.monotonic() - self._slept_s < PATIENCE_S and not self._deliveries():
             return BUSY_S
-        return PATIENCE_S + (2 * self._stage.pause_s if {*silent} & {*self._functions} else 0)
+        return PATIENCE_S + (2 * self._stage.pause_s if set(silent) & set(self._functions) else 0)
 
     def _silent(self) -> list[str]:
         """Return the actors that are still expected to send a request or to end."""
@@ -616,7 +616,7 @@ class Schedule:
         began_s = time.monotonic()
         slept = bool(wait_s)
         while not self.is_stopped:
-            said = self._stage.advance([*numbers], keep_reply, wait_s)
+            said = self._stage.advance(list(numbers), keep_reply, wait_s)
             passing = [it for it in said["steps"] if self._is_background(it)]
             self._hear([it for it in said["steps"] if it not in passing], slept=slept)
             numbers = [it["number"] for it in passing if it["state"] in ("held", "answered")]
@@ -671,7 +671,7 @@ class Schedule:
             actor = self._owners[facts["connection"]] = self._owner(facts)
             self._open[facts["number"]] = Request(facts, actor, slept)
             self._given_up.discard(actor)
-        for number, request in [*self._open.items()]:
+        for number, request in list(self._open.items()):
             self._note(request, earlier)
             if request.state == "done":
                 del self._open[number]
@@ -684,7 +684,9 @@ class Schedule:
             return self._timer
         if source == CLIENT:
             callers = (
-                [it for it, future in self._started.items() if not future.done()] or [*self._started] or ["A"]
+                [it for it, future in self._started.items() if not future.done()]
+                or list(self._started)
+                or ["A"]
             )
         else:
             sent = [it for it in self._open.values() if it.state == "sent"]
@@ -767,7 +769,7 @@ def _may_see(read: Facts, write: Facts) -> bool:
     if read["protocol"] not in ("postgres", "mysql") or not read["statement"]:
         return True
     tables = re.findall(r"(\w+)\W*(?:,|$)", write["label"].lower())
-    return not {*tables}.isdisjoint(re.findall(r"\w+", f"{read['label']} {read['statement']}".lower()))
+    return not set(tables).isdisjoint(re.findall(r"\w+", f"{read['label']} {read['statement']}".lower()))
 
 
 def _precedence(facts: Facts) -> tuple[bool, bool, str, str]:

@@ -171,7 +171,7 @@ class Session:
 
     async def holds_a_reply(self) -> bool:
         """Tell whether a late reply is still to come."""
-        for block, is_held in [*self.holding.items()]:
+        for block, is_held in list(self.holding.items()):
             if not await is_held():
                 self.holding.pop(block, None)
         return bool(self.holding)

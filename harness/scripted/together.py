@@ -93,7 +93,7 @@ class Together:
                     order.steer,
                 )
                 order.follow(stage)
-            wait(started := [*map(start, range(len(functions)))])
+            wait(started := list(map(start, range(len(functions)))))
         finally:
             self._busy.release()
         if order and order.trace.deadlock:
@@ -120,7 +120,7 @@ class InOrder(Block):
         self._together = together
         self._traps = traps_of(together.session)
         self._named = {split_turn(it)[0] for it in self._order if not it.startswith(TO)}
-        nodes = [*map(cluster.node, cluster.nodes)]
+        nodes = list(map(cluster.node, cluster.nodes))
         self._servers = {it.name: (it.host, it.port) for it in nodes if it.address}
         self.roles = cluster.roles
         self.workers = list[str]()
@@ -185,7 +185,7 @@ class InOrder(Block):
         self._schedule = Schedule(stage, self._order, self.trace)
         self._session.loop.do(self._traps.hold_steps(self.workers, self._servers))
         try:
-            self._schedule.run(self._session.loop.do(self._traps.unasked([*self.roles])))
+            self._schedule.run(self._session.loop.do(self._traps.unasked(list(self.roles))))
         finally:
             self._freed_at = self._session.loop.do(self._traps.free_steps())
 

@@ -48,7 +48,7 @@ def drive(
             try:
                 result = future.result()
             except (BrokenExecutor, CancelledError):
-                raise ExecutorError(search.lost([*running.values()])) from None
+                raise ExecutorError(search.lost(list(running.values()))) from None
             search.take(running.pop(future), result)
         if not search.tick():
             return

@@ -59,7 +59,7 @@ class Churn(BaseNemesis):
 
     def plan(self, rng: Random, setting: Setting, first: int) -> list[Step]:
         windows = bursts(rng, setting.time_limit_s, LENGTHS, GAP_S, SHORTEST_S)
-        return steps(self.name, first, windows, [*self.targets] * len(windows), lambda: _options(rng))
+        return steps(self.name, first, windows, list(self.targets) * len(windows), lambda: _options(rng))
 
     async def inject(self, cluster: CanChurn, step: Step) -> Evidence:
         """Start isolating leaders. Return when the first one is isolated, or if none was elected in time."""
@@ -128,7 +128,7 @@ async def _lift(cluster: CanChurn, churn: _Churn, term: int) -> None:
 def _evidence(churn: _Churn) -> Evidence:
     """Return the fault's evidence, which is the total number of bytes held back from all isolated leaders."""
     cut_off = churn.cut_off
-    nodes = [*dict.fromkeys(cut["node"] for cut in cut_off)]
+    nodes = list(dict.fromkeys(cut["node"] for cut in cut_off))
     held_bytes = sum(cut["held_bytes"] for cut in cut_off)
     said = ", ".join(f"{cut['node']} in term {cut['term']}" for cut in cut_off)
     proven = held_bytes or any(cut["shown"] for cut in cut_off)

@@ -114,7 +114,7 @@ class Deposed(BaseNemesis):
         held_bytes = sum(count(facts, link, "held_bytes") for link in links)
         proof = f"isolated {old} ({held_bytes} bytes held back) until {new} led, then killed {victims[0]}"
         said: dict[str, Any] = {"links": facts, "killed": killed, "old": old, "new": new}
-        evidence = conclude([*dict.fromkeys((old, new))], said, complaints, proof, chosen.note)
+        evidence = conclude(list(dict.fromkeys((old, new))), said, complaints, proof, chosen.note)
         force.injected[step.number] = _Deposed(evidence, (), victims)
         return evidence
 

@@ -90,7 +90,7 @@ class Rotate(BaseNemesis):
                 await cluster.launch(majority)
                 force.hear(majority, "down")
             rotation.up = majority
-            force.begin_span(step.number, sorted({*ring} - {*majority}), "dead")
+            force.begin_span(step.number, sorted(set(ring) - set(majority)), "dead")
             if not await rotation.serves(START_S + 2 * cluster.leader_deadline_s):
                 break
             served.append(" and ".join(majority))

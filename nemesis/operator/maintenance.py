@@ -75,7 +75,7 @@ class Maintenance(BaseNemesis):
         )
         if self._restarting:
             turns = dict(self._spaced(windows, names))
-            windows = [*turns]
+            windows = list(turns)
             names = iter(turns.values())
         return steps(
             self.name,
@@ -113,7 +113,7 @@ class Maintenance(BaseNemesis):
             force.injected[step.number] = evidence = Evidence(False, (), said, {"action": name})
             return evidence
         given = {word: cluster.node(nodes[0]) for word, nodes in chosen.items()}
-        given |= {"nodes": [*map(cluster.node, cluster.nodes)], "rng": Random(step.options["seed"])}
+        given |= {"nodes": list(map(cluster.node, cluster.nodes)), "rng": Random(step.options["seed"])}
         given["restart"] = restart = Restart(cluster, step.number)
         hit = tuple(nodes[0] for nodes in chosen.values()) or tuple(cluster.nodes)
         action = partial(function, **{word: given[word] for word in takes})
@@ -134,7 +134,7 @@ def in_background(actions: Mapping[str, tuple[object, Sequence[str]]]) -> list[s
     return [
         name
         for name, (_, takes) in actions.items()
-        if "restart" not in takes and not {"leader", "node"} <= {*takes}
+        if "restart" not in takes and not {"leader", "node"} <= set(takes)
     ]
 
 

@@ -96,7 +96,7 @@ class Membership(BaseNemesis):
             leaving = begun.leaving
             begun = await _reunite(cluster, begun)
         else:
-            leaving = [*begun.nodes]
+            leaving = list(begun.nodes)
         facts: Facts = {}
         for node in leaving:
             force.silence([node], "down")
@@ -104,8 +104,8 @@ class Membership(BaseNemesis):
             force.hear([node], "down")
         removed = begun.facts.get("removed", {})
         found = [it for said in (*removed.values(), *facts.values()) for it in said.get("disagreements", ())]
-        last = dict([*facts.items()][-1:])
-        complaints = not_replaced(removed, facts, [*removed]) + _not_added(last, cluster.nodes)
+        last = dict(list(facts.items())[-1:])
+        complaints = not_replaced(removed, facts, list(removed)) + _not_added(last, cluster.nodes)
         how = f"added again, without data; {_tell(last)}"
         evidence = ended(begun, {"added": facts, "disagreements": found}, complaints, how)
         return replace(evidence, is_last=bool(found))
@@ -199,7 +199,7 @@ def can_spare(cluster: Cluster, aim: str) -> bool:
 
 def _majority(cluster: Cluster) -> tuple[str, ...]:
     """Return the largest group of nodes that all reach each other, or no nodes if it is not a majority."""
-    cut = {*in_force(cluster).cut}
+    cut = set(in_force(cluster).cut)
     nodes = cluster.nodes
     sides = (side for size in range(len(nodes), len(nodes) // 2, -1) for side in combinations(nodes, size))
     return next((side for side in sides if cut.isdisjoint(links_among(side))), ())

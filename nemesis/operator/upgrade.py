@@ -195,7 +195,7 @@ def _proof(old: str, new: str, before: Facts, after: Facts) -> tuple[str, str]:
         return f"it runs {come[0]} in place of {'its earlier content' if come[0] in gone else gone[0]}", ""
     if not (before["code"] and after["code"]):
         return "", ""
-    same = ", ".join(PurePosixPath(path).name for path in [*after["code"].values()][:3])
+    same = ", ".join(PurePosixPath(path).name for path in list(after["code"].values())[:3])
     return "", f"it runs the same code as before ({same}); {REMEDY}"
 
 

@@ -130,7 +130,7 @@ async def _choose(cluster: CanWipe, step: Step) -> Chosen:
     if not await until(is_time, FREE_DEADLINE_S, POLL_S):
         return Chosen((), UNWELL)
     chosen = await choose_nodes(cluster, step.target, step.options["pick"], aim=step.aim)
-    if {*chosen.nodes} <= {*(among := candidates(cluster, step.aim))}:
+    if set(chosen.nodes) <= set(among := candidates(cluster, step.aim)):
         return chosen
     return Chosen(drawn(among, step.options["pick"], 1), "only a minority of a role may lose its data")
 

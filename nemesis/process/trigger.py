@@ -140,7 +140,7 @@ def _evidence(cluster: CanStir, step: Step, facts: Facts) -> Evidence:
     """Return the fault's evidence. It is proven if the trigger killed at least one node, and killed nodes restarted."""
     fired: Sequence[Mapping[str, Any]] = facts["fired"]
     silenced = in_force(cluster).silenced
-    nodes = [*dict.fromkeys(fact["node"] for fact in fired)]
+    nodes = list(dict.fromkeys(fact["node"] for fact in fired))
     gone = [f["node"] for f in fired if f.get("pid") == f["was_pid"] and f["node"] not in silenced]
     complaints = [f"{node} did not start again" for node in gone]
     if not fired:

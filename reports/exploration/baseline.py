@@ -55,7 +55,7 @@ class Baseline:
 
     def accepts(self, part: Part) -> bool:
         met = self._met_by(part)
-        return bool(met) and {*part.columns} <= set().union(*met.values())
+        return bool(met) and set(part.columns) <= set().union(*met.values())
 
     def _met_by(self, part: Part) -> dict[str, set[str]]:
         """Return the entries that apply to a difference, with the columns that each accepts."""
@@ -64,9 +64,9 @@ class Baseline:
             if entry.only is not None and part.name not in entry.only:
                 continue
             if name in (part.entry, part.name):
-                met[name] = {*part.columns}
+                met[name] = set(part.columns)
             elif name.startswith(f"{part.kind}(") and (
-                columns := {*name[len(part.kind) + 1 : -1].split(", ")} & {*part.columns}
+                columns := set(name[len(part.kind) + 1 : -1].split(", ")) & set(part.columns)
             ):
                 met[name] = columns
         return met

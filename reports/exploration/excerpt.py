@@ -124,9 +124,9 @@ def _ranks(trial: Trial, statements: Sequence[Statement]) -> dict[Statement, int
 
 def _table_rank(trial: Trial, statement: Statement) -> int:
     """Return 0 if a statement is about the finding's first table, 1 for another of them, and else 2."""
-    names = {*re.findall(r"\w+", statement.table)}
+    names = set(re.findall(r"\w+", statement.table))
     tables = trial.finding.tables if trial.finding else []
-    return next((min(at, 1) for at, it in enumerate(tables) if names & {*re.findall(r"\w+", it)}), 2)
+    return next((min(at, 1) for at, it in enumerate(tables) if names & set(re.findall(r"\w+", it))), 2)
 
 
 def _conflict(trial: Trial, statements: Sequence[Statement]) -> tuple[Statement, ...]:

@@ -123,7 +123,7 @@ class Finding:
 
         The user can mark the finding as known by any of these names. Which table comes first depends on the trials.
         """
-        names = [*map(self.name_in, self.tables or [""])]
+        names = list(map(self.name_in, self.tables or [""]))
         names += [f"{it.name} {it.entry}" for it in self.parts if it.name != it.entry]
         return [f"{it} (gap)" for it in names] if self.gap else names
 

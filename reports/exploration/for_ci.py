@@ -16,7 +16,7 @@ def for_ci(result: Judgement) -> SearchResult:
     gaps = [*(case_line(it) for it in result.cases if it.problem), *result.gaps]
     return SearchResult(
         f"crosswind explore {result.scenario}", result.validity, *verdict(result), result.complete, result.seed,
-        result.seconds, str(result.report or ""), [*_listed(result)], gaps,
+        result.seconds, str(result.report or ""), list(_listed(result)), gaps,
     )  # fmt: skip
 
 
@@ -38,7 +38,7 @@ def _listed(result: Judgement) -> Iterator[Listed]:
                 trial = result.first_trial(it)
                 excerpt = excerpt_of(trial)
                 (remedy, blamed) = cause_of(trial)
-                places = [*dict.fromkeys(each.place for each in (*blamed, *excerpt) if each.place)]
+                places = list(dict.fromkeys(each.place for each in (*blamed, *excerpt) if each.place))
                 text = finding_lines([it, *others] if it is first else [it], result.first_trial)
                 yield Listed(
                     it.name,

@@ -26,7 +26,7 @@ def grouped_failures(result: Exploration) -> list[list[Trial]]:
         exchange = last and (last.link, last.request, last.nth, last is trial.point)
         symptom = trial.outcome, _symptom(trial)
         groups[trial.order, exchange, symptom].append(trial)
-    return [*groups.values()]
+    return list(groups.values())
 
 
 def has_other_error(trial: Trial, first: Trial) -> bool:
@@ -37,7 +37,7 @@ def has_other_error(trial: Trial, first: Trial) -> bool:
 def symptoms_of(trial: Trial) -> set[object]:
     """Return the names of a trial's finding, or else its error with the line that raised it."""
     if trial.finding:
-        return {*trial.finding.names}
+        return set(trial.finding.names)
     return {_symptom(trial)} if trial.hit else set()
 
 

@@ -133,8 +133,8 @@ class Judgement(Exploration):
             group.remove(it)
         for it in (*others, found):
             first.trials += it.trials
-            first.tables = [*dict.fromkeys(first.tables + it.tables)]
-            first.aliases = [*dict.fromkeys(first.aliases + it.aliases)]
+            first.tables = list(dict.fromkeys(first.tables + it.tables))
+            first.aliases = list(dict.fromkeys(first.aliases + it.aliases))
             old = {(part.name, part.entry) for part in first.parts}
             first.parts = first.parts + [part for part in it.parts if (part.name, part.entry) not in old]
         first.is_known = self.accepts_all or self._is_accepted(first, known)
@@ -199,7 +199,7 @@ class Judgement(Exploration):
         Omit a case if other cases tested all its actions, such as a read that also took part in a race.
         """
         judged = {name for it in self.cases if it.validity is not Validity.VACUOUS for name in it.actions}
-        return [it for it in self.cases if it.validity is Validity.VACUOUS and not {*it.actions} <= judged]
+        return [it for it in self.cases if it.validity is Validity.VACUOUS and not set(it.actions) <= judged]
 
     @property
     def validity(self) -> Validity:
@@ -340,7 +340,7 @@ def summary(result: Judgement, *, names_flags: bool = False) -> str:
         "Not judged": [case_line(it) for it in result.cases if it.problem],
         "Notes": [*result.warnings, *result.notes, *merged(result), *last_round(result)],
         "Masked, since they vary without faults": [", ".join(result.masks)] if result.masks else [],
-        "Not covered": [*map(_with_flags, result.gaps)] if names_flags else result.gaps,
+        "Not covered": list(map(_with_flags, result.gaps)) if names_flags else result.gaps,
     }
     for title, entries in sections.items():
         lines += ["", f"{title}:", *(f"    {it}" for it in entries)] if entries else []

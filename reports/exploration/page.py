@@ -58,7 +58,7 @@ def write_report(result: Exploration, parent: Path) -> Path:
     path = directory / "report.html"
     path.write_text(page, encoding="utf-8")
     verdict = {"validity": result.validity.value, "complete": result.complete, "gaps": result.gaps}
-    facts = verdict | asdict(result) | {"report": path.name, "account": [*map(asdict, result.account)]}
+    facts = verdict | asdict(result) | {"report": path.name, "account": list(map(asdict, result.account))}
     if isinstance(result, judgement.Judgement):
         facts["findings"] = [{"name": it.name} | asdict(it) for it in result.findings]
         facts["to_review"] = [{"name": it.name} | asdict(it) for it in result.to_review]

@@ -92,7 +92,7 @@ def _likeliest(run: Run, finding: Finding, before: Mapping[int, str]) -> int | N
         and fault.does.restarts
         and "processes" in fault.does.harms
     ]
-    return next(reversed(ending or [*before]), None)
+    return next(reversed(ending or list(before)), None)
 
 
 def _is_gone(measured: Measured, anomaly: Anomaly) -> bool:
@@ -129,4 +129,6 @@ def _elements(call: Call) -> set[str]:
     """Return the elements that an acknowledged operation has appended or read."""
     if call.type != "ok" or call.completion is None:
         return set()
-    return {*map(str, call.invoke.value[1:] if call.invoke.f == "append" else call.completion.value[1] or ())}
+    return set(
+        map(str, call.invoke.value[1:] if call.invoke.f == "append" else call.completion.value[1] or ())
+    )

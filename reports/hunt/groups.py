@@ -220,4 +220,4 @@ def _followed(attempt: Attempt, cases: Sequence[Case]) -> Case | None:
 
 def _conditions(name: Name) -> tuple[int, bool]:
     """Return a sort key that puts a general name before the more specific names that it covers."""
-    return len({*name.faults} - {NO_FAULT}), bool(name.place)
+    return len(set(name.faults) - {NO_FAULT}), bool(name.place)

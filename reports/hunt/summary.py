@@ -209,7 +209,7 @@ class Summary:
         tried = {kind: {it: Counter[str]() for it in offered} for kind, offered in self.offered.items()}
         for outcome in self.outcomes:
             mix = outcome.attempt.mix
-            drawn = {"workloads": [*mix.workloads], "faults": [*mix.nemeses], "nodes": [str(mix.nodes)]}
+            drawn = {"workloads": list(mix.workloads), "faults": list(mix.nemeses), "nodes": [str(mix.nodes)]}
             for kind in drawn if outcome.attempt.purpose == "search" else ():
                 for word in drawn[kind]:
                     tried[kind].setdefault(word, Counter())[outcome.ending] += 1
@@ -342,7 +342,7 @@ def needed_sql(finding: Group) -> str:
     if not mix.variations:
         return "only plain SQL" if mix.sql_variations else ""
     passed = [
-        {*mix.variations} - {*it.attempt.mix.variations} for it in case.follow_ups if it.ending == "yes"
+        set(mix.variations) - set(it.attempt.mix.variations) for it in case.follow_ups if it.ending == "yes"
     ]
     if not case.repeats or not all(case.repeats):  # such a run may have passed by chance
         passed = []

@@ -155,7 +155,7 @@ def _problem(model: Model, operation: Operation, state: Any) -> str:
     if model.step(state, operation) is not IMPOSSIBLE:
         return "it fits the state, but not the times of the other operations"
     if operation.f == "read" and isinstance(state, (tuple, frozenset)):
-        seen = [*(result or ())]
+        seen = list(result or ())
         lacks = [element for element in state if element not in seen]
         extra = [element for element in seen if element not in state]
         said = [f"its result lacks {_few(lacks)}"] if lacks else []

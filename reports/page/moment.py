@@ -92,7 +92,7 @@ def window(measured: Measured, finding: Finding) -> Window | None:
     moment_ns = finding.time_ns
     anomaly = finding.anomaly
     listed = decisive = {_id(event) for event in anomaly.events}
-    events = [*measured.events]
+    events = list(measured.events)
     if events and not any(event.get("time_ns") == moment_ns for event in anomaly.events):
         # No node logged anything at this moment.
         node = finding.nodes[0] if finding.nodes else "clients"
@@ -123,7 +123,7 @@ def window(measured: Measured, finding: Finding) -> Window | None:
 def _kept(lines: Sequence[Line], split: int) -> list[int]:
     """Return the indices of the lines to show: the lines about the anomaly, and the lines closest to it in time."""
     marked = {at for at, line in enumerate(lines) if line.decisive or line.related}
-    near = {*range(max(0, split - MOST_BEFORE), min(len(lines), split + MOST_AFTER))}
+    near = set(range(max(0, split - MOST_BEFORE), min(len(lines), split + MOST_AFTER)))
     return sorted(near | set(sorted(marked)[-MOST_BEFORE:]))
 
 

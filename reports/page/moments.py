@@ -35,7 +35,7 @@ def embedded(measured: Measured) -> str:
     nodes = [
         {
             "name": words.visible(name),
-            "kind": kinds.get(name) if len({*kinds.values()}) > 1 else None,
+            "kind": kinds.get(name) if len(set(kinds.values())) > 1 else None,
             "roles": [[us(ns), state, term] for ns, state, term in _roles(role_spans(measured, name))],
             "paused": [
                 [us(span.start_ns), us(span.end_ns)]
@@ -78,7 +78,7 @@ def _commits(measured: Measured, node: str) -> list[list[int]]:
             if index is not None and isinstance(event.get("time_ns"), int):
                 at = (event["time_ns"] - measured.start_ns) // 1000 // step_us * step_us
                 last[at] = int(event.get(index) or 0)
-    return [differences([*last]), differences([*last.values()])]
+    return [differences(list(last)), differences(list(last.values()))]
 
 
 def _links_cut(fault: FaultWindow) -> Iterator[tuple[str, str]]:

@@ -54,7 +54,7 @@ def embedded(measured: Measured) -> str:
     length = measured.duration_ns if measured.timed else len(measured.history.ops)
     about = {
         "count": len(measured.calls),
-        "columns": [*columns],
+        "columns": list(columns),
         "names": {
             "process": [words.shorten(str(name), _MOST_CHARACTERS) for name in processes],
             "text": names,

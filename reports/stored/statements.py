@@ -18,14 +18,14 @@ def with_statements(run: Run, verdicts: Sequence[Verdict]) -> list[Verdict]:
     """Add the statements of the anomalies' operations to the evidence of their verdicts."""
     wanted = [{op for it in verdict.anomalies for op in it.ops[:_MOST_OPERATIONS]} for verdict in verdicts]
     if not any(wanted):
-        return [*verdicts]
+        return list(verdicts)
     found: list[dict[str, list[str]]] = [{} for _ in verdicts]
     # Most runs have no such file, and a killed run may have torn its last line.
     with contextlib.suppress(OSError, ValueError, TypeError), (run.path / STATEMENTS).open("rb") as lines:
         for index, statements in map(json.loads, lines):
             for ops, sql in zip(wanted, found, strict=True):
                 if index in ops:
-                    sql[str(index)] = [*map(str, statements)]
+                    sql[str(index)] = list(map(str, statements))
     return [
         replace(it, evidence=it.evidence | {"sql": sql}) if sql else it
         for it, sql in zip(verdicts, found, strict=True)

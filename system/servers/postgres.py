@@ -106,4 +106,4 @@ def _initdb() -> Path:
     if found := shutil.which("initdb"):
         return Path(found).resolve()
     kept = [path for at in ("lib/postgresql/*", "pgsql-*") for path in Path("/usr").glob(f"{at}/bin/initdb")]
-    return max(kept, key=lambda path: [*map(int, re.findall(r"\d+", str(path)))], default=Path("initdb"))
+    return max(kept, key=lambda path: list(map(int, re.findall(r"\d+", str(path)))), default=Path("initdb"))

@@ -31,7 +31,7 @@ def change_schema(kind: type[SqlClient], action: str, node: Node, nodes: Sequenc
         # All later statements on a table queue up behind a change that waits for its lock.
         with contextlib.suppress(Fail, UnsupportedSqlError):
             client.execute(dialect.lock_timeout)
-        tables = [*kind._sql_schema]
+        tables = list(kind._sql_schema)
         table = next((it for it in rng.sample(tables, len(tables)) if _is_used(client, it)), None)
         if table is None:
             raise Fail("no table is in use")
@@ -48,5 +48,5 @@ def change_schema(kind: type[SqlClient], action: str, node: Node, nodes: Sequenc
 
 def _is_used(client: SqlClient, table: Table) -> bool:
     if table == client._sql_schema.accounts:
-        return len({*client.balances().values()}) > 1
+        return len(set(client.balances().values())) > 1
     return bool(client.execute(f"SELECT 1 FROM {table} LIMIT 1"))

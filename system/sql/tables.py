@@ -35,7 +35,7 @@ class Table:
         cells = {self.key: key, self.secondary: key, self.value: value}
         cells.pop("", None)
         marks = (self.literal if column == self.value else "%s" for column in cells)
-        return f"INTO {self} ({', '.join(cells)}) VALUES ({', '.join(marks)})", [*cells.values()]
+        return f"INTO {self} ({', '.join(cells)}) VALUES ({', '.join(marks)})", list(cells.values())
 
 
 def _three(name: str, value_type: str) -> tuple[Table, ...]:

@@ -19,7 +19,7 @@ def drawn(rng, model, stale):
     """Yield the operations of a store whose reads are stale with this probability."""
     states = {key: [[] if model == "append" else None] for key in "xy"}
     values = 10**6 if model == "append" else rng.choice((2, 5, 10**6))
-    processes = [*range(rng.randint(2, 6))]
+    processes = list(range(rng.randint(2, 6)))
     pending = {}
     done = {}
     for at in range(rng.choice((90, 300))):

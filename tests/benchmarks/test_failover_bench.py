@@ -71,7 +71,7 @@ def test_median_and_p90_both_have_to_agree(simulated_ms: list[float], agree: boo
 
 
 def test_more_samples_give_a_narrower_interval() -> None:
-    few, many = (Comparison([*range(100, 200, step)] * 3, [*range(100, 200)] * 3) for step in (20, 1))
+    few, many = (Comparison(list(range(100, 200, step)) * 3, list(range(100, 200)) * 3) for step in (20, 1))
     for compared in (few, many):
         low, high = compared.interval(0.5)
         assert low < compared.ratio(0.5) < high

@@ -66,7 +66,7 @@ def test_a_register_with_deletes_is_judged_as_by_all_orders_whole_and_on_the_way
         expected = YES if has_order(ops, None, register) else NO
         calls = {call.invoke.index: call for call in history.calls()}
         keys = Keys(lambda pairs, calls=calls: [calls[index] for index, _ in pairs])
-        keys.add([*calls.values()], ())
+        keys.add(list(calls.values()), ())
         assert linearizability(history).valid is keys.conclude()[0].valid is expected, ops
         verdicts[expected] += 1
     assert min(verdicts[YES], verdicts[NO]) > 20
@@ -137,4 +137,4 @@ def test_a_violation_without_faults_says_how_delete_was_understood():
     )
     (warning,) = about_deletes(history, [linearizability(history)])
     assert "`delete = None`" in warning
-    assert not [*about_deletes(history, [])]
+    assert not list(about_deletes(history, []))

@@ -170,7 +170,7 @@ def test_no_such_model_and_no_more_memory(monkeypatch: pytest.MonkeyPatch) -> No
 
 
 def test_there_is_a_judge_for_everything() -> None:
-    assert {*LINEAR_MODELS, "list-append", "rw-register", "bank", "set-full", "long-fork"} <= {*JUDGES}
+    assert {*LINEAR_MODELS, "list-append", "rw-register", "bank", "set-full", "long-fork"} <= set(JUDGES)
     assert all(one.name == name and one.summary for name, one in JUDGES.items())
     faults = fault(1, "kill", ["n1"], 5, 6)
     ids = [did(at, "generate", None, at, at + 0.5, result=1) for at in range(2)]

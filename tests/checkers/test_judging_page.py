@@ -133,7 +133,7 @@ def rows(heading: str) -> list[list[str]]:
 
 
 def test_every_model_has_a_row() -> None:
-    assert {*JUDGES} <= {cells[0].strip("`") for cells in rows("\n## All models")}
+    assert set(JUDGES) <= {cells[0].strip("`") for cells in rows("\n## All models")}
 
 
 def test_the_table_of_options_is_the_registrys() -> None:
@@ -142,7 +142,7 @@ def test_the_table_of_options_is_the_registrys() -> None:
     }
     for name, option in OPTIONS.items():
         expected = {judge.name for judge in JUDGES.values() if name in judge.options}
-        assert {*re.findall("`(.*?)`", found[option.split()[0]])} & {*JUDGES} == expected, option
+        assert set(re.findall("`(.*?)`", found[option.split()[0]])) & set(JUDGES) == expected, option
 
 
 def test_judging_imports_nothing_heavy() -> None:

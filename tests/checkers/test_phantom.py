@@ -28,7 +28,7 @@ def applied(rows, micros, *, checks=True):
     """Return the rows after a transaction, or None if it cannot have run on these."""
     for f, where, value in micros:
         if f == "r":
-            if checks and {*value} != {row for row in rows if where[0] <= row <= where[1]}:
+            if checks and set(value) != {row for row in rows if where[0] <= row <= where[1]}:
                 return None
         elif f == "insert":
             rows = rows | {where}

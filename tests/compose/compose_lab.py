@@ -47,7 +47,9 @@ class Cluster:
     def compose(self, *words: str) -> str:
         files = [f"--file={COMPOSE / name}" for name in self.files]
         command = ["compose", f"--env-file={os.devnull}", f"--project-name={self.project}", *files]
-        return docker(*command, *words, env=self.env | (ONE_BY_ONE if {"down", "restart"} & {*words} else {}))
+        return docker(
+            *command, *words, env=self.env | (ONE_BY_ONE if {"down", "restart"} & set(words) else {})
+        )
 
     def address(self, octet: int, host: int) -> str:
         return f"10.{octet}.{self.subnet}.{host}"

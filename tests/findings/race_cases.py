@@ -194,7 +194,7 @@ def mptt(app, key, twin):
     reply = request(lambda: comments.create(parent=comments.get(pk=thread.pk)), thread if twin else None)
     app.together(reply, reply)
     bounds = sorted(sum(comments.filter(tree_id=thread.tree_id).values_list("lft", "rght"), ()))
-    assert bounds == [*range(1, 7)], f"the tree is corrupt: its bounds are {bounds}"
+    assert bounds == list(range(1, 7)), f"the tree is corrupt: its bounds are {bounds}"
 
 
 def constance(app, key, twin):

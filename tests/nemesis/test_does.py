@@ -32,8 +32,8 @@ def lists_in(source):
     """Yield the lines that list several faults. Some capabilities have the name of a fault, and may be listed."""
     for node in ast.walk(ast.parse(source)):
         items = getattr(node, "elts", None) or getattr(node, "keys", ())
-        names = {it.value for it in items if isinstance(it, ast.Constant)} & {*NEMESES}
-        if len(names) > 1 and names - {*CAPABILITIES}:
+        names = {it.value for it in items if isinstance(it, ast.Constant)} & set(NEMESES)
+        if len(names) > 1 and names - set(CAPABILITIES):
             yield node.lineno
     yield from (source.count("\n", 0, found.start()) + 1 for found in BY_NAME.finditer(source))
 
@@ -43,7 +43,7 @@ def lists_in(source):
     ['A = ("kill", "stop")', 'A = {"rotate": 1, "pause": 2}', 'it.nemesis == "kill"', "it.nemesis in _DOWN"],
 )
 def test_a_list_of_names_is_noticed(source):
-    assert [*lists_in(source)] == [1]
+    assert list(lists_in(source)) == [1]
 
 
 @pytest.mark.slow
@@ -75,8 +75,8 @@ def test_the_table_for_earlier_runs_agrees_with_the_declarations():
     for name in known:
         then = released(name)
         now = vars(declared(NEMESES[name]))
-        assert then | {"harms": {*then["harms"]}} == {field: now[field] for field in Declared._fields}, name
-    assert {*having("deposes")} & {*known} == {"partition", "pause", "kill", "stop", "cloud"}
+        assert then | {"harms": set(then["harms"])} == {field: now[field] for field in Declared._fields}, name
+    assert set(having("deposes")) & set(known) == {"partition", "pause", "kill", "stop", "cloud"}
 
 
 def test_what_a_run_has_stored_goes_before_the_name():

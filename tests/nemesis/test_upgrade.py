@@ -47,14 +47,14 @@ async def move(cluster, one):
 
 
 @pytest.mark.parametrize(
-    ("count", "goes_back", "time_s"), [*itertools.product((2, 3), (False, True, "while-mixed"), (3, 200))]
+    ("count", "goes_back", "time_s"), list(itertools.product((2, 3), (False, True, "while-mixed"), (3, 200)))
 )
 def test_all_nodes_reach_the_newest_version_one_at_a_time(count, goes_back, time_s):
     cluster = Versioned(count, goes_back)
     states = []
     planned = pairs(Upgrade(count, goes_back).plan(Random(count), Setting(NODES, time_s), 0))
     times = [one.at_s for pair in planned for one in pair]
-    assert times == sorted({*times}) and times[-1] < time_s
+    assert times == sorted(set(times)) and times[-1] < time_s
     for inject, _ in planned:
         assert wait(move(cluster, inject)).took_effect
         states.append(sorted(map(int, cluster.now.values())))

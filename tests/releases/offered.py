@@ -68,9 +68,9 @@ def lacking(line):
         needed = set()
     else:
         needed = {name for name, it in today.items() if it.default is it.empty and "VAR" not in it.kind.name}
-    in_order = [*today][: len(positional)] == positional or "VAR_POSITIONAL" in kinds
-    by_name = {*keywords} <= {*today} or "VAR_KEYWORD" in kinds
-    return "" if in_order and by_name and needed <= {*positional, *keywords} else f"{line}: {[*today]}"
+    in_order = list(today)[: len(positional)] == positional or "VAR_POSITIONAL" in kinds
+    by_name = set(keywords) <= set(today) or "VAR_KEYWORD" in kinds
+    return "" if in_order and by_name and needed <= {*positional, *keywords} else f"{line}: {list(today)}"
 
 
 if __name__ == "__main__":

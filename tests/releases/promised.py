@@ -78,4 +78,4 @@ def _members(name, thing):
 
 
 if __name__ == "__main__":
-    print(*sorted({*words()}), "", *sorted({*names()}), sep="\n")
+    print(*sorted(set(words())), "", *sorted(set(names())), sep="\n")

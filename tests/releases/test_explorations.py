@@ -58,7 +58,7 @@ def test_known_findings_keep_their_names_and_fail_nothing(stored):
     cases = ("pay", "note", "book", "join", "visit+visit")
     flags = ("--faults=lose-request,lose-reply", "--only=SET|POST /charges")
     names = explore_again(stored / "shop", "app.toml", *cases, *flags, code=0)
-    assert names == {*tomllib.loads((stored / "shop/app.toml").read_text())["known"]}
+    assert names == set(tomllib.loads((stored / "shop/app.toml").read_text())["known"])
 
 
 def test_a_baseline_of_94cec149_opens_whole(tmp_path):

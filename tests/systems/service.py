@@ -94,7 +94,7 @@ class State:
         for operation in operations:
             what, key, element = operation
             if what == "r":
-                operation[2] = [*self._lists[key]]
+                operation[2] = list(self._lists[key])
             elif not self._fails("txn"):
                 self._lists[key].append(element)
         return operations
@@ -125,7 +125,7 @@ class State:
         return len(log) - 1 + self._fails("log")
 
     def records(self, offsets: dict[str, int]) -> list[tuple[str, int, int]]:
-        logs = {key: [*enumerate(self._lists[f"partition {key}"])] for key in offsets}
+        logs = {key: list(enumerate(self._lists[f"partition {key}"])) for key in offsets}
         return [(key, *record) for key, log in logs.items() for record in log[offsets[key] :]]
 
     def publish(self, element: int) -> int:

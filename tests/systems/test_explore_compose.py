@@ -96,7 +96,7 @@ def test_a_server_that_only_the_code_names_gets_calls_only_with_consent(consents
             "app.toml", "redeem", "--faults=lose-reply", "--only=startup", *flags, FIXED="True"
         )
         assert bool(select.select([mine], [], [], 0)[0]) == consents, output
-    refused = {*re.findall(rf"(\w+) was refused a connection to {address}", output)}
+    refused = set(re.findall(rf"(\w+) was refused a connection to {address}", output))
     assert ended == (2 if consents else 0) and refused == (
         set() if consents else {"api", "migrate", "worker"}
     ), output

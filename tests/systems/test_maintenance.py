@@ -53,7 +53,9 @@ def test_a_run_tells_what_became_of_its_actions(names, expected, said, tmp_path)
     told = "\n".join(line for one in result.verdicts for line in (one.summary, *one.warnings))
     assert result.validity is expected, told
     assert said in told
-    assert {step.options["action"] for step in schedule.read(next(tmp_path.rglob(schedule.FILE)))} == {*names}
+    assert {step.options["action"] for step in schedule.read(next(tmp_path.rglob(schedule.FILE)))} == set(
+        names
+    )
 
 
 @pytest.mark.parametrize(

@@ -161,5 +161,5 @@ def test_only_the_named_files_leave_a_container(wanted, tmp_path):
     engine = Engine.__new__(Engine)
     engine._client = SimpleNamespace(containers={"db": SimpleNamespace(get_archive=get_archive)})
     asyncio.run(engine.copy("db", fixed_part(wanted), tmp_path, lambda file: bool(log_of(file, [wanted]))))
-    assert [*find(tmp_path, [wanted])] == ["/var/log/db/a.log"]
+    assert list(find(tmp_path, [wanted])) == ["/var/log/db/a.log"]
     assert [path.read_text() for path in tmp_path.rglob("*") if path.is_file()] == ["hi\n"]

@@ -96,4 +96,4 @@ def test_a_key_that_a_crash_lost_stops_the_run(tmp_path):
     saved = run(stores.SkipsFirstKey, "register", tmp_path, [0.1, 1], **fields)
     assert saved.history.facts["stopped_early"]
     loss = findings_of(saved)[1][0].loss
-    assert [*saved.history.faults()][1].inject_ns < loss.end_ns < saved.history.facts["phases"]["heal"]
+    assert list(saved.history.faults())[1].inject_ns < loss.end_ns < saved.history.facts["phases"]["heal"]

@@ -47,7 +47,7 @@ class Sleepers:
                 elements.add(element)
 
             def members(self):
-                return [*elements]
+                return list(elements)
 
         self.Client = Client
 
@@ -76,7 +76,7 @@ class Roamers(Sleepers):
 
     def __init__(self):
         super().__init__()
-        self.Client.__init__ = lambda client, node, nodes: setattr(client, "nodes", [*nodes])
+        self.Client.__init__ = lambda client, node, nodes: setattr(client, "nodes", list(nodes))
 
 
 class Doze(Pause):
@@ -158,7 +158,7 @@ def silencing():
             )
 
 
-@pytest.mark.parametrize("name", [*silencing()])
+@pytest.mark.parametrize("name", list(silencing()))
 def test_no_fault_that_silences_nodes_passes(name, tmp_path):
     validity, why = run(Sleepers(), name, tmp_path)
     assert validity is Validity.VACUOUS, why

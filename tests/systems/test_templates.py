@@ -34,7 +34,7 @@ def made(tmp_path, monkeypatch):
 def test_only_the_same_server_with_the_same_settings_gets_a_copy(made, tmp_path):
     first = made()
     assert made() == first
-    assert len([*tmp_path.glob("*/data/auto.cnf")]) == 1
+    assert len(list(tmp_path.glob("*/data/auto.cnf"))) == 1
     assert made("other settings") != first
     assert "--checksums" in made(more=["sh", "--checksums"])
     assert made() == first
@@ -47,7 +47,7 @@ def test_a_failed_setup_and_a_damaged_template_are_not_copied(made, tmp_path):
     (tmp_path / "fails").touch()
     with pytest.raises(subprocess.CalledProcessError):
         made()
-    assert not [*tmp_path.glob("*/*.tar")]
+    assert not list(tmp_path.glob("*/*.tar"))
     (tmp_path / "fails").unlink()
     first = made()
     [template] = tmp_path.glob("*/*.tar")

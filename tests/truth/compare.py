@@ -72,7 +72,7 @@ class Comparison:
 
 def explored(program, servers, bug=None, **options):
     """Return the result of `explore`, the text of its error, and the outcomes of all its runs."""
-    faults = ["race"] * bool(program.switches) + [*program.faults]
+    faults = ["race"] * bool(program.switches) + list(program.faults)
     options |= {"switches": program.switches} if program.switches else {"depth": program.depth}
     options["assumed"] = program.assumed
     # The first runs must see a worker go back to its polls.
@@ -92,7 +92,7 @@ def explored(program, servers, bug=None, **options):
         except crosswind.ExplorationFailed as error:
             result = error.result
             alarm = str(error)
-        return result, alarm, {*Path("outcomes").read_text().splitlines()}
+        return result, alarm, set(Path("outcomes").read_text().splitlines())
 
 
 def compare(program, servers, name="", **options):

@@ -67,7 +67,7 @@ class State(NamedTuple):
     running: int | None = None
 
     def with_actor(self, place, **changes):
-        actors = [*self.actors]
+        actors = list(self.actors)
         actors[place] = actors[place]._replace(**changes)
         return self._replace(actors=tuple(actors))
 
@@ -122,7 +122,7 @@ def possible(program):
         for memory in memories:
             runs = interpreter.runs(memory, program.depth)
             found |= {it for it, _ in runs}
-            memories += {it for _, it in runs if not program.switches} - {*memories}
+            memories += {it for _, it in runs if not program.switches} - set(memories)
     return found
 
 
@@ -152,7 +152,7 @@ class Interpreter:
         stack = [first]
         while stack:
             state = stack.pop()
-            following = {*self._moves(state)}
+            following = set(self._moves(state))
             if not following:
                 logs = {name: self._log(state, place) for place, name in enumerate(self._names)}
                 found.add((outcome(memory, logs, dict(state.cells), state.memory), state.memory))
@@ -227,7 +227,7 @@ class Interpreter:
         elif request.verb == "look":
             # A break after the look meets the request in flight, as `close` and `lose-request` do.
             yield state.with_actor(place, idle_after="optional").answered(place, 0)
-            for fault in {*IDLE} & {*self._program.faults}:
+            for fault in set(IDLE) & set(self._program.faults):
                 if broken := self._spend(state, place, fault, ""):
                     yield self._disconnect(broken, place).answered(place, 1)
         else:

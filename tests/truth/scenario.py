@@ -82,7 +82,7 @@ class Process:
         self._reports = Path(app.directory, "reports")
         queue = str(self._reports.parent.resolve())
         wire = WIRES[program.server]
-        is_withheld = self._is_withheld if {"hang", "late-reply"} & {*program.faults} else None
+        is_withheld = self._is_withheld if {"hang", "late-reply"} & set(program.faults) else None
         self._direct = wire(str(app.address("db", direct=True)), queue)
         self._wires = {
             name: _Local(self, wire(str(app.address("db")), queue, is_withheld))

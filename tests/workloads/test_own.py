@@ -76,7 +76,11 @@ def test_final_reads_go_on_until_done_at_every_node_and_begin_anew_after_a_failu
     pages = defaultdict(list)
     for op in operations.final("page"):
         pages[op.node, op.process].append(op.value)
-    assert sorted(node for (node, _), got in pages.items() if got == [*range(PAGES + 1)]) == ["a", "a", "b"]
+    assert sorted(node for (node, _), got in pages.items() if got == list(range(PAGES + 1))) == [
+        "a",
+        "a",
+        "b",
+    ]
     assert operations.unknown("page") and coverage(history).valid == "yes"
 
 

@@ -91,7 +91,7 @@ def _tokens(scene: Scene, acquires: list[Operation]) -> Iterator[Told]:
     for one, two in permutations(acquires, 2):
         if one.process == two.process:
             continue
-        if told := [*_two_holders(one, two, held_until)]:
+        if told := list(_two_holders(one, two, held_until)):
             yield from told
         elif two.result <= one.result and one.returned < held_until(two):
             yield Told(

@@ -108,7 +108,7 @@ def _rule(chain: str, *expressions: Any) -> bytes:
 def _append(chain: str, *expressions: Any) -> bytes:
     how = NLM_F_CREATE | NLM_F_APPEND
     return rules.change(
-        nft.nft_rule_msg, nft.NFT_MSG_NEWRULE, how, table=TABLE, chain=chain, expressions=[*expressions]
+        nft.nft_rule_msg, nft.NFT_MSG_NEWRULE, how, table=TABLE, chain=chain, expressions=list(expressions)
     )
 
 

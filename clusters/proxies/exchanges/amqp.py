@@ -209,7 +209,7 @@ class Amqp(Parser):
                 channel.transaction = []
         elif is_transacted and channel.transaction is not None:
             exchange.routine = exchange.deferred = True
-            channel.transaction = [*dict.fromkeys([*channel.transaction, name])][:5]
+            channel.transaction = list(dict.fromkeys([*channel.transaction, name]))[:5]
         if kind == "Basic.Publish" and channel.published is not None:
             channel.published += 1
             channel.unconfirmed[channel.published] = exchange.number
@@ -230,7 +230,7 @@ class Amqp(Parser):
         outcome = "ok"
         tags = _confirmed(channel, method) if kind in _SETTLES else []
         if tags:
-            keys = [*map(channel.unconfirmed.pop, tags)]
+            keys = list(map(channel.unconfirmed.pop, tags))
             outcome = "ok" if kind == "Basic.Ack" else "nack"
         elif kind in ("Channel.Close", "Connection.Close"):
             closed = [channel] if channel.number else self._channels.values()
@@ -307,7 +307,7 @@ def _confirmed(channel: _Channel, method: Any) -> list[int]:
     last = method.delivery_tag
     waiting = channel.unconfirmed
     if _fields(method).get("multiple"):
-        return [*takewhile(lambda tag: tag <= last or not last, waiting)]
+        return list(takewhile(lambda tag: tag <= last or not last, waiting))
     return [last] if last in waiting else []
 
 

@@ -89,7 +89,7 @@ class Exchange:
         flags = (self.routine, self.deferred, self.harmless, self.one_way)
         errors = (it.name for it in (self.refusal, self.failure) if it)
         texts = (self.protocol, self.problem, self.note, self.statement, self.server_error, *errors)
-        if {*map(type, flags)} - {bool, int, type(None)} or {*map(type, texts)} != {str}:
+        if set(map(type, flags)) - {bool, int, type(None)} or set(map(type, texts)) != {str}:
             raise TypeError
 
     def text(self, side: Side) -> bytes:

@@ -331,7 +331,7 @@ def _fields(described: list[Any], version: int) -> tuple[_Field, ...]:
 
 def _covers(versions: str, version: int) -> bool:
     """Return whether `version` is in the range `versions`, which is a text such as "3+", "0-12", "1" or "none"."""
-    numbers = [*map(int, re.findall(r"\d+", versions))]
+    numbers = list(map(int, re.findall(r"\d+", versions)))
     return bool(numbers) and numbers[0] <= version and (versions.endswith("+") or version <= numbers[-1])
 
 

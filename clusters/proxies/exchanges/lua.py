@@ -48,7 +48,7 @@ def learn(source: bytes) -> str:
     words = (
         comment[1].decode().strip(" ,-")
         if comment
-        else joined([*map(bytes.decode, _CALL.findall(source))]).upper()
+        else joined(list(map(bytes.decode, _CALL.findall(source)))).upper()
     )
     store(_SUMMARIES, hashlib.sha1(source, usedforsecurity=False).hexdigest().encode(), words)
     return words

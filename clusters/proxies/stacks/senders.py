@@ -86,7 +86,7 @@ class Senders:
     def _owner(self, tap: Tap) -> tuple[Process, list[int]]:
         """Return the process that has the caller's end of a connection, and its descriptors for that."""
         files = {it: found for it in self._processes(tap.link[0]) if (found := it.files())}
-        ports = [*files][-1].tcp_ports() if files else {}
+        ports = list(files)[-1].tcp_ports() if files else {}
         port = tap.caller_port()
         ends = {it: [fd for fd, name in files[it].items() if ports.get(name) == port] for it in files}
         # Connections to different servers may share a port.

@@ -310,7 +310,7 @@ class SshCluster(HasNetwork, SystemCluster):
         if (ready := await self._links.poll(node.name, ask)) is not None:
             return ready
         address = self._fleet.listen[node.name]
-        ports = [*self.layout.ports[node.name].values()]
+        ports = list(self.layout.ports[node.name].values())
         return bool(await self._fleet.of[node.name].ask("accepts", address=address, ports=ports))
 
     async def bypasses(self) -> list[str]:

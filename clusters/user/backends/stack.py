@@ -148,7 +148,7 @@ class StackCluster(SystemCluster):
             return []
         if self._enclosure:
             return self._enclosure.may_reach(holders.role_of(self._services[name].name))
-        return [*cast("Sequence[str]", self.description.may_reach)]
+        return list(cast("Sequence[str]", self.description.may_reach))
 
     def _for_supervisor(self, name: str) -> Facts:
         mounts = {it: self._said(it).get("volumes", []) for it in self.nodes}
@@ -325,8 +325,8 @@ class StackCluster(SystemCluster):
     async def _has_come_up(self, name: str) -> bool:
         service = self._services[name]
         waited_s = time.monotonic() - self._started_s[name]
-        heard = {*(await self._ask("listening", name=name))["ports"]}
-        wanted = {*(service.ports or ())}
+        heard = set((await self._ask("listening", name=name))["ports"])
+        wanted = set(service.ports or ())
         if self._is_up:
             wanted |= {it for it in self._ports[name] if it < _FIRST_DRAWN_PORT or it in service.published}
         self._why[name] = ""
@@ -339,7 +339,7 @@ class StackCluster(SystemCluster):
         if wanted:
             return True
         if service.kind == "server":
-            return heard >= {*service.published} or waited_s > PORT_S
+            return heard >= set(service.published) or waited_s > PORT_S
         # Workers inherit EXPOSE from an image that they share, but hardly any service waits for a worker.
         may_serve = self._images[name].get("ExposedPorts") and readiness.conditions(self.stack, service.name)
         if may_serve and not (self._is_up or heard or service.kind or waited_s > PORT_S):

@@ -60,7 +60,7 @@ class Chooser:
         groups: dict[object, list[Example]] = defaultdict(list)
         for it in self._examples:
             groups[it.action.name, it.recorded.statements, bool(it.recorded.changes)].append(it)
-        kinds = [*groups.values()]
+        kinds = list(groups.values())
         cases = [it for kind in kinds if kind[0].recorded.changes for it in self._of_kind(kind)]
         cases += [*self._races(kinds, is_named=bool(wanted)), *self._lookups()]
         examples = {it.action: it for it in self._examples}
@@ -73,7 +73,7 @@ class Chooser:
                 names = ", ".join(dict.fromkeys(it.name for it in cases if len(it.actions) == 1))
                 raise PlanError(f"{name}: no such request was recorded; there are: {names or 'none'}")
             chosen |= {it.title: replace(it, is_named=it.is_likely) for it in found}
-        return [*chosen.values()]
+        return list(chosen.values())
 
     def _enter_unexplored(self) -> None:
         for name, reason in self._recording.passed.items():
@@ -90,7 +90,7 @@ class Chooser:
 
     def _name(self) -> Iterator[Example]:
         """Yield the requests that wrote, and those that may write from another state, such as a refused booking."""
-        requests = [*filter(self._is_explored, self._recording.writes)]
+        requests = list(filter(self._is_explored, self._recording.writes))
         requests += [it for it in self._recording.unchanged if it.statements and it.status < "500"]
         names = names_of({it: self._routes[it] for it in requests})
         facts = {it: self._facts(it) for it in requests}
@@ -139,7 +139,7 @@ class Chooser:
             examples[0].recorded.before,
             frozenset(self._recording.sessions),
             is_likely=is_likely,
-            variant="" if {*numbers} == {"1"} else variant,
+            variant="" if set(numbers) == {"1"} else variant,
             credentials=CaseCredentials(self._keyring, [it.recorded for it in (*examples, *others)]),
         )
 
@@ -200,7 +200,7 @@ class Chooser:
         for key in reversed(ranked):
             if all(it.facts or it.recorded.status >= "400" for it in key):
                 best |= {firsts[it]: key for it in key if it.facts}
-        likely = {*best.values()}
+        likely = set(best.values())
         kept = [it for place, it in enumerate(ranked) if is_named or place < MOST_RACES or it in likely]
         if rest := len(ranked) - len(kept):
             reason = (
@@ -271,9 +271,9 @@ class _Forms:
 
 def _distinct(kind: list[Example]) -> list[Example]:
     """Return the first few different requests. Those with other words go before those with only other numbers."""
-    different = [*{it.content: it for it in reversed(kind)}.values()]
+    different = list({it.content: it for it in reversed(kind)}.values())
     by_words = {frozenset(filter(str.isalpha, it.words)): it for it in reversed(kind)}
-    firsts = {*by_words.values()}
+    firsts = set(by_words.values())
     chosen = heapq.nsmallest(MOST_EXAMPLES, different, key=lambda it: (it not in firsts, it.place))
     return sorted(chosen, key=lambda it: it.place)
 

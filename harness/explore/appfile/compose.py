@@ -47,7 +47,7 @@ def with_roles(file: AppFile, *, is_dry: bool = False) -> AppFile:
     expect_roles("entry", file.entries, programs, "a program")
     served = [name for name in programs if not running[name].is_store and running[name].kind != "worker"]
     served.sort(key=lambda name: _rank(running[name], stack))
-    published = [name for name in served if {*running[name].published} - (NOT_HTTP - {_ALSO_HTTP})]
+    published = [name for name in served if set(running[name].published) - (NOT_HTTP - {_ALSO_HTTP})]
     entries = {**file.entries, **{name: 0 for name in published or served[:1] if name not in file.entries}}
     kept = {port for it in running.values() for port in it.published.values() if file.compose.keep_ports}
     roles = {name: _role(it) for name, it in running.items()}
@@ -62,7 +62,7 @@ def published(file: AppFile, app: App) -> dict[str, Address]:
     found = {}
     for role in file.entries if file.kept_ports else ():
         services = {holders.role_of(name): it for name, it in _cluster(app).stack.services.items()}
-        ports = [*app.node(role).address] if role in app.roles.values() else []
+        ports = list(app.node(role).address) if role in app.roles.values() else []
         if ports and (port := services[role].published.get(int(ports[0]))):
             found[role] = Address(f"localhost:{port}")
     return found

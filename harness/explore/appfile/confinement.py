@@ -67,7 +67,7 @@ class Confinement:
         if is_recorded:
             self._around.append(Path.cwd())
         self._may_write = [self._writable(it) for it in file.may_write]
-        self._strangers = [*process_tree.descendants(os.getpid())]
+        self._strangers = list(process_tree.descendants(os.getpid()))
         self._scratch = scratch.temporary()
         self._log = Path(self._scratch.name, "log")
         self._read = dict[str, None]()
@@ -155,7 +155,7 @@ class Confinement:
         role = program.removeprefix(SETUP)
         leads = dict[object, Address]()
         # A service may have a helper on its own port, and knows the recorder by `front`.
-        kept = {*file.kept_ports}
+        kept = set(file.kept_ports)
         if role in file.services:
             kept |= {file.services[role].port or 0, *file.entries.values()}
         for name in (*file.services, *file.entries):

@@ -79,7 +79,7 @@ class Keyring:
     def supplied(self, requests: Sequence[Recorded]) -> set[tuple[Recorded, str]]:
         """Return the supplier and the place of each credential that these requests or their suppliers need."""
         found = set[tuple[Recorded, str]]()
-        waiting = [*requests]
+        waiting = list(requests)
         while waiting:
             found |= (new := self._needs(waiting.pop()) - found)
             waiting += [supplier for supplier, _ in new]
@@ -96,7 +96,7 @@ class Keyring:
                 is_sent = value in content and (value not in rows or is_secret_field(place, value))
                 if (value in headers or is_sent) and value not in _text(supplier.request):
                     found.setdefault(value, (supplier, place))
-        return {*found.values()}
+        return set(found.values())
 
     def _log_in(self, supplied: set[tuple[Recorded, str]], bench: Bench, start: Snapshot | None) -> _Login:
         bench.stores.reset(start)

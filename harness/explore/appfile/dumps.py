@@ -163,7 +163,7 @@ class _MySQL(MySQL):
             return
         with _loading(self._name) as (script, sql), opened(self._dump) as file:
             listing = "select * from information_schema.collation_character_set_applicability"
-            collations = {*_run(client, listing, remedy).stdout.split()}
+            collations = set(_run(client, listing, remedy).stdout.split())
             own = database_of(self._dump)
             if own:  # so that the dump's own statement chooses the character set
                 sql.write(f"DROP DATABASE `{self.database}`;".encode())
@@ -202,7 +202,7 @@ def _run(
         source.flush()
         os.lseek(source.fileno(), 0, os.SEEK_SET)
     done = subprocess.run(
-        [*map(str, command)],
+        list(map(str, command)),
         input=source.encode() if isinstance(source, str) else None,
         stdin=None if isinstance(source, str) else source,
         stdout=output or subprocess.PIPE,

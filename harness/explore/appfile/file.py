@@ -227,7 +227,7 @@ def _app_file(path: Path, table: dict[str, Any]) -> AppFile:
     if not (compose or table.get("roles")):
         raise PlanError(f'roles: missing; expected {KEYS["roles"][1]}, or compose = "compose.yml"')
     roles = {name: _role(name, it, path.parent) for name, it in table.get("roles", {}).items()}
-    if len({*map(variable, roles)}) < len(roles):
+    if len(set(map(variable, roles))) < len(roles):
         raise PlanError("roles: two names differ only in case, or in - and _; rename one")
     for name, command in table.get("commands", {}).items():
         # A key below [commands] belongs to that table, so this slip would otherwise run as a command.

@@ -23,9 +23,9 @@ def routes_of(requests: Sequence[Recorded]) -> dict[Recorded, str]:
         # An id may look like a word, as in /users/alice. Rows then hold it before the request is sent.
         ids |= {str(value) for change in it.changes for value in (change.old or {}).values()}
         routes[it] = it.request.name(ids)
-        ids |= {str(value) for change in it.changes for value in (change.new or {}).values()} - {
-            *it.request.parts
-        }
+        ids |= {str(value) for change in it.changes for value in (change.new or {}).values()} - set(
+            it.request.parts
+        )
     return routes
 
 
@@ -36,7 +36,7 @@ def names_of(routes: dict[Recorded, str]) -> dict[Recorded, str]:
         groups[name][it] = dict(_words(it, name))
     names = {}
     for name, group in groups.items():
-        common = set.intersection(*({*it.items()} for it in group.values()))
+        common = set.intersection(*(set(it.items()) for it in group.values()))
         method, path, *operation = name.split(" ")
         for it, words in group.items():
             own = {place: word for place, word in words.items() if (place, word) not in common}

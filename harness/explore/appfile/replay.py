@@ -36,7 +36,7 @@ class Request:
 
     @property
     def parts(self) -> list[str]:
-        return [*map(unquote, self.path.split("/"))]
+        return list(map(unquote, self.path.split("/")))
 
     @property
     def query(self) -> dict[str, str]:

@@ -54,7 +54,7 @@ def explore_file(
     learn_settings(file.scripts())
     options = {"allow_gaps": file.allow_gaps, **options}
     links = parse_links("allow_gaps", links_of(options["allow_gaps"]))
-    outside = [(caller, server) for caller, server in links if not {*server}.isdisjoint(":/@")]
+    outside = [(caller, server) for caller, server in links if not set(server).isdisjoint(":/@")]
     with contextlib.ExitStack() as stack:
         if file.compose:
             stack.enter_context(holders.keeping())

@@ -37,7 +37,7 @@ def _values(response: HTTPResponse, text: str) -> Iterator[tuple[str, str]]:
             yield from _ASSIGNMENT.findall(value)
         else:
             yield name, value.removeprefix("Bearer ")
-    if fields := [*leaves(text)]:
+    if fields := list(leaves(text)):
         # From another state, a list has other rows in the same places.
         yield from ((path, leaf or "") for path, leaf in fields if not re.search(r"\b\d+\.", path))
         return

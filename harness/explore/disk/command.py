@@ -142,7 +142,7 @@ class Command:
         """
         disk = self._disk
         launcher = self._launcher
-        words = [*map(str, command)]
+        words = list(map(str, command))
         crash = self._crash if self._recording and self._crash and self._crash.points else None
         env = dict(inherited_environment()) | {name: str(value) for name, value in self._start.env.items()}
         if self._recording:

@@ -32,7 +32,7 @@ class Notes:
 
     def are_changed(self) -> bool:
         return len(self._members) > _MOST or any(
-            [*map(id, _members(holder) or ())] != [*map(id, members)]
+            list(map(id, _members(holder) or ())) != list(map(id, members))
             for holder, members in self._members.values()
         )
 

@@ -22,7 +22,7 @@ def written_outside(disks: Collection[Disk], since_s: float) -> Iterator[Path]:
     for disk in disks:
         log = Path(syncs.log_of(str(disk.path)))
         ours = {disk.path.parent / it for it in parent.STREAMS}
-        for name in sorted({*log.read_bytes().split(b"\0")[:-1]}) if log.exists() else ():
+        for name in sorted(set(log.read_bytes().split(b"\0")[:-1])) if log.exists() else ():
             with contextlib.suppress(OSError):
                 # A name such as /dev/stdout would lead to a file of this process.
                 path = Path(os.fsdecode(name))

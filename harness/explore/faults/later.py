@@ -56,7 +56,7 @@ class LaterExchanges:
         assumed: list[Repeat],
     ) -> None:
         self._assumed = assumed
-        counts = [*map(_counts, known)]
+        counts = list(map(_counts, known))
         # How often a run has had each name.
         self._names = _names(known[0]) | _names(known[-1])
         # The statements of each write, if the known runs agree on them.
@@ -65,7 +65,7 @@ class LaterExchanges:
         self._texts = {call: texts for call, texts in one.items() if texts == other[call]}
         self._first_calls = calls_in(first)
         # A pool may open one more connection at any time, so a handshake is new only when it comes a second time.
-        self._handshakes = {name_of(it) for it in first if it.routine} - {*self._names}
+        self._handshakes = {name_of(it) for it in first if it.routine} - set(self._names)
         # How often a run may have a call. A number that depends on timing says nothing.
         self._most: dict[Call, float] = {
             call: math.inf
@@ -86,7 +86,7 @@ class LaterExchanges:
     def note(self, point: Point, made: Attempt) -> None:
         """Record the exchanges of a trial."""
         struck = next((index for index, it in enumerate(made.faulted) if it.fault), 0)
-        new = calls_in([*made.faulted[:struck], *made.messages[len(made.faulted) :]]) - {*self._most}
+        new = calls_in([*made.faulted[:struck], *made.messages[len(made.faulted) :]]) - set(self._most)
         self._unexplained = dict.fromkeys(new - self._first_calls, point) | self._unexplained
         for run, is_next in ((made.faulted, False), (made.next_run, True)):
             exchanges = self._new_exchanges(run)
@@ -94,7 +94,7 @@ class LaterExchanges:
             for call in new | renamed | self._unusual(run) | self._reworded(run):
                 self._seen_after.setdefault((call, _counts(run)[call], is_next), max(made.runs, LATER_RUNS))
         lengths = _counts(made.next_run)
-        for call in sorted(self._loops & {*(lengths - self._lengths)}):
+        for call in sorted(self._loops & set(lengths - self._lengths)):
             exchanges = {it.exchange for it in made.next_run if call in calls_in([it])}
             self._longer[call] = [it for it in made.next_run if it.exchange in exchanges]
         self._lengths |= lengths
@@ -157,7 +157,7 @@ class LaterExchanges:
         self, run: Sequence[Message], selection: Selection, immortal: Collection[str], account: Account
     ) -> list[Point]:
         """Add the faults for a run's new exchanges to the coverage account, and return the fault points to try."""
-        once = self._handshakes & {*map(name_of, run)}
+        once = self._handshakes & set(map(name_of, run))
         self._handshakes -= once
         run = [it for it in run if name_of(it) not in once]
         assumed = list[Repeat]()

@@ -397,7 +397,7 @@ class _Series:
         If a loop varies in length, a run that reaches its highest number probably ends there.
         """
         source, target, _, label = self.name
-        tried = set() if self.distinct else {*self.numbers}
+        tried = set() if self.distinct else set(self.numbers)
         longest = max(self.runs, key=len)
         for nth, message in enumerate(longest, 1):
             if (message.is_repeat or not self.numbers) and nth not in tried:
@@ -415,13 +415,13 @@ def _series(
 
     Last come the exchanges that occurred more often in the cluster's first run than in later runs.
     """
-    named = [*map(_by_name, runs)]
+    named = list(map(_by_name, runs))
     first = _by_name(first_run)
     work = {name_of(it) for run in (first_run, *runs) for it in run if not it.routine}
-    changes = [_by_name([*_at_new_answers(run)]) for run in runs]
+    changes = [_by_name(list(_at_new_answers(run))) for run in runs]
     for name in dict.fromkeys(name for run in named for name in run):
         seen = [run.get(name, []) for run in named]
-        counts = {*map(len, seen)}
+        counts = set(map(len, seen))
         # A steady poll often occurs equally often in two runs, since both are watched for the same time.
         is_fixed = len(counts) == 1 and name not in polls
         if not is_fixed and min(counts):  # their number depends on timing, and not on the first run
@@ -442,7 +442,7 @@ def _series(
         seen = [[it for it in run if not it.is_repeat] for run in seen]
         count = max(map(len, seen))
         shifts = min(map(len, seen)) < count and any(len({it.variant for it in run}) > 1 for run in seen)
-        numbers = [*range(1, count + 1)]
+        numbers = list(range(1, count + 1))
         yield _Series(
             name, _merged(seen), numbers, count < most, most - count, routine, regular, shifts, runs=whole
         )

@@ -38,7 +38,7 @@ def likely_first(points: Sequence[Point], seen: Iterable[Message], timers: Colle
     Each distinct request gets one trial before any request gets a second trial.
     Points in a cluster's first run come last, since each of them needs a fresh cluster.
     """
-    kinds = _kinds([*seen], timers)
+    kinds = _kinds(list(seen), timers)
 
     def rank(point: Point) -> tuple[int, ...]:
         side, _ = point.message
@@ -55,7 +55,7 @@ def likely_first(points: Sequence[Point], seen: Iterable[Message], timers: Colle
     firsts = dict[tuple[str, str], Point]()
     for point in ranked:
         firsts.setdefault((point.link, point.request), point)
-    leading = {*firsts.values()}
+    leading = set(firsts.values())
     return sorted(ranked, key=lambda it: (it.first_run, it not in leading))
 
 
@@ -68,7 +68,7 @@ def likeliest(points: Sequence[Point], seen: Sequence[Message], timers: Collecti
         side, label = point.message
         if side == "reply" or (point.link, point.request) not in replied:
             firsts.setdefault((point.link, label, point.nth), point)
-    return {*firsts.values()}
+    return set(firsts.values())
 
 
 def in_rounds(
@@ -99,7 +99,7 @@ def with_ranks(
     """Yield assumed repeats with their final ranks. The likeliest fault at the end of each series gets 0 or less."""
     by_point = {it.point: it for it in repeats}
     begun = set[object]()
-    for point in likely_first([*by_point], seen, timers):
+    for point in likely_first(list(by_point), seen, timers):
         repeat = by_point[point]
         exchange = (point.link, point.request, point.nth)
         if point.fault in _SLOW or point.first_run:

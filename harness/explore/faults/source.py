@@ -155,7 +155,7 @@ class FaultSource:
             points = self._exchanges.points
         elif selection.is_single or not (points := self._planner.later(selection)):
             began_s = time.monotonic()
-            self._has_planned_all, pairs = True, [*self._pairs()]
+            self._has_planned_all, pairs = True, list(self._pairs())
             self._add(pairs, ((Round.LAST, it) for it in pairs))
             self._pairs_s = time.monotonic() - began_s
             return
@@ -164,7 +164,7 @@ class FaultSource:
         ours = {it: None for it in points if self._options.is_in_shard(f"{result.scenario}: {it}")}
         for point in (it for it in points if it not in ours):
             result.account.leave_out(FAULTS, point, IN_ANOTHER_SHARD, Effect.NONE)
-        self._add([*ours], (it for it in rounds if it[1] in ours))
+        self._add(list(ours), (it for it in rounds if it[1] in ours))
         numbers = {it: number for number, it in rounds}
         self._likeliest |= {
             it: numbers[it] for it in likeliest(points, seen, self._exchanges.timers) if not it.first_run
@@ -201,7 +201,7 @@ class FaultSource:
         added = {}
         others = {}
         for first, run in sorted(self._passed.items(), key=lambda it: self._places[it[0]]):
-            added[first] = [*added_by_recovery(self._exchanges.usual, run)]
+            added[first] = list(added_by_recovery(self._exchanges.usual, run))
             taken = {(it.exchange, it.side) for it, _ in added[first]}
             others[first] = [
                 (it, nth) for it, nth in after_the_fault(run) if (it.exchange, it.side) not in taken

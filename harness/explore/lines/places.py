@@ -127,7 +127,7 @@ def _is_source(path: Path, name: str, line: int, function: str, code: str) -> bo
     before = "".join(linecache.getlines(str(path))[:line])
     package, *names = re.findall(r"\w+", function)
     declared = re.findall(r"(?m)^func (?:\(.*?\) )?(\w+)", before)[-1:]
-    return f"package {package}" in before and bool({*declared} & {*names}) and bool(_line(path, line))
+    return f"package {package}" in before and bool(set(declared) & set(names)) and bool(_line(path, line))
 
 
 def _shared(path: Path, name: str) -> int:

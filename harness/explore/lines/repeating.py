@@ -66,7 +66,7 @@ def locate(
             trial.excerpt = with_stacks(trial)
     late = f"the trial could not be repeated within {within_s:g} s"
     for trial in trials:  # only all stacks together show which functions merely pass statements on
-        trial.excerpt = [*map(places.with_place, trial.excerpt)] or _unknown(trial, late)
+        trial.excerpt = list(map(places.with_place, trial.excerpt)) or _unknown(trial, late)
         with suppress(Exception):
             runner_of(trial).close()
 
@@ -77,13 +77,13 @@ def _unknown(trial: Trial, reason: str) -> list[Statement]:
 
 def _repeat(trial: Trial, runner: TrialRunner) -> Trial:
     made = runner.run(Plan(trial.point, trial.order, runner.number, is_brief=False))
-    messages = made.trial.messages or made.faulted or [*runner.cluster.traffic.messages]
+    messages = made.trial.messages or made.faulted or list(runner.cluster.traffic.messages)
     return replace(made.trial, messages=messages, steps=made.trace.steps)
 
 
 def _is_alike(first: Trial, again: Trial) -> bool:
     """Tell whether a repetition has the same failure, or else the same statements."""
-    if first.finding and again.finding and {*first.finding.names} & {*again.finding.names}:
+    if first.finding and again.finding and set(first.finding.names) & set(again.finding.names):
         return True
     if not first.finding and again.error and (again.where, again.hit) == (first.where, first.hit):
         return True

@@ -107,9 +107,9 @@ class Order:
         if not self.actor:
             return True
         taken = [(it.turn, it.label) for it in choices[: self.at + 1]]
-        if not taken or taken[:-1] != [*self.seen[: self.at]] or taken[-1][0] != self.actor:
+        if not taken or taken[:-1] != list(self.seen[: self.at]) or taken[-1][0] != self.actor:
             return False
-        overtaken = {actor for actor, _ in self.seen[self.at : self.at + 1]} & {*NAMES}
+        overtaken = {actor for actor, _ in self.seen[self.at : self.at + 1]} & set(NAMES)
         return overtaken <= {*choices[self.at].ready, *choices[self.at].alike}
 
 
@@ -251,7 +251,7 @@ class Orders:
 
     def _branch(self, order: Order, choices: Sequence[Choice]) -> None:
         seen = [(it.turn, it.label) for it in choices]
-        accesses = [*map(_accesses, choices)]
+        accesses = list(map(_accesses, choices))
         # {actor: {access: the first and the last step that has it}}
         spans: dict[str, dict[_Access, list[int]]] = defaultdict(dict)
         for at, choice in enumerate(choices):
@@ -359,7 +359,7 @@ def _after_idle_round(choices: Sequence[Choice]) -> int:
     """Return the step before which a worker that went early has ended a whole round without effect, or the length."""
     for at, first in enumerate(choices):
         if first.actor in first.early:
-            turn = [*next(itertools.groupby(choices[at:], lambda it: it.turn))[1]]
+            turn = list(next(itertools.groupby(choices[at:], lambda it: it.turn))[1])
             is_over = all(first.actor not in it.ready + it.early for it in choices[at + len(turn) :][:1])
             if not first.mark and is_over and all(it.request and it.request.is_fruitless for it in turn):
                 return at + len(turn)
@@ -395,7 +395,7 @@ def _writes_after_reads(choices: Sequence[Choice]) -> Iterator[int]:
     a condition has read as well. A loop counts once.
     """
     for actor in dict.fromkeys(it.actor for it in choices):
-        theirs = [*{access for it in choices if it.actor != actor for access in _accesses(it)}]
+        theirs = list({access for it in choices if it.actor != actor for access in _accesses(it)})
         unwritten = set[_Access]()
         recent = set[_Access]()
         labels = set[str]()
@@ -408,7 +408,9 @@ def _writes_after_reads(choices: Sequence[Choice]) -> Iterator[int]:
                 recent.update(accesses)
                 continue
             relies = (
-                _conflict([*unwritten], accesses) or _conflict([*recent], theirs) or (recent and not labels)
+                _conflict(list(unwritten), accesses)
+                or _conflict(list(recent), theirs)
+                or (recent and not labels)
             )
             if (relies or choice.label.startswith("COMMIT")) and choice.label not in labels:
                 labels.add(choice.label)
@@ -468,7 +470,7 @@ def only_in_first_run(first: Sequence[Choice], later: Sequence[Choice]) -> Itera
 
     The check is a read of their data, or a look into memory that has kept another function from the same write.
     """
-    steps = [[it for it in run if it.is_request and it.actor in {*NAMES}] for run in (first, later)]
+    steps = [[it for it in run if it.is_request and it.actor in set(NAMES)] for run in (first, later)]
     more = Counter(it.label for it in steps[0]) - Counter(it.label for it in steps[1])
     read = set[_Access]()
     actors = {it.actor for it in steps[0]}

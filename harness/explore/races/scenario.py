@@ -92,7 +92,7 @@ def describe_order(trial: Trial, trace: Trace) -> Trial:
     trial.steps = trace.steps
     trial.switches = sum(it.is_switch + bool(it.delays) for it in trace.steps)
     trial.longest_hold_s = trace.longest_hold_s
-    trial.guesses = [*trace.doubts]
+    trial.guesses = list(trace.doubts)
     return trial
 
 

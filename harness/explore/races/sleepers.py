@@ -113,7 +113,7 @@ def _awaits_timer(trace: Trace) -> bool:
 
 
 def _own_steps(trace: Trace) -> set[_Kind]:
-    return {_kind(it.request.facts) for it in trace.choices if it.request and it.actor not in {*NAMES}}
+    return {_kind(it.request.facts) for it in trace.choices if it.request and it.actor not in set(NAMES)}
 
 
 def _kind(facts: Facts) -> _Kind:

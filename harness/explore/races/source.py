@@ -158,7 +158,7 @@ class RaceSource:
         """Plan each fault at each exchange of the orders that passed."""
         result = self._result
         self._faults = None
-        for passed in (it for it in result.having(Outcome.OK) if not ({*MARKS} - {SLOW}) & {*it.order}):
+        for passed in (it for it in result.having(Outcome.OK) if not (set(MARKS) - {SLOW}) & set(it.order)):
             listed = Account()
             assumed = list[Repeat]()
             points = faults.plan([passed.messages], self._runner.cluster.immortal(), listed, assumed=assumed)

@@ -37,7 +37,7 @@ class Timers:
             if choice.request is None or not choice.is_request:
                 continue
             facts = choice.request.facts
-            if choice.actor in {*NAMES}:
+            if choice.actor in set(NAMES):
                 for place in _places(facts):
                     self._touched[place] = self._touched.get(place, False) or facts["writes"]
             elif choice.label:

@@ -185,7 +185,7 @@ class Runner:
             missing = self._await_calls(calls, self.recover_s)
         if trial.error:
             raise FailsWithoutFault(trial)
-        return {*calls} - {*missing}
+        return set(calls) - set(missing)
 
     def run(self, plan: Plan) -> Attempt:
         """Run the trial of a fault. A regular call that stops is no failure if it also stops without faults."""
@@ -211,7 +211,7 @@ class Runner:
             self._is_survived = (
                 dict.fromkeys(symptoms_of(trial), not trial.broke_next_run) | self._is_survived
             )
-        if doubted := {*trial.vanished} - self._lasts.keys():
+        if doubted := set(trial.vanished) - self._lasts.keys():
             lasting = self.lasting(doubted)
             self._lasts |= {it: it in lasting for it in doubted}
             if doubted - lasting:
@@ -246,7 +246,7 @@ class Runner:
                 self._inject(point, trial, run_again, wait_s, idles=bool(point.distinct) and attempt > 0)
                 if expected and trial.hit:
                     since = calls_in(self.messages[len(self.faulted) :])
-                    self._expect(trial, {*expected} - since, self.recover_s)
+                    self._expect(trial, set(expected) - since, self.recover_s)
             if trial.outcome is not Outcome.NOT_HIT or (trial.hit and attempt) or time.monotonic() > until_s:
                 break
         return trial
@@ -266,7 +266,7 @@ class Runner:
         """
         with self._recording(Trial(before.point, hit=before.hit)) as trial:
             self._run_again(trial)
-            self._expect(trial, {*expected} - calls_in(self.cluster.traffic.messages), within_s)
+            self._expect(trial, set(expected) - calls_in(self.cluster.traffic.messages), within_s)
         return trial if trial.error else None
 
     def _inject(self, point: Point, trial: Trial, run_again: bool, wait_s: float, *, idles: bool) -> None:
@@ -302,7 +302,7 @@ class Runner:
     def _recover(self, point: Point, trial: Trial, faults: list[Block], run_again: bool) -> None:
         """Wait for the recovery from faults that have hit, and check it by a run without a fault."""
         self._calm()
-        self.faulted = [*self.cluster.traffic.messages]
+        self.faulted = list(self.cluster.traffic.messages)
         for each, fault in zip(point.faults, faults, strict=True):
             if trial.saw_fault and (each.fault, each.source) == ("hang", CLIENT):
                 fault.release()
@@ -342,7 +342,7 @@ class Runner:
 
     def _await_calls(self, calls: Collection[Call], within_s: float) -> list[Call]:
         """Run the scenario periodically until all `calls` have occurred. Return the calls still missing at timeout."""
-        missing = {*calls}
+        missing = set(calls)
         run_s = time.monotonic() + self._watch_s
         until_s = time.monotonic() + within_s
         while missing and time.monotonic() < until_s:
@@ -388,7 +388,7 @@ class Runner:
         seen: set[Name] = set()
         for _ in range(MOST_CALM_ROUNDS):
             time.sleep(CALM_S)
-            names = {*map(name_of, self.cluster.traffic.read())}
+            names = set(map(name_of, self.cluster.traffic.read()))
             if names <= seen:
                 break
             seen |= names
@@ -417,7 +417,7 @@ class Runner:
             trial.notes.append("in the next run after the fault")
         if trial.outcome is Outcome.FAIL or (trial.point is None and not brief):
             self.cluster.traffic.read()
-            trial.messages = [*self.cluster.traffic.messages]
+            trial.messages = list(self.cluster.traffic.messages)
             trial.notes += {it.problem: None for it in trial.messages if it.protocol == "tls" and it.problem}
             trial.logs = self.cluster.logs(app.names)
         if trial.outcome is Outcome.FAIL and not self._may_go_on_after(trial):

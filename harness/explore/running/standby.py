@@ -59,7 +59,7 @@ def early_roles(given: object, system: object) -> list[str]:
     classes += [said.kind] if given is not system and said.kind is not SimpleNamespace else []
     if said.external or any("__init__" in vars(base) for it in classes for base in it.__mro__[:-1]):
         return []
-    roles = [*itertools.takewhile(lambda role: _is_plain_server(said.parts[role]), said.parts)]
+    roles = list(itertools.takewhile(lambda role: _is_plain_server(said.parts[role]), said.parts))
     # One early start is always wasted. Redis alone starts too quickly to be worth that.
     return roles if any(not isinstance(said.parts[it].source, Redis) for it in roles) else []
 

@@ -106,7 +106,7 @@ class Jobs:
 
     def collect(self) -> list[tuple[Plan, Attempt | None]]:
         """Wait briefly, and return the finished attempts. An attempt is None if its process failed and has ended."""
-        ready = wait([*self._busy], _POLL_S)
+        ready = wait(list(self._busy), _POLL_S)
         ended = list[tuple[Plan, Attempt | None]]()
         for pipe in [it for it in self._busy if it in ready]:
             try:

@@ -106,8 +106,8 @@ def parts_of(change: Change) -> set[Part]:
     old, new = ((it or {}).get("text", "") for it in (change.old, change.new))
     if any(leaves(old)) and any(leaves(new)):
         return {("value", _shape(it.removeprefix("text."))) for it in written(change)[1]}
-    before = {*old.splitlines()}
-    after = {*new.splitlines()}
+    before = set(old.splitlines())
+    after = set(new.splitlines())
     return {("line", _shape(it)) for it in before ^ after} if before & after else set()
 
 
@@ -150,7 +150,7 @@ class Tables:
     ) -> Iterator[Change]:
         """Yield a table's changes. next_key: the least and the greatest key that SQLite may have drawn first"""
         has_key = all(column in row for row, _ in rows for column in key)
-        changes = [*paired(table, key if has_key else (), rows, "sqlite")]
+        changes = list(paired(table, key if has_key else (), rows, "sqlite"))
         drawn = set()
         if next_key and (keys := [it.new[key[0]] for it in changes if it.new and not it.old]):
             least, greatest = next_key

@@ -105,7 +105,7 @@ class Files:
     def verify(self) -> list[str]:
         """Search all files, since the kernel does not report each change. Those found are looked at from now on."""
         self._look()
-        known = {*self._originals}
+        known = set(self._originals)
         return sorted({self._row_of(it)[0] for it in self._look(thoroughly=True).keys() - known})
 
     def restore(self, wanted: Delta) -> None:
@@ -205,7 +205,7 @@ class Files:
             return changes
         parts = self._muted_parts.get(self._row_of(file), ())
         before, after = (file_rows.without(self._content(it), parts) for it in (old, new))
-        changes = [*file_rows.of_file(*self._row_of(file), before, after)]
+        changes = list(file_rows.of_file(*self._row_of(file), before, after))
         changes = file_rows.with_mode(changes, old, new)
         # A timer that replaces its file may give it a new mode too.
         is_rewritten_noise = parts and (old and old.digest) != (new and new.digest)

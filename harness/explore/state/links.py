@@ -71,14 +71,14 @@ class Links:
             self._copies[pair] = (
                 self._copies.get(pair, True) and len({it.shared(*pair) for it in graphs}) == 1
             )
-        for column in [*graphs[0].holders]:
-            values = [{*it.holders[column]} for it in graphs]
+        for column in list(graphs[0].holders):
+            values = [set(it.holders[column]) for it in graphs]
             constant = set.intersection(*values)
             if values[0] == constant:
                 continue
             self._targets[column] = {
                 table
-                for table in self._targets.get(column, [*graphs[0].rows])
+                for table in self._targets.get(column, list(graphs[0].rows))
                 if all(
                     some - constant <= it.rows[table].keys()
                     and it.families(column, table) == graphs[0].families(column, table)

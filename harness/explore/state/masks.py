@@ -102,12 +102,12 @@ class Masks:
         for table, path in set().union(*paths):
             if _NUMBER.search(path) and not all((table, path) in some for some in paths):
                 alike = [{p for t, p in some if t == table} for some in paths]
-                if len({*map(len, alike)}) == 1:
+                if len(set(map(len, alike))) == 1:
                     self._numbered.add(table)
                     self._views.clear()
         self._learn_names(states)
         for level in (_TIMES, _NUMBERS, _TOKENS):
-            views = [*map(self.view, states)]
+            views = list(map(self.view, states))
             if all(it.items() == views[0].items() for it in views):
                 return
             seen: dict[tuple[str, str, str], list[Counter[str]]] = defaultdict(
@@ -137,7 +137,7 @@ class Masks:
         for place, runs in objects.items():
             steady = set.intersection(*runs)
             others = [name for it in runs for name in it - steady]
-            if others and len({*others}) == len(others) and len({*map(len, runs)}) == 1:
+            if others and len(set(others)) == len(others) and len(set(map(len, runs))) == 1:
                 self._keyed[place] = steady
                 self._views.clear()
 

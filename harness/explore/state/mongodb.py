@@ -174,7 +174,7 @@ class Documents:
                 at += len(rows[-1])
         if rows == self._now.get(name, []):
             return False
-        start = {*self._start.get(name, ())}
+        start = set(self._start.get(name, ()))
         self._deltas[name] = dict.fromkeys(start.difference(rows), -1) | {
             it: 1 for it in rows if it not in start
         }
@@ -215,7 +215,7 @@ class Documents:
             self._written |= self._refresh()
             self._keep_definitions()
             # A worker may have begun a transaction meanwhile.
-            if not [*self._client.admin.aggregate(_OPEN)]:
+            if not list(self._client.admin.aggregate(_OPEN)):
                 self._written = set()
 
     def _write(self, name: str, needed: dict[bytes, int], delta: dict[bytes, int]) -> None:
@@ -262,12 +262,12 @@ class Documents:
     def _keep_definitions(self) -> None:
         for name, now in self._present.items():
             if name in self._written or self._definitions.get(name, [None])[0] != now:
-                self._definitions[name] = now, [*self._collection(name).list_indexes()]
+                self._definitions[name] = now, list(self._collection(name).list_indexes())
 
     def _end_transactions(self) -> None:
         """Wait for the open transactions, which would otherwise commit after the reset, and then abort them."""
         until_s = time.monotonic() + PATIENCE_S
-        while found := [*self._client.admin.aggregate(_OPEN)]:
+        while found := list(self._client.admin.aggregate(_OPEN)):
             if time.monotonic() > until_s:
                 self._client.admin.command("killAllSessionsByPattern", [{"lsid": it["lsid"]} for it in found])
                 self._remarks.ended(self._store)
@@ -327,7 +327,7 @@ def _plain(value: Any) -> Any:
     if isinstance(value, dict):
         return {name: _plain(it) for name, it in value.items()}
     if isinstance(value, list):
-        return [*map(_plain, value)]
+        return list(map(_plain, value))
     if isinstance(value, bytes):
         return readable(value)
     if isinstance(value, datetime):

@@ -151,7 +151,7 @@ class _Table:
     def around(self, rows: Collection[_Row]) -> str:
         """Return a condition for all that a reset of these rows may write."""
         return (
-            self.where({*map(self.place, rows)}) if 0 < len(rows) <= _BATCH and not self.is_heap else "true"
+            self.where(set(map(self.place, rows))) if 0 < len(rows) <= _BATCH and not self.is_heap else "true"
         )
 
     def where(self, places: Collection[_Row]) -> str:
@@ -161,9 +161,9 @@ class _Table:
         for column, values in zip(
             self.key, zip(*(it.split(b",") for it in places), strict=True), strict=False
         ):
-            ranges *= len({*values})
+            ranges *= len(set(values))
             if _NULL not in values and ranges <= 10 * _BATCH:
-                parts.append(f"{_name(column.name)} in ({','.join(map(column.literal, {*values}))})")
+                parts.append(f"{_name(column.name)} in ({','.join(map(column.literal, set(values)))})")
         return " and ".join([*parts, f"{self.place_sql} in ({','.join(repr(it.decode()) for it in places)})"])
 
 
@@ -201,7 +201,7 @@ class Server:
         self._known = {}
         self._survey()
         self._survey_triggers()
-        self._required = {*self._tables}
+        self._required = set(self._tables)
         try:
             for schema, trigger, _ in self._triggers:
                 if trigger.startswith("crosswind_"):
@@ -335,7 +335,7 @@ class Server:
 
     def _begin(self) -> set[str]:
         """Follow changes of the schema, and begin a transaction. Return the tables whose logs may lack changes."""
-        counters = {*map(tuple, self._texts(f"{_COUNTERS}; start transaction"))}
+        counters = set(map(tuple, self._texts(f"{_COUNTERS}; start transaction")))
         if changed := {name for name, _ in counters - self._counters}:
             # A statement is counted when it begins, so one that is still running needs another look.
             if not self._sql(_RUNNING_DDL):
@@ -344,12 +344,12 @@ class Server:
                 self._survey()
             self._survey_triggers()
             self._sql("start transaction")
-        return {*self._tables} if changed & _REWRITING else set()
+        return set(self._tables) if changed & _REWRITING else set()
 
     def _refresh(self, suspects: set[str], *, is_reset: bool = False) -> None:
         """Bring the deltas up to date. is_reset: whether all new changes are ours, which do not cascade"""
         parents = [name for name, table in self._tables.items() if not table.log]
-        suspects = suspects | {*parents}
+        suspects = suspects | set(parents)
         logs = {
             name: f"count(*), ifnull(sum(cascades), 0) from {it.log}"
             for name, it in self._tables.items()
@@ -389,7 +389,7 @@ class Server:
             table = tables[name]
             wrong = [it for it in {*found[name], *table.checksums} if found[name][it] != table.checksums[it]]
             for buckets in (
-                {*wrong[at : at + _BUCKETS_AT_ONCE]} for at in range(0, len(wrong), _BUCKETS_AT_ONCE)
+                set(wrong[at : at + _BUCKETS_AT_ONCE]) for at in range(0, len(wrong), _BUCKETS_AT_ONCE)
             ):
                 old = (row for it in buckets for row in self._stored(table, it))
                 places = [it for it in table.delta if table.bucket(it) in buckets]
@@ -429,7 +429,7 @@ class Server:
 
     def _select(self, queries: dict[str, str]) -> list[Any]:
         """Run a SELECT of numbers for each table in one statement, and return their rows after their table's name."""
-        names = [*queries]
+        names = list(queries)
         parts = [f"(select {at}, {it})" for at, it in enumerate(queries.values())]
         rows = self._sql(" union all ".join(parts)) if parts else []
         return [(names[int(at)], *map(int, numbers)) for at, *numbers in rows]
@@ -526,7 +526,7 @@ class Server:
     def _write(self, name: str, needed: dict[_Row, int], delta: dict[_Row, int]) -> bool:
         """Make a table differ from the snapshot by `delta`. Return whether all of it was written."""
         table = self._tables[name]
-        places = {*map(table.place, needed)}
+        places = set(map(table.place, needed))
         rows = _applied(
             [row for it in places for row in self._stored(table, table.bucket(it), it)],
             {row: count for row, count in delta.items() if table.place(row) in places},
@@ -630,7 +630,7 @@ class Server:
             self._sql("set session transaction isolation level repeatable read")
         with self._connection.cursor() as cursor:
             cursor.execute(statements)
-            return [*cursor.fetchall()]
+            return list(cursor.fetchall())
 
     def _texts(self, query: str) -> list[list[str]]:
         return [[(it or b"").decode() for it in row] for row in self._sql(query)]

@@ -47,7 +47,7 @@ def patterns_of(difference: Difference, steady: Iterable[Fact] = ()) -> list[Pat
         return [Pattern(fact.table, "delete", fact.key)]
     if difference.columns:
         return [Pattern(fact.table, "column", fact.key, it) for it in difference.columns]
-    exact = frozenset(written(fact.change)[1].items() & {*fact.values})
+    exact = frozenset(written(fact.change)[1].items() & set(fact.values))
     # One row does not show which of its values vary, but ids, times and tokens have digits.
     wide = Pattern(
         fact.table, "insert", values=frozenset(it for it in exact if not re.search(r"\d", it[1] or ""))

@@ -285,7 +285,7 @@ class Database:
         ):
             self._sizes[name], self._checksums[name] = int(size), int(checksum)
         self.tables = self._catalog()
-        self._required = {*self.tables}
+        self._required = set(self.tables)
         self._sql(
             f"create index on {_SNAPSHOT} (name, hashtextextended(spelled, 0)); analyze {_SNAPSHOT}; commit"
         )
@@ -383,12 +383,12 @@ class Database:
         # A concurrent TRUNCATE can spoil one comparison.
         wrong = self._patiently(compare, may_end=False) and self._patiently(compare, may_end=False)
         self._logged -= wrong
-        return sorted({*map(self._label, wrong)})
+        return sorted(set(map(self._label, wrong)))
 
     def keep_order(self, tables: Collection[str]) -> list[str]:
         names = {it for it in self._unsorted - self._ordered if self._label(it) in tables}
         self._ordered |= names
-        return sorted({*map(self._label, names)})
+        return sorted(set(map(self._label, names)))
 
     def restore(self, wanted: Delta) -> None:
         while refused := self._patiently(lambda: self._restore(wanted)):

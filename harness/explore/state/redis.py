@@ -170,7 +170,7 @@ class Keys:
         self._retrying(compare)
         self._schema.update(self._retrying(self._read_schema))
         self._unreported |= wrong
-        return sorted({*map(self._table, wrong)})
+        return sorted(set(map(self._table, wrong)))
 
     def _read_schema(self) -> list[Definition]:
         """Return the libraries of functions and the search indexes. Not each server has these commands."""
@@ -350,7 +350,7 @@ class Keys:
 
 
 def _batches(names: Collection[bytes]) -> Iterator[list[bytes]]:
-    keys = [*names]
+    keys = list(names)
     return (keys[at : at + _BATCH] for at in range(0, len(keys), _BATCH))
 
 

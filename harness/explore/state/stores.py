@@ -220,7 +220,7 @@ class Stores:
         self._open_files = files
         self.files: Files | None = None
         self._stores = stores
-        self._folders = [*folders]
+        self._folders = list(folders)
         self._remarks = Remarks()
         self._trackers: list[tuple[str, Tracker]] = []
         self._ids: dict[str, set[str]] = defaultdict(set)

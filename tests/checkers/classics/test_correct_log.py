@@ -112,7 +112,7 @@ class Service:
 
     def poll_everything(self) -> None:
         """End all operations, and read the logs from their beginning. Else what no client polled seems lost."""
-        for client in [*self.clients]:
+        for client in list(self.clients):
             while client.f:
                 self.call(client)
         last = Client(1_000, f="poll")

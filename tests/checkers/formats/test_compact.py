@@ -69,7 +69,7 @@ def op_maps(rng, model):
             found.append(
                 found[-1] | {"process": "nemesis", "type": "info", "f": "start", "index": 2 * at + 1}
             )
-    for field in rng.sample([*ODDITIES], rng.choice([0, 0, 1, 2])):
+    for field in rng.sample(list(ODDITIES), rng.choice([0, 0, 1, 2])):
         rng.choice(found)[field] = rng.choice(ODDITIES[field])
     return found
 
@@ -118,7 +118,7 @@ def test_a_compact_history_is_read_and_judged_like_any_other(line, save, tmp_pat
         verdict = judge(history, model)
         if isinstance(history.ops, Table):
             of_tables.add(verdict.valid)
-        return [*history.ops], [*history.calls()], history.facts, verdict, verdict.certificate
+        return list(history.ops), list(history.calls()), history.facts, verdict, verdict.certificate
 
     for seed in range(150):
         rng = random.Random(seed)

@@ -129,7 +129,7 @@ def test_the_fast_way_finds_what_the_parser_finds(lines: Sequence[Any]) -> None:
     except (HistoryError, ValueError):
         slow = None
     if fast is not None:
-        assert repr([*zip(*fast, strict=True)]) == repr(slow), text
+        assert repr(list(zip(*fast, strict=True))) == repr(slow), text
 
 
 def test_usual_lines_are_read_the_fast_way() -> None:

@@ -111,10 +111,10 @@ def test_every_way_to_save_a_history_gives_the_same_operations(read):
 
 
 def test_cells_become_values(read):
-    long = [*range(30_000)]
+    long = list(range(30_000))
     cells = {"007": "007", "1,5": 1.5, "TRUE": True, "[:a nil]": ["a", None], "a\nb": "a\nb", str(long): long}
     rows = [{"process": at, "type": "invoke", "f": "write", "value": cell} for at, cell in enumerate(cells)]
-    assert [op.value for op in read(as_csv(rows, delimiter=";")).ops] == [*cells.values()]
+    assert [op.value for op in read(as_csv(rows, delimiter=";")).ops] == list(cells.values())
     digits = "op,key,value,start,end\nappend,k,1,1,2\nappend,k,2,3,4\nget,k,{},5,6"
     assert [judge(read(digits.format(seen)), "kv").valid for seen in (12, 21, "")] == ["yes", "no", "no"]
 
@@ -195,7 +195,7 @@ def test_only_the_operations_of_a_log_need_to_be_utf_8(read):
 
 def test_the_page_lists_every_format_and_its_examples_agree(read):
     page = (Path(__file__).parents[3] / "docs" / "history-files.md").read_text(encoding="utf-8")
-    assert {*re.findall(r"^\| `(\S+)`", page.split("\n## ")[1], re.MULTILINE)} == {*FORMATS}
+    assert set(re.findall(r"^\| `(\S+)`", page.split("\n## ")[1], re.MULTILINE)) == set(FORMATS)
     one, other = map(read, re.findall(r"```(?:json|csv)\n(.*?)```", page, re.DOTALL))
     assert one.ops == other.ops
     assert judge(one, "kv").valid == "yes"

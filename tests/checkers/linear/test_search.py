@@ -132,7 +132,7 @@ def test_more_crashed_operations_than_a_word_can_count() -> None:
         pytest.skip("the plain search does not know which crashed writes are of use")
     values = range(40)
     crashed = [("write", value, None, 3 * value + at, None) for value in values for at in range(3)]
-    rows: list[tuple[Any, ...]] = [*crashed]
+    rows: list[tuple[Any, ...]] = list(crashed)
     at = 1000
     for _ in range(3):
         for value in values:

@@ -123,7 +123,7 @@ def test_registers_as_arrays_are_still_decided() -> None:
         columns = np.array([[1, 2, 0], [1, 1, seen], [0, 2, 0], [0, 2, 4], [1, 3, 5], [0, 0, 0]])
         found = np.full(4, -1)
         status, order = zones_kernels.decide(zones_kernels.Calls(*columns, 1, 6), found, True)
-        return status, order.tolist(), {*found.tolist()} - {-1}
+        return status, order.tolist(), set(found.tolist()) - {-1}
 
     assert decided(2) == (zones_kernels.YES, [0, 1, 2], set())
     assert decided(0) == (zones_kernels.TWO_SPANS, [], {0, 1, 2})

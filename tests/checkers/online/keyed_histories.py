@@ -52,7 +52,7 @@ def keyed_ops(rng, steps, *, lists=False, a_key=12, crashes=0.05, wrong=0.0, tic
             else:
                 idle.append(process)
                 yield op(process, *(answer or apply(f, value)))
-    for key in [*store] * 2:
+    for key in list(store) * 2:
         if late and rng.random() < 0.2:
             apply(*late.pop())
         yield op(idle[0], "invoke", "read", [key, None])

@@ -45,7 +45,9 @@ def test_verdicts_equal_those_on_the_whole_history(tmp_path):
             "wrong": rng.choice((0, 0.01)),
             "crashes": rng.choice((0.02, 0.2)),
         }
-        ops = [*keyed_ops(rng, 100, **how)][: rng.choice((None, None, rng.randrange(200), rng.randrange(12)))]
+        ops = list(keyed_ops(rng, 100, **how))[
+            : rng.choice((None, None, rng.randrange(200), rng.randrange(12)))
+        ]
         following = scan_of(tmp_path, ops)
         expected = whole(ops)
         alarms = []
@@ -57,7 +59,7 @@ def test_verdicts_equal_those_on_the_whole_history(tmp_path):
             expected.summary,
             expected.anomalies,
         ), seed
-        for figure in {"objects", "answered"} & {*expected.evidence}:
+        for figure in {"objects", "answered"} & set(expected.evidence):
             assert found.evidence[figure] == expected.evidence[figure], seed
         assert not alarms or any(alarms) == (expected.valid is Validity.NO), seed
         assert how["wrong"] or found.valid is not Validity.NO, seed
@@ -76,7 +78,7 @@ def test_few_keys_stay_in_memory_even_if_all_are_wrong(tmp_path, monkeypatch):
 
 
 def test_a_file_that_grows_by_parts_of_lines(tmp_path):
-    ops = [*keyed_ops(Random(2), 50)]
+    ops = list(keyed_ops(Random(2), 50))
     file = tmp_path / "history.jsonl"
     ops[-1] = replace(ops[-1], value=[ops[-1].value[0], 0.5], error="é")
     columns = ColumnWriter(tmp_path / "columns")
@@ -85,14 +87,14 @@ def test_a_file_that_grows_by_parts_of_lines(tmp_path):
     for end in range(0, len(text) + 333, 333):
         file.write_bytes(text[:end])
         following.advance()
-    assert [*StoredOps(file, tmp_path / "digest", following.finish())] == in_order(ops)
+    assert list(StoredOps(file, tmp_path / "digest", following.finish())) == in_order(ops)
     columns.finish()
     assert read_columns(tmp_path / "columns") == ops
 
 
 def test_the_table_answers_as_the_calls_do(tmp_path):
     rng = Random(3)
-    ops = [*keyed_ops(rng, 100, tick_ns=1)]
+    ops = list(keyed_ops(rng, 100, tick_ns=1))
     stored = StoredOps(tmp_path / "history.jsonl", tmp_path / "digest", scan_of(tmp_path, ops).finish()).table
     served = [(it.invoke, it.completion) for it in History(in_order(ops)).calls() if it.type == "ok"]
     assert stored.functions("ok") == Counter(op.f for op, _ in served)
@@ -108,7 +110,7 @@ def test_the_table_answers_as_the_calls_do(tmp_path):
 
 
 def test_a_write_that_is_acknowledged_with_another_value_does_not_pass(tmp_path):
-    ops = [*keyed_ops(Random(1), 100, lists=False, wrong=0, crashes=0)]
+    ops = list(keyed_ops(Random(1), 100, lists=False, wrong=0, crashes=0))
     assert scan_of(tmp_path, ops).finish().verdict.valid is Validity.YES
     write = next(op for op in ops if (op.f, op.type) == ("write", "ok"))
     ops[write.index] = replace(write, value=[write.value[0], -1])

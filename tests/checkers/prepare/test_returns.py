@@ -29,7 +29,7 @@ def case(model, *calls, right, wrong):
 
 
 def batch(*events):
-    return [{"from": 0, "events": [*events]}]
+    return [{"from": 0, "events": list(events)}]
 
 
 def reads(x, y):
@@ -128,7 +128,7 @@ CASES = [
 
 
 def test_no_model_lacks_a_case():
-    assert {one.values[0] for one in CASES} == {*JUDGES}
+    assert {one.values[0] for one in CASES} == set(JUDGES)
 
 
 @pytest.mark.parametrize(("model", "right", "wrong"), CASES)

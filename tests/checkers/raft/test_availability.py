@@ -91,7 +91,7 @@ def test_under_a_leader_that_nothing_harms_they_may_not_stand_still_for_long() -
 
 
 def test_after_its_leader_was_harmed_a_cluster_has_the_time_of_an_election() -> None:
-    verdict = availability([*hung(5, 21)], outage(["n1"], 5 * S, 21.5 * S))
+    verdict = availability(list(hung(5, 21)), outage(["n1"], 5 * S, 21.5 * S))
     assert verdict.valid is Validity.VACUOUS, "it was never asked for commands in a run that had none"
     known = went_on(1, 5)
     verdict = availability([*known, *hung(5, 21)], outage(["n1"], 5 * S, 21.5 * S))

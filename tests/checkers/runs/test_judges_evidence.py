@@ -417,11 +417,11 @@ def test_a_log_is_what_its_events_left_of_it() -> None:
     log.take(appended((3, 1, "a"), (4, 1, "b"), (5, 2, "c")))
     assert [log.term(index) for index in range(1, 7)] == [None, 1, 1, 1, 2, None]
     log.take(truncated(4))
-    assert ([*log.entries], log.last_index) == ([3], 3)
+    assert (list(log.entries), log.last_index) == ([3], 3)
     log.take(appended((4, 3, "d"), (5, 3, "e")))
     log.take(appended((5, 4, "f")))
     assert ([log.term(index) for index in (3, 4, 5)], log.last_index) == ([1, 3, 4], 5)
     log.take(appended((3, 5, "g")))
-    assert ([*log.entries], log.last_index, log.entries[3]) == ([3], 3, (5, digest("command", "g")))
+    assert (list(log.entries), log.last_index, log.entries[3]) == ([3], 3, (5, digest("command", "g")))
     log.take(boot() | {"base_index": 1, "base_term": 7})
     assert (log.entries, log.last_index, log.term(1), log.term(3)) == ({}, 1, 7, None)

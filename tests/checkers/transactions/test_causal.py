@@ -55,7 +55,7 @@ def replicated(rng, size, *, lists, forgets=0.0, keys="xy", clients=3, crashes=0
                 body.append(["append" if lists else "w", key, t + 1])
         writes.append(own)
         known[client].add(t)
-        pasts.append({*known[client]})
+        pasts.append(set(known[client]))
         kind = "info" if rng.random() < crashes else "ok"
         events += [(processes[client], "invoke", invoked(body)), (processes[client], kind, body)]
         processes[client] += clients * (kind == "info")

@@ -310,7 +310,7 @@ def test_a_long_cycle_is_shown_in_part() -> None:
     events: list[Event] = [(0, "ok", [["append", "x", n]]) for n in range(1, size - 1)]
     events += [
         (0, "ok", [["append", "x", size - 1], ["append", "y", 1]]),
-        (0, "ok", [["r", "x", [*range(size)]]]),
+        (0, "ok", [["r", "x", list(range(size))]]),
     ]
     # Where the chain's first saw what its last wrote, there is one cycle through all of it.
     verdict = lists(history([*events, (0, "ok", [["append", "x", 0], ["r", "y", [1]]])]), "serializable")

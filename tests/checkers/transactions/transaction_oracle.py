@@ -242,7 +242,7 @@ def _explained(
                 continue  # its own writes are no other's
             if lists and key in own and count != order[key].index(n):
                 continue  # it appended to the version before its own
-            if lists and [*state, *own.get(key, [])] == [*(value or ())]:
+            if lists and [*state, *own.get(key, [])] == list(value or ()):
                 counts.append(count)
             if not lists and key not in own and value == (state[-1] if state else None):
                 counts.append(count)
@@ -275,7 +275,7 @@ def _dirty(
             if value != mine[-1] if mine else value is not None and value not in written:
                 return False
             continue
-        if not {*(value or ())} <= {*written, *mine}:
+        if not set(value or ()) <= {*written, *mine}:
             return False
         whole = [
             v

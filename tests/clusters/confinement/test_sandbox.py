@@ -54,7 +54,7 @@ def confine(request, tmp_path, monkeypatch):
                 [tmp_path / "mine/app"], [tmp_path / "mine/home"], log=tmp_path / "log", **options
             )
         stack.enter_context(closing(sandbox))
-        assert [*sandbox.lacks] == (["overlay"] if "copy" in request.param else []), sandbox.lacks
+        assert list(sandbox.lacks) == (["overlay"] if "copy" in request.param else []), sandbox.lacks
 
         def run(script, policy=PLAIN):
             with tempfile.TemporaryFile("w+") as output:

@@ -25,7 +25,7 @@ def stack(corrections=None, may_reach=(), top=None, **services):
 
 
 def of(image, *command, **environment):
-    return {"image": image, "command": [*command] or None, "environment": environment}
+    return {"image": image, "command": list(command) or None, "environment": environment}
 
 
 def bind(source, target, **more):
@@ -94,7 +94,7 @@ def test_credentials_in_files_and_images_that_are_built(tmp_path):
     )
     logins = [(it.login.user, it.login.password) for it in found.services.values()]
     assert logins == [("u", "from-a-secret"), ("", "from a file"), ("", "from-a-secret")]
-    assert {"from-a-secret", "from a file"} <= {*found.settings.values()}
+    assert {"from-a-secret", "from a file"} <= set(found.settings.values())
     assert "from" not in repr(found.services).replace("from_", "").replace("frozenset", "") + str(
         found.lines()
     )

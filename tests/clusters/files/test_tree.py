@@ -81,5 +81,5 @@ def test_a_damaged_database_is_named_and_left_alone(app, track):
     damaged = b"SQLite format 3\0" + b"\xff" * 4096
     (app / "db").write_bytes(damaged)
     assert reset(tree) == []
-    assert [*tree.unreadable] == ["/db"]
+    assert list(tree.unreadable) == ["/db"]
     assert (app / "db").read_bytes() == damaged

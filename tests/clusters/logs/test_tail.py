@@ -85,7 +85,7 @@ def test_a_file_that_vanishes_while_its_writer_runs_is_named(end, tmp_path):
     log.look()
     log.path.unlink() if end == "unlink" else log.path.write_bytes(b"")
     log.look()
-    assert log.tail.vanished == {*WANTED}
+    assert log.tail.vanished == set(WANTED)
 
 
 def test_a_last_line_needs_no_newline_once_its_writer_has_ended(tmp_path):
@@ -113,4 +113,4 @@ def test_names_find_logs_and_their_rotations_but_no_data(wanted, found, tmp_path
     (tmp_path / "a/b").mkdir(parents=True)
     for name in ("db.log", "db.log.1", "db.log.2.gz", "db.log.index", "[x].log", "stdout.log", "a/b/gc.log"):
         (tmp_path / name).touch()
-    assert {*find(tmp_path, [wanted])} == found
+    assert set(find(tmp_path, [wanted])) == found

@@ -59,7 +59,9 @@ def test_the_agent_needs_only_its_archive_and_python_3_9(tmp_path):
 
 
 def test_newer_calls_are_recognised():
-    assert len([*newer(ast.parse("zip(a, strict=True); n.to_bytes(4); n.to_bytes(4, 'big'); zip(a)"))]) == 2
+    assert (
+        len(list(newer(ast.parse("zip(a, strict=True); n.to_bytes(4); n.to_bytes(4, 'big'); zip(a)")))) == 2
+    )
 
 
 def test_the_harness_gives_a_machine_up_before_its_faults_end():

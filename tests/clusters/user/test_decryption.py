@@ -117,7 +117,7 @@ def test_every_fault_has_its_effect(own):
             return len(Path(key).read_text()) if Path(key).exists() else 0
 
         assert charges("lose-request") == 1
-        assert [*map(charges, ("lose-reply", "hang", "late-reply", "error-reply"))] == [2] * 4
+        assert list(map(charges, ("lose-reply", "hang", "late-reply", "error-reply"))) == [2] * 4
         assert charges("error-reply", before=True) == 1
         assert charges("crash", before=True) == 0
         assert charges("crash") == 1

@@ -157,7 +157,7 @@ class Forgetful(Club):
     catch_up_s = 0.1
 
     def members(self, node: Node) -> set[str]:
-        return {*NAMES} if node.name == "node-3" else self.voters
+        return set(NAMES) if node.name == "node-3" else self.voters
 
 
 @pytest.mark.slow
@@ -192,7 +192,7 @@ def test_the_nodes_must_still_agree_at_the_end(tmp_path: Path) -> None:
         def members(self, node: Node) -> set[str]:
             if (listed := later.get(node.name, self.voters)) is None:
                 raise OSError("no configuration")
-            return {*listed}
+            return set(listed)
 
     async def verdicts() -> list[Validity]:
         cluster = SystemCluster(Fickle, 1, NAMES, data_dir=tmp_path)

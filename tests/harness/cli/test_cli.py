@@ -189,7 +189,7 @@ def test_no_message_cites_a_file_that_the_wheel_lacks():
     files = [file for package in Path(crosswind.__file__).parent.iterdir() for file in package.rglob("*.py")]
     cited = []
     for file in files:
-        nodes = [*ast.walk(ast.parse(file.read_bytes()))]
+        nodes = list(ast.walk(ast.parse(file.read_bytes())))
         docstrings = {node.value for node in nodes if isinstance(node, ast.Expr)}
         texts = [
             str(node.value) for node in nodes if isinstance(node, ast.Constant) and node not in docstrings

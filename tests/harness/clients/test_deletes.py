@@ -40,7 +40,7 @@ class Store:
             return cache.setdefault(key, self.values.get(key)) if caches else self.values.get(key)
 
         async def members(_):
-            return [*self.values]
+            return list(self.values)
 
         async def delete(_, key):
             erase(self.values, key)
@@ -49,7 +49,7 @@ class Store:
         methods |= {self.workload.delete_method: delete} if erase else {}
         self.rig = Rig(self.workload, **methods)
         self.rig.load.plan.checks = checks
-        fact = asyncio.run(deletes.decide_deletes(self.rig.load, self.workload, {*methods}, "ab", 1))
+        fact = asyncio.run(deletes.decide_deletes(self.rig.load, self.workload, set(methods), "ab", 1))
         self.facts = {"deletes": {name: fact}}
 
     def judged(self, *, forgets_deletes=False):

@@ -144,7 +144,7 @@ def hands_out_lines(_, listen):
                 if line.startswith(b"ACK"):
                     Path("..", f"{line.split()[1].decode()}.job").unlink(missing_ok=True)
                     continue
-                while not (jobs := [*Path("..").glob("*.job")]):
+                while not (jobs := list(Path("..").glob("*.job"))):
                     time.sleep(0.01)
                 self.wfile.write(f"{jobs[0].stem}\n".encode())
 

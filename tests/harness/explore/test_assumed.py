@@ -62,7 +62,7 @@ def last_round(monkeypatch, failing=(), **options):
 
 def test_the_sample_gets_a_fifth_of_the_time_and_leaves_no_gap(monkeypatch):
     result, taken = last_round(monkeypatch)
-    assert {*taken[:2]} == {("GET", 41), ("BEGIN", 41)}
+    assert set(taken[:2]) == {("GET", 41), ("BEGIN", 41)}
     assert sorted(Counter(name for name, _ in taken).values()) == [2, 3]
     assert result.complete and "5 of 80 assumed repeats were tried" in text.summary(result)
     assert last_round(monkeypatch)[1] == taken != last_round(monkeypatch, seed=2)[1]
@@ -339,7 +339,7 @@ def test_a_race_of_the_first_run_is_a_gap(checks_memory):
                 db.incr(key)  # with one request each, the actors could not overlap
                 return db.get("salt")
 
-        assert len({*app.together(salt, salt)}) == 1
+        assert len(set(app.together(salt, salt))) == 1
 
     with pytest.warns(crosswind.IncompleteExploration):
         [gap] = crosswind.explore({"db": crosswind.Redis()}, scenario, "race", switches=1, watch_s=0.02).gaps
@@ -422,7 +422,7 @@ def test_a_worker_gets_a_second_round_in_the_last_round():
     orders = Orders(1, Account())
     steps = [Choice("A", ("A",), ""), Choice("w", ("w",), ""), Choice("A", ("A",), "", resting="w")]
     orders.tried(orders.take(), steps)
-    assert not orders and [*map(str, orders.assumed)] == ["A:1 w:2"]
+    assert not orders and list(map(str, orders.assumed)) == ["A:1 w:2"]
 
 
 @pytest.mark.long

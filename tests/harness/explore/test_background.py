@@ -81,7 +81,7 @@ def scheduled(background=(), **facts):
 
 def test_a_background_statement_passes_and_is_no_step():
     gate, trace = scheduled({("api", "tick")}, source="api", statement="tick")
-    assert gate.has_passed and [it.actor for it in trace.steps] == [*"AAB"] and trace.passed
+    assert gate.has_passed and [it.actor for it in trace.steps] == list("AAB") and trace.passed
     assert len(scheduled(source="api", statement="tick")[1].steps) == 4
 
 

@@ -67,7 +67,7 @@ def test_a_difference_to_review_is_never_a_pass_and_fails_with_a_baseline(file):
 
 def test_an_entry_accepts_only_its_kind_and_a_harmless_one_holds_for_all_requests(file):
     explored(found(ORDER, AUDIT, AUDIT), found(ORDER, ORDER, AUDIT), baseline=file, accept=True)
-    assert [*tomllib.loads(file.read_text())] == ["audit_log:doubled", "orders:doubled"]
+    assert list(tomllib.loads(file.read_text())) == ["audit_log:doubled", "orders:doubled"]
     assert explored(found(ORDER, AUDIT, AUDIT, name="other"), baseline=file).exit_code == 0
     for it in (found(ORDER), found(ORDER, ORDER, AUDIT, name="other"), found(ORDER, ORDER, AUDIT, CHARGE)):
         result = explored(found(ORDER, ORDER, AUDIT), it, baseline=file)

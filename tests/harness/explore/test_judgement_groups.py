@@ -213,7 +213,7 @@ def test_a_token_that_works_once_is_no_balance_of_tokens():
         deleted("login_tokens"),
         changed("profiles", "tokens", 5, 4),
     )
-    assert [*map(uses_up_token, Masks().view((*changes, ORDER)))] == [True, True, False, False]
+    assert list(map(uses_up_token, Masks().view((*changes, ORDER)))) == [True, True, False, False]
 
 
 @pytest.mark.parametrize(
@@ -388,7 +388,7 @@ def test_links_between_new_rows_count_although_their_ids_vary(buyers):
     assert not comparison.match(state((8, 9), (5, 6), (8, 9)), usual[0]).differences
     for wrong in ((6, 6), (5, 1)):
         [found] = comparison.match(state((5, 6), (5, 6), wrong), usual[0]).suspects
-        assert str(found) == "`items` refers to the wrong row in `x`" and len({*found.rows()}) == 2
+        assert str(found) == "`items` refers to the wrong row in `x`" and len(set(found.rows())) == 2
 
 
 def test_a_lost_extension_of_a_time_is_to_review_also_beside_another_change():
@@ -498,7 +498,9 @@ def test_an_action_that_fails_without_faults_is_not_judged():
 
 def failed(*tables, rule=Rule.ATOMIC, sentence="half"):
     point = Point("crash", "api", "db", " ".join(tables))
-    return Trial(point, Outcome.FAIL, case="sign_up", finding=Finding(rule, "sign_up", sentence, [*tables]))
+    return Trial(
+        point, Outcome.FAIL, case="sign_up", finding=Finding(rule, "sign_up", sentence, list(tables))
+    )
 
 
 def test_the_steps_of_one_defect_are_one_finding_and_a_known_one_hides_no_other(tmp_path):

@@ -124,16 +124,16 @@ def test_every_order_within_the_bound_is_tried_once_and_the_account_adds_up(seed
     sizes = rng.choice([(1, 1), (3, 4), (4, 2), (2, 1, 2), (1, 3, 1)])
     programs = [[(rng.randrange(3), rng.random() < 0.5) for _ in range(size)] for size in sizes]
     most = rng.randrange(2 if len(sizes) > 2 else 3) + (sum(sizes) < 5)
-    every = {*orders_of(dict(zip(NAMES, sizes, strict=False)), most)}
+    every = set(orders_of(dict(zip(NAMES, sizes, strict=False)), most))
 
     tried, bound, account = search(programs, most)
     assert sorted(tried) == sorted(it for it in every if switches(it) <= most)
-    assert [*map(switches, tried)] == sorted(map(switches, tried))
+    assert list(map(switches, tried)) == sorted(map(switches, tried))
     assert (bound, account.complete, account.count(ORDERS).known) == (most, True, len(tried))
 
     some, bound, account = search(programs, most, budget=rng.randrange(1, len(tried)))
-    assert {it for it in every if switches(it) <= bound} <= {*some}
-    assert not {it for it in every if switches(it) == bound + 1} <= {*some}
+    assert {it for it in every if switches(it) <= bound} <= set(some)
+    assert not {it for it in every if switches(it) == bound + 1} <= set(some)
     assert (account.complete, account.count(ORDERS).tried) == (False, len(some))
 
 

@@ -50,7 +50,7 @@ def points_in(run, faults):
 def test_the_numbers_add_up_whatever_is_filtered():
     completeness = Counter()
     for rng in map(Random, range(300)):
-        faults = rng.sample([*AT_EXCHANGE], rng.randint(1, 3))
+        faults = rng.sample(list(AT_EXCHANGE), rng.randint(1, 3))
         runs = [drawn_run(rng), drawn_run(rng)]
         only, skip = rng.choice([("", ""), ("", ""), ("worker", ""), ("", "EVAL")])
         selection = Selection(faults, only, skip, rng.choice([1, 3, 30, 30]), "")
@@ -86,11 +86,11 @@ def test_every_second_fault_has_an_entry():
         before = [("worker", "EVAL"), *usual]
         run = run_of(*before[:1], *added, *usual)
         run[1] = replace(run[1], fault="lose-reply")
-        faults = rng.sample([*AT_EXCHANGE], rng.randint(1, 3))
+        faults = rng.sample(list(AT_EXCHANGE), rng.randint(1, 3))
         account = Account()
         selection = Selection(faults, "", rng.choice(["", "OTHER"]), rng.choice([1, 9]), "")
         pairs = selection.pairs(
-            {first: [*added_by_recovery([run_of(*before)] * 2, run)]}, {"client"}, account
+            {first: list(added_by_recovery([run_of(*before)] * 2, run))}, {"client"}, account
         )
 
         known = points_in(run_of(*(it for it in added if it[1] != "PING")), faults)

@@ -220,7 +220,7 @@ def test_functions_on_one_connection_race_and_are_a_gap(servers, shares_key):
         get, put = map(channel(str(app.address("api"))).unary_unary, ["/Counts/Get", "/Counts/Put"])
         keys = [f"{key}:{0 if shares_key else it}".encode() for it in range(2)]
         app.together(*(lambda it=it: put(b"%b %d" % (it, int(get(it)) + 1)) for it in keys))
-        assert sum(int(get(it)) for it in {*keys}) == 2
+        assert sum(int(get(it)) for it in set(keys)) == 2
 
     api = program("grpc", "{kv}", "{listen.host}", "{listen.port}", port=8001)
     result = explored({"kv": servers["kv"], "api": api}, scenario, switches=1)

@@ -206,7 +206,7 @@ def test_what_goes_wrong_only_in_a_job_is_no_failure(trouble, outcome, complete)
 @real
 @pytest.mark.parametrize(("stalls", "outcome"), [(1, "ok"), (9, "FLAKY")])
 def test_a_deadline_that_a_stall_has_broken_is_no_failure(monkeypatch, stalls, outcome):
-    left = [*range(stalls)]
+    left = list(range(stalls))
 
     @contextlib.contextmanager
     def stalling():

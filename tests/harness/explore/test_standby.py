@@ -32,7 +32,7 @@ class OwnStart(crosswind.Postgres):
     ],
 )
 def test_only_servers_that_share_nothing_start_early(roles, early):
-    assert early_roles(roles, SimpleNamespace(roles=roles)) == [*early]
+    assert early_roles(roles, SimpleNamespace(roles=roles)) == list(early)
 
 
 def test_the_init_of_a_class_does_not_run_early():

@@ -24,7 +24,7 @@ def count_stock():
     while True:
         db.hget("stock", "closed")
         names = "ordered", "reserved"
-        if len({*(db.hmget("stock", names) if is_correct else (db.hget("stock", it) for it in names))}) > 1:
+        if len(set(db.hmget("stock", names) if is_correct else (db.hget("stock", it) for it in names))) > 1:
             db.set("alarm", 1)
         print("ready", flush=True)
         if kind == "between-polls":

@@ -103,9 +103,9 @@ def broken_by(**kinds):
                 before = {step["number"]: step["nemesis"] for step in injects[: at + 2]}
                 name = name_of("", Anomaly(kind, ""), before.values(), "", attempt.mix.workload)
                 steps = [step for step in schedule if step["number"] in before]
-                failure = Failure(name, kind, "", "<b>gone</b>", steps, [*before][-1])
+                failure = Failure(name, kind, "", "<b>gone</b>", steps, list(before)[-1])
                 return Outcome(
-                    attempt, "no", failure=failure, faults=len(before), effective=(*before.values(),)
+                    attempt, "no", failure=failure, faults=len(before), effective=tuple(before.values())
                 )
         return None
 
@@ -120,7 +120,7 @@ def mixes(summary):
 def test_a_hunt_tries_everything_first_and_then_goes_deep(seed):
     summary = hunted(correct, time_s=1200, seed=seed)
     assert summary.conclusion[0] == "yes" and 1180 < summary.spent_s <= 1200
-    assert {"power-off", "clock"} <= summary.tried["faults"].keys() and [*summary.left_out] == [
+    assert {"power-off", "clock"} <= summary.tried["faults"].keys() and list(summary.left_out) == [
         "bit-rot",
         "wipe",
     ]
@@ -163,7 +163,7 @@ def test_a_known_finding_is_kept_out_of_other_runs():
 
 def test_workloads_that_share_data_are_kept_apart():
     def model(attempt, _):
-        both = {"set", "register"} <= {*attempt.mix.workloads}
+        both = {"set", "register"} <= set(attempt.mix.workloads)
         return both and Outcome(attempt, "dropped", "shared", "rehearsal", culprits=("set", "register"))
 
     summary = hunted(model, time_s=120)
@@ -260,10 +260,10 @@ def test_own_parts_join_and_unpromised_ones_do_not():
     )
     space = Space(Options("promises.py", 1))
     assert "promises.py:Flood" in space.faults and space.nodes == [3]
-    assert {*space.left_out} == {"power-off", "crash-point-power", "queue", "nodes=1", "bit-rot", "wipe"}
-    assert [
-        *Space(Options("promises.py", 1, include=("power-off", "queue", "bit-rot", "wipe"))).left_out
-    ] == ["nodes=1"]
+    assert set(space.left_out) == {"power-off", "crash-point-power", "queue", "nodes=1", "bit-rot", "wipe"}
+    assert list(
+        Space(Options("promises.py", 1, include=("power-off", "queue", "bit-rot", "wipe"))).left_out
+    ) == ["nodes=1"]
 
 
 def test_exclusion_covers_a_cause_and_no_other():
@@ -350,7 +350,7 @@ def test_short_hunts_begin_with_other_faults_and_reach_every_kind_between_them()
     assert len({frozenset(mixes(it)[1].nemeses) for it in summaries}) > 5
     assert len({next(mix.turns[0] for mix in mixes(it) if mix.turns) for it in summaries}) > 3
     tried = {entry.case for it in summaries for entry in it.entries("kinds of fault") if entry.tried}
-    assert tried == {*summaries[0].offered["faults"]} - {"none"}
+    assert tried == set(summaries[0].offered["faults"]) - {"none"}
     assert all(it.spent_s > 80 for it in summaries)
 
 
@@ -368,11 +368,11 @@ def test_named_faults_go_before_shapes_that_cost_time_and_before_pairs():
         "slow-ack",
     )
     summary = hunted(correct, nemeses=named, time_s=90)
-    untried = {*named}
+    untried = set(named)
     for outcome in summary.outcomes:
         mix = outcome.attempt.mix
-        assert not (untried and (mix.turns or {"many keys", "quiet time"} & {*mix.shapes}))
-        untried -= {*outcome.faults_tried}
+        assert not (untried and (mix.turns or {"many keys", "quiet time"} & set(mix.shapes)))
+        untried -= set(outcome.faults_tried)
     assert not untried and summary.conclusion[0] == "yes"
 
 

@@ -51,11 +51,11 @@ def test_the_numbers_add_up_whatever_is_filtered_or_lost(seed):
     outcomes = []
     expected = {unit: set() for unit in (units.WORKLOADS, units.FAULTS, units.NODES, units.POINTS)}
     for number in range(1, rng.randrange(2, 25)):
-        fault, nodes = rng.choice([*space.alone])
+        fault, nodes = rng.choice(list(space.alone))
         others = [it for it, count in space.alone if count == nodes and "none" not in (it, fault)]
         faults = tuple(dict.fromkeys([fault, *rng.sample(others, min(1, len(others)))]))
         mix = Mix(rng.choice(space.workloads), faults, nodes)
-        ending = rng.choice([*ENDINGS])
+        ending = rng.choice(list(ENDINGS))
         proven = tuple(it for it in faults if it != "none" and (ending == "yes" or rng.random() < 0.5))
         point = {"phase": "load", "point": f"write {number % 7}", "seen": 1, "tried": {"kill": 1}}
         outcome = Outcome(Attempt(number, mix), ending, "why", faults=len(proven), effective=proven)
@@ -155,7 +155,7 @@ def test_only_too_few_nodes_excuse_a_workload_that_broke(nodes, verdict):
 
 def test_workloads_that_were_asked_for_go_first():
     summary = hunted(correct, workloads=("set", "queue", "register"), time_s=60)
-    assert {*summary.outcomes[0].attempt.mix.workloads} == {"set", "queue", "register"}
+    assert set(summary.outcomes[0].attempt.mix.workloads) == {"set", "queue", "register"}
 
 
 def test_another_failure_in_a_repeat_is_a_finding():

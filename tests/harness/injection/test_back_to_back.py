@@ -65,7 +65,9 @@ class Model:
         return self.leads
 
     async def statuses(self):
-        return {it: {"role": "leader" if it == self.leads else "follower"} for it in {*self.nodes} - self.out}
+        return {
+            it: {"role": "leader" if it == self.leads else "follower"} for it in set(self.nodes) - self.out
+        }
 
     async def kill(self, nodes, lose_unsynced=False):
         self.out |= set(nodes)

@@ -48,7 +48,7 @@ def test_a_pair_has_its_order_and_its_node_and_so_has_its_replay(word, seed):
 
 def test_a_pair_without_a_place_takes_both_in_turn():
     _, history, _ = play(("kill-during-pause", "lose-reply"), time_limit_s=20)
-    assert {*proven_pairs(history)} == {"kill-during-pause@same", "kill-during-pause@others"}
+    assert set(proven_pairs(history)) == {"kill-during-pause@same", "kill-during-pause@others"}
     assert coverage(history).valid is Validity.YES and "proven pairs" in coverage(history).summary
 
 
@@ -77,7 +77,7 @@ def test_a_node_that_cannot_start_under_the_first_half_gets_its_chance():
     class NeedsAll(Model):
         async def start_nodes(self, nodes):
             async with asyncio.timeout(30):
-                while self.out - {*nodes}:
+                while self.out - set(nodes):
                     await asyncio.sleep(0.1)
             return await self.resume(nodes)
 
@@ -108,7 +108,7 @@ def test_no_pair_leaves_a_node_without_data_in_a_minority(nodes):
     assert Pair("partition", "membership", DURING, SAME) in found
     assert (Pair("partition", "membership", DURING, "others") in found) == (nodes == 5)
     for pair in found:
-        assert not {*pair[:2]} <= {*fragile}
+        assert not set(pair[:2]) <= set(fragile)
         assert nodes == 5 or pair.on == SAME or not all(takes_away(does_of(it)) for it in pair[:2])
 
 

@@ -39,7 +39,7 @@ def saved(path, ops, workload="register", status="done", **facts):
     directory = RunDirectory(path)
     facts = {"system": "store", "starts": {"node-1": 1}, "exits": [], "has_leaders": False, **facts}
     directory.write_run({"status": status, "plan": {"workload": workload, "system": "store"}, "facts": facts})
-    directory.append_history([*ops])
+    directory.append_history(list(ops))
     return directory
 
 
@@ -118,7 +118,7 @@ def test_the_follower_also_finds_a_violation_without_keys(tmp_path):
             time.sleep(0.1)
     finally:
         follower.close()
-    assert not [*tmp_path.glob(".*")]
+    assert not list(tmp_path.glob(".*"))
 
 
 @pytest.mark.slow
@@ -156,10 +156,10 @@ def test_a_killed_harness_leaves_a_run_and_no_follower(tmp_path):
     file = tmp_path / "latest" / "history.jsonl"
     with subprocess.Popen([sys.executable, "-c", code, tmp_path]) as harness:
         try:
-            until(lambda: [*run.glob(".digest.*")] and '"inject"' in file.read_text())
+            until(lambda: list(run.glob(".digest.*")) and '"inject"' in file.read_text())
         finally:
             harness.kill()
-    until(lambda: not [*run.glob(".digest.*")])
+    until(lambda: not list(run.glob(".digest.*")))
     verdicts = {it.checker: it.valid for it in judge(load(run))}
     assert (verdicts["run"], verdicts["linearizability"]) == ("unknown", "yes")
     assert Validity.NO not in verdicts.values()

@@ -47,5 +47,5 @@ def test_a_script_does_not_run_here_when_machines_were_asked_for(monkeypatch):
 )
 def test_groups_share_no_machine(count, nodes, sizes):
     made = [group.split(",") for group in groups(",".join(f"n{it}" for it in range(count)), nodes)]
-    assert [*map(len, made)] == sizes
+    assert list(map(len, made)) == sizes
     assert len({name for group in made for name in group}) == sum(sizes)

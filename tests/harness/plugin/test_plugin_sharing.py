@@ -58,7 +58,7 @@ def test_a_project_keeps_its_flags(project, place):
     assert (code, seen(text)) == (0, [f"the project saw {'default' if PLACES[place] else 'undeclared'}"]), (
         text
     )
-    assert [*FLAGS] == (NAMES if PLACES[place] else [])
+    assert list(FLAGS) == (NAMES if PLACES[place] else [])
 
 
 @pytest.mark.parametrize("place", ["root", "collection", "pytest_plugins", "plugin"])

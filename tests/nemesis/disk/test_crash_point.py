@@ -148,13 +148,13 @@ def crashes(history, *keys):
 def test_every_point_gets_its_turn_and_a_bare_majority_starts_first(seed):
     injector, history = play("crash-point", seed=seed, limit_s=150)
     wanted = {("load", point) for point in USUAL + RARE}
-    assert {*crashes(history, "phase", "point")} >= wanted | {("recovery", AT_START), ("shutdown", AT_END)}
-    assert len({*crashes(history, "harm")}) == 4
+    assert set(crashes(history, "phase", "point")) >= wanted | {("recovery", AT_START), ("shutdown", AT_END)}
+    assert len(set(crashes(history, "harm"))) == 4
     assert not injector.errors
     for fault in history.faults():
         assert "api" not in fault.nodes
         if fault.target == "all" and fault.evidence.get("harm") == "kill":
-            first, at = ({*fault.evidence[key]} for key in ("first", "at"))
+            first, at = (set(fault.evidence[key]) for key in ("first", "at"))
             assert len(first) == 2
             assert first <= at or at <= first
     counted = sum(sum(row["tried"].values()) for row in injector.facts["crash_points"])

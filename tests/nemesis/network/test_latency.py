@@ -87,9 +87,9 @@ def test_a_cut_that_ends_while_round_trips_are_measured_is_no_failure() -> None:
 def test_the_end_proves_a_delay_whose_beginning_nobody_could_measure() -> None:
     cluster = FakeCluster()
     cluster.cuts = {link: ["packets"] for link in links_among(NODES)}
-    in_force(cluster).sever([*cluster.cuts])
+    in_force(cluster).sever(list(cluster.cuts))
     assert not wait(LATENCY.inject(cluster, slow("all"))).took_effect
-    in_force(cluster).mend([*cluster.cuts])
+    in_force(cluster).mend(list(cluster.cuts))
     cluster.cuts = {}
     ended = wait(LATENCY.heal(cluster, slow("all")))
     assert ended.took_effect

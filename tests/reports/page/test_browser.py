@@ -97,7 +97,7 @@ def test_nobody_gets_in_with_markup(browser: str, report: Callable[[str], str]) 
             )
             assert await page.evaluate("document.documentElement.scrollWidth <= innerWidth")
             text = await page.evaluate(VISIBLE_TEXT)
-            assert not {"\u202e", "\x1b"} & {*text}
+            assert not {"\u202e", "\x1b"} & set(text)
             assert len(text) < 50_000
             assert page.requests == [url]
             assert page.console == []

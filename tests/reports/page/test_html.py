@@ -193,7 +193,7 @@ def test_every_operation_has_a_dot_in_the_latency_chart(saved: Callable[[str], R
         dots = {int(dot.split()[0]) for dot in path.split("M")[1:]}
         found = [scale.path_x(int(ns)) for ns in completed(measured, outcome)[0]]
         assert found
-        assert all(dots & {*range(x - DOT_X, x + 2)} for x in found)
+        assert all(dots & set(range(x - DOT_X, x + 2)) for x in found)
 
 
 def test_the_environment_is_told(page: Callable[[str], Page]) -> None:
@@ -344,5 +344,5 @@ def test_marks_of_direction_and_huge_values_do_no_harm(saved: Callable[[str], Ru
     meta = run.meta | {"id": reversed_, "status": reversed_}
     page = render(Run(run.path, meta, History(ops=ops, facts=run.history.facts), (verdict,)))
     assert len(page) < 200_000
-    assert not {"\u202e", "\u2066", "\x1b"} & {*page}
+    assert not {"\u202e", "\u2066", "\x1b"} & set(page)
     assert "without 55" in page

@@ -72,7 +72,7 @@ def test_passing_errors_tell_the_truth():
             jobs.insert_one({"_id": "aborted"}, session=session)
             with pytest.raises(pymongo.errors.OperationFailure, match="TransientTransactionError"):
                 session.commit_transaction()
-            assert not [
-                *client.admin.aggregate([{"$currentOp": {}}, {"$match": {"transaction": {"$exists": 1}}}])
-            ]
+            assert not list(
+                client.admin.aggregate([{"$currentOp": {}}, {"$match": {"transaction": {"$exists": 1}}}])
+            )
         assert jobs.distinct("_id") == ["written"]

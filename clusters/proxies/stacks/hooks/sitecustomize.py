@@ -102,7 +102,7 @@ def _distance(frames: list[FrameType], descriptor: int) -> int:
         return 0
     values: list[Any] = []
     for distance in range(_FRAMES + _STEPS - 1):
-        values = [*_attributes(values)]
+        values = list(_attributes(values))
         for frame in frames[:_FRAMES][distance : distance + 1]:
             values += [frame.f_locals.get(name) for name in ("self", "sock")]
             if frame.f_locals.get("fileno") == descriptor:

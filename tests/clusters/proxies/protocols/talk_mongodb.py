@@ -47,7 +47,7 @@ def hello(**reply):
 
 
 def cursor(*documents, batch="firstBatch"):
-    return {"cursor": {batch: [*documents], "id": bson.Int64(0), "ns": "shop.jobs"}}
+    return {"cursor": {batch: list(documents), "id": bson.Int64(0), "ns": "shop.jobs"}}
 
 
 def within(number, command, starts=False):

@@ -52,4 +52,4 @@ def test_a_stream_that_a_failed_one_promises_stays_hidden():
     promise = build(5, b"\0\0\0\2\x82", flags=END_HEADERS, stream=1)
     pieces = watcher.replied(promise + Peer().headers(2, {":status": "200"}))
     cancel = build(RST_STREAM, b"\0\0\0\x08", stream=2)
-    assert [*map(watcher.forward, pieces)] == [(b"", cancel), (b"", b"")]
+    assert list(map(watcher.forward, pieces)) == [(b"", cancel), (b"", b"")]

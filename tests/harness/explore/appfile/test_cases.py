@@ -23,7 +23,7 @@ def sent(line, *changes, status="200", statements=("INSERT votes",), text=""):
 
 
 def cases_of(*requests, wanted=(), account=None):
-    recording = Recording(len(requests), [*requests], sessions={"visitors"})
+    recording = Recording(len(requests), list(requests), sessions={"visitors"})
     cases = Chooser(recording, Rules(ignore=["^noise$"]), Account() if account is None else account).cases(
         wanted
     )
@@ -48,8 +48,8 @@ def singles(cases):
 )
 def test_different_requests_are_told_apart(one, other, titles):
     cases = cases_of(sent(f"POST {one}", ROW), sent(f"POST {other}", ROW))
-    assert [*singles(cases)] == [f"POST {it}" for it in titles]
-    assert any(it.is_likely and len({*it.actions}) == 2 for it in cases)
+    assert list(singles(cases)) == [f"POST {it}" for it in titles]
+    assert any(it.is_likely and len(set(it.actions)) == 2 for it in cases)
 
 
 def test_only_the_request_that_a_release_explored_has_its_former_name():
@@ -91,7 +91,7 @@ def test_the_best_partner_shares_a_row_or_deletes_the_parent():
         sent("DELETE /polls/7", Change("polls", "7", {"id": 7}, None)),
         sent("PUT /me/town", Change("users", "1", {"town": "a"}, {"town": "b"})),
     )
-    pairs = [it for it in cases if len({*it.actions}) == 2 and not it.variant]
+    pairs = [it for it in cases if len(set(it.actions)) == 2 and not it.variant]
     assert len(pairs) == 6
     assert [it.title for it in pairs if it.is_likely] == [
         "PUT /me/name+PUT /me/town",

@@ -102,12 +102,12 @@ def test_the_project_gets_only_the_new_files_of_the_recorded_command(machine, ap
         app, {"e2e": script, "setup.sh": "install e2e tool", "work.py": SELL + "open('upload', 'w').close()"}
     )
     write(app, {"lib/old": "", "env/pyvenv.cfg": ""})
-    before = {*app.iterdir()}
+    before = set(app.iterdir())
     output = beside_servers(
         app, "crosswind explore app.toml 'POST /' --faults=lose-reply -- ./tool", MACHINES[machine]
     )
     assert "exit 0 keys mine mine once." in output and "it changes *, db:sold\n" in output, output
-    assert {it.name for it in {*app.iterdir()} - before} == {"out", "reports"}
+    assert {it.name for it in set(app.iterdir()) - before} == {"out", "reports"}
     assert (app / "out/report").read_text() == "ok\n"
     assert not (app / "lib/new").exists() and not (app / "env/more").exists()
 

@@ -55,7 +55,7 @@ def test_a_login_is_repeated_with_its_form_but_other_work_is_not(server):
             "Authorization": f"Bearer {bearer}",
             "Content-Type": "application/x-www-form-urlencoded",
         }
-        request = Request("api", "POST", path, [*headers.items()], urlencode(form).encode())
+        request = Request("api", "POST", path, list(headers.items()), urlencode(form).encode())
         with socket.create_connection(server.server_address) as link, request.send(link) as response:
             tokens = tokens_of(response, response.read())
         changes = (Change("orders", "1", None, {"id": tokens["it"]}),) if path == "/orders" else ()

@@ -57,19 +57,19 @@ def test_a_dump_names_its_database_and_is_refused_wherever_it_is_cut(text, tmp_p
     lines = text.encode().splitlines(keepends=True)
     for end in (0, *range(2, len(lines))):
         with pytest.raises(BadDump, match=r"cut off|empty"):
-            [*Script().postgres(lines[:end])]
+            list(Script().postgres(lines[:end]))
 
 
 def test_a_second_database_is_not_the_dump_s_own_and_comments_are_not_needed(tmp_path):
     (tmp_path / "dump").write_text("CREATE DATABASE other;\nCREATE TABLE t (n int);\n")
     assert database_of(tmp_path / "dump") == ""
     with pytest.raises(BadDump, match="cut off"):
-        [*Script().mysql([b"LOCK TABLES `t` WRITE;\n", b"INSERT INTO `t` VALUES (1)"], (), ("", ""))]
+        list(Script().mysql([b"LOCK TABLES `t` WRITE;\n", b"INSERT INTO `t` VALUES (1)"], (), ("", "")))
 
 
 def test_a_text_of_several_lines_is_not_taken_for_sql():
     lines = [b"INSERT INTO public.t VALUES ('it''s\n", b"CREATE DATABASE a;\n", b"');\n"]
-    assert [*Script().postgres(lines)] == lines
+    assert list(Script().postgres(lines)) == lines
 
 
 @pytest.mark.slow

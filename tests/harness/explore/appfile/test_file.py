@@ -113,7 +113,7 @@ def test_redis_databases_booleans_and_allowed_servers_stay_as_they_are(tmp_path)
     (tmp_path / ".env").write_text("A='redis://:pw@localhost/2'\nB=redis://cache?db=13\nC=amqp://mq\n")
     file = read(tmp_path / "app.toml")
     env = roles.variables(file, {"db": Address("127.1.1.1:1")})
-    assert [*map(env.get, "ABC")] == ["redis://127.1.1.1:1/2", "redis://127.1.1.1:1/13", None]
+    assert list(map(env.get, "ABC")) == ["redis://127.1.1.1:1/2", "redis://127.1.1.1:1/13", None]
     assert file.services["jobs"].env == {"ON": "true"}
 
 
@@ -127,7 +127,7 @@ def test_a_command_ends_with_its_children(end, code, tmp_path):
     script = f"(sleep 600 & echo $! >>pids); {end}"
     with open(os.devnull, "wb") as nowhere:  # noqa: PTH123
         assert shell.run(["bash", "-c", script], {}, tmp_path, 60 if code else 2, (nowhere, nowhere)) == code
-    pids = [*map(int, (tmp_path / "pids").read_text().split())]
+    pids = list(map(int, (tmp_path / "pids").read_text().split()))
     until_s = time.monotonic() + 10
     while any(map(runs, pids)) and time.monotonic() < until_s:
         time.sleep(0.01)

@@ -33,7 +33,7 @@ def test_each_format_keeps_names_and_hides_secrets():
     commands = unquote("".join(as_annotations(RESULT, Path.cwd())))
     for text in (as_json(RESULT), as_junit(RESULT).decode(), step_summary(RESULT), commands):
         assert NAME in text and "open-sesame" not in text and "\0" not in text
-    assert {*re.findall(r"</?(\w+)", step_summary(RESULT))} == {"h2", "h3", "p", "pre"}
+    assert set(re.findall(r"</?(\w+)", step_summary(RESULT))) == {"h2", "h3", "p", "pre"}
 
 
 def test_an_annotation_is_one_line_with_a_path_in_the_repository():
@@ -56,7 +56,7 @@ def test_an_annotation_is_one_line_with_a_path_in_the_repository():
 )
 def test_junit_passes_only_a_complete_search(changes, counts):
     (suite,) = fromstring(as_junit(replace(RESULT, **changes)))
-    assert [*map(suite.get, ("tests", "failures", "errors", "skipped"))] == counts.split()
+    assert list(map(suite.get, ("tests", "failures", "errors", "skipped"))) == counts.split()
 
 
 def test_a_bad_path_is_refused_before_the_search(tmp_path, capsys):

@@ -48,6 +48,6 @@ def test_a_race_within_the_test_names_its_lines(tmp_path, monkeypatch):
         crosswind.explore({"db": crosswind.Redis()}, count, "race")
     lines = {"GET": "seen = int(db.get(key) or 0)", "SET": "db.set(key, seen + 1)"}
     found = [(it.name, it.place and it.place.code) for it in failed.value.result.failures[0].excerpt]
-    assert sorted(found) == sorted([*lines.items()] * 2)
+    assert sorted(found) == sorted(list(lines.items()) * 2)
     assert lines["SET"] in str(failed.value)
     assert "wrote over what the other had changed" in failed.value.result.report.read_text()

@@ -33,7 +33,7 @@ def charge(draw, amount=5, note=None, days=30):
 
 
 def said(masks, got, wanted):
-    return [*map(str, differences(masks.view(got), masks.view(wanted)))]
+    return list(map(str, differences(masks.view(got), masks.view(wanted))))
 
 
 @pytest.mark.parametrize("seed", range(5))

@@ -608,7 +608,7 @@ def test_a_background_writer_fails_no_reset_and_no_check(app, kind, table):
                 done.set()
             writer.result()
             stores.reset()
-            assert [*db.run("select n from x")] == [(0,)]
+            assert list(db.run("select n from x")) == [(0,)]
 
 
 def test_checksums_find_a_key_whose_notice_was_lost(app):
@@ -648,7 +648,7 @@ def test_fields_of_a_hash_get_their_times_to_live_back(app):
             pytest.skip("needs Redis 7.4 or Valkey 9")
         with only(app, "cache") as stores:
             db.hexpire("h", 60, "a", "b")
-            assert [[*it.new["expiring"]] for it in stores.read()] == [["a", "b"]]
+            assert [list(it.new["expiring"]) for it in stores.read()] == [["a", "b"]]
             stores.reset()
             assert db.httl("h", "a")[0] > 60 and db.httl("h", "b") == [-1]
 
