@@ -149,7 +149,8 @@ def _execute(path: Path) -> ModuleType:
     """Run a file as a module that may import other files of its directory."""
     name = f"crosswind_system_{path.stem}"
     spec = spec_from_file_location(name, path)
-    assert spec is not None and spec.loader is not None
+    assert spec is not None
+    assert spec.loader is not None
     module = module_from_spec(spec)
     sys.modules[name] = module  # dataclasses look their module up
     if str(path.parent) not in sys.path:

@@ -71,7 +71,8 @@ def test_the_readme_shows_what_judge_prints(tmp_path, capsys):
     (tmp_path / "history.edn").write_text("".join(lines))
     assert main(["judge", str(tmp_path / "history.edn"), "--model", "set-full", "--explain"]) == 1
     explanation = capsys.readouterr().out.partition("\n")[2]
-    assert explanation and explanation in README, explanation
+    assert explanation, explanation
+    assert explanation in README, explanation
 
 
 def anchors(page):
@@ -119,4 +120,5 @@ def test_every_workload_is_listed_with_its_methods() -> None:
 @pytest.mark.parametrize("name", crosswind.__all__)
 def test_each_exported_name_has_an_example(name):
     example = re.search(r"\n\n((?: {4}.*\n*)+)", inspect.getdoc(getattr(crosswind, name)))
-    assert example and ast.parse(dedent(example[1])).body
+    assert example
+    assert ast.parse(dedent(example[1])).body

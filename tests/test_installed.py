@@ -82,7 +82,9 @@ def test_every_command_does_real_work(command, failed, sleeper, tmp_path):
     assert crosswind("new mydb.py", tmp_path)[0] == crosswind("new app.toml", tmp_path)[0] == 0
     for arguments, expected, text in WORK[command]:
         code, said = crosswind(f"{command} {arguments.format(failed=failed, pid=sleeper.pid)}", tmp_path)
-        assert code == expected and text in said and "Traceback" not in said, said
+        assert code == expected, said
+        assert text in said, said
+        assert "Traceback" not in said, said
 
 
 def test_every_module_that_needs_no_extra_can_be_imported(tmp_path):

@@ -34,4 +34,5 @@ def test_a_share_names_its_tests_and_fails_with_them(body, flags, code, started,
     )
     assert main(["abc", *flags.split()]) == code
     output = capfd.readouterr().out
-    assert message in output and output.count("of 2 for abc: test_it.py::test_long[") == started
+    assert message in output
+    assert output.count("of 2 for abc: test_it.py::test_long[") == started

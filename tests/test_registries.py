@@ -123,12 +123,15 @@ print(*(f"{{it.checker}}: {{it.summary}}" for it in result.verdicts), sep="\\n")
 
 def test_they_pass_a_right_system_and_the_fault_is_aimed(python):
     code, said = python("-c", program("Right"))
-    assert code == 0 and {"echoed: all are echoes", "paused: node-2"} <= set(said.splitlines()), said
+    assert code == 0, said
+    assert {"echoed: all are echoes", "paused: node-2"} <= set(said.splitlines()), said
 
 
 def test_they_fail_a_wrong_system(python):
     code, said = python("-c", program("Wrong"))
-    assert code == 1 and "AssertionError" in said and "is no echo" in said, said
+    assert code == 1, said
+    assert "AssertionError" in said, said
+    assert "is no echo" in said, said
 
 
 def test_a_hunt_draws_them_and_its_help_names_them(python):
@@ -139,4 +142,5 @@ print(*space.workloads, *space.faults)
 """
     for words in (("-c", space), ("-m", "crosswind", "hunt", "--help")):
         code, said = python(*words)
-        assert code == 0 and {"echo", "hiccup"} <= set(said.replace(",", " ").split()), said
+        assert code == 0, said
+        assert {"echo", "hiccup"} <= set(said.replace(",", " ").split()), said

@@ -207,7 +207,8 @@ def _life(
 
 
 def _lost(life: _Life) -> Anomaly:
-    assert life.element.invoke is not None and life.missed is not None
+    assert life.element.invoke is not None
+    assert life.missed is not None
     shown = life.shown
     missed = life.missed.invoke
     if shown is not None and precedes(missed, shown.invoke):
@@ -220,14 +221,17 @@ def _lost(life: _Life) -> Anomaly:
 
 
 def _stale(life: _Life) -> Anomaly:
-    assert life.element.invoke is not None and life.missed is not None
+    assert life.element.invoke is not None
+    assert life.missed is not None
     message = f"{_known_before(life)}, but this read does not show it, as a linearizable set must"
     missed = life.missed.invoke
     return Anomaly("stale-read", message, (life.element.invoke.index, missed.index), time_ns=missed.time_ns)
 
 
 def _known_before(life: _Life) -> str:
-    assert life.element.invoke is not None and life.known is not None and life.missed is not None
+    assert life.element.invoke is not None
+    assert life.known is not None
+    assert life.missed is not None
     how = "had been read" if life.known.f == "read" else "was acknowledged"
     element = f"element {life.element.value!r} of {named(life.element.invoke)}"
     return f"{element} {how}{place(life.known)} before {_name(life.missed)} started"

@@ -169,7 +169,8 @@ class Connection:
 
     def _redial(self, sent: bytes) -> None:
         """Reconnect to the server from 127.0.0.1, and resend the caller's bytes. The caller does not notice this."""
-        assert self._backward and self._server
+        assert self._backward
+        assert self._server
         self._on_refused()
         self._forget_timers()
         for part in (self._forward, self._backward, self._server):

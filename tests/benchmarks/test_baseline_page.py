@@ -27,7 +27,8 @@ def test_the_page_has_nodes_and_clients_figures_for_every_distance() -> None:
     assert "|  | clients | 2 | 59.0 | 59.0 | 59.8 | 60.0 |" in lines
     assert "| 50 ms | clients: until a command is acknowledged | 2 | 600 | 680 | 698 |" in lines
     assert "|  | of that: until the winner noticed | 2 | 400 | 480 | 498 |" in lines
-    assert "Docker cluster" not in text and "{" not in text
+    assert "Docker cluster" not in text
+    assert "{" not in text
 
 
 def test_histograms_are_side_by_side_and_count_every_sample() -> None:
@@ -45,7 +46,8 @@ def test_neighbouring_buckets_are_joined() -> None:
     bounds = (*(i / 100 for i in range(1, 101)), math.inf)
     even = Histogram.of([i / 100 for i in range(1, 101)], bounds)
     (_, *rows) = bars({"even": even})
-    assert len(rows) == 11 and sum(int(row.split()[3 if "–" in row else 2]) for row in rows) == 100
+    assert len(rows) == 11
+    assert sum(int(row.split()[3 if "–" in row else 2]) for row in rows) == 100
 
 
 def test_an_error_while_writing_leaves_the_old_page(tmp_path: Path) -> None:

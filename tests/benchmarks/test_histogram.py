@@ -32,7 +32,8 @@ def test_since_leaves_out_earlier_observations() -> None:
     before = shown([0.052] * 3)
     after = shown([0.052] * 3 + [0.2])
     grown = after.since(before)
-    assert grown.count == 1 and grown.total == pytest.approx(0.2)
+    assert grown.count == 1
+    assert grown.total == pytest.approx(0.2)
     assert grown.quantile(0.5) == pytest.approx(0.1975)
 
 

@@ -34,7 +34,8 @@ def test_calls_pair_within_each_process_in_order_of_invocation() -> None:
         ("append", 3, "info"),
         ("append", 4, "info"),
     ]
-    assert calls[1].completion is not None and calls[1].completion.value == ["k", [5]]
+    assert calls[1].completion is not None
+    assert calls[1].completion.value == ["k", [5]]
     assert calls[3].completion is None
 
 
@@ -95,7 +96,8 @@ def test_a_heal_that_failed_healed_nothing() -> None:
     assert isinstance(failed.value, dict)
     nothing = Op(0, failed.time_ns, "nemesis", "info", "partition", failed.value | {"nodes": []})
     (window,) = history(ops(faults=[*begun, nothing])).faults()
-    assert window.heal_ns == 50 * MS and window.healed_ns is None
+    assert window.heal_ns == 50 * MS
+    assert window.healed_ns is None
 
 
 @pytest.mark.parametrize(

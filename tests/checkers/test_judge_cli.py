@@ -60,7 +60,8 @@ def test_each_file_gets_a_line(files: dict[str, str], capsys: pytest.CaptureFixt
     main([files["yes"], files["torn"], files["no"], files["contradictory"], "--model=register"])
     out, err = capsys.readouterr()
     first, second = out.splitlines()
-    assert first.startswith(f"{files['yes']}  yes  2 operations  ") and first.endswith(" s")
+    assert first.startswith(f"{files['yes']}  yes  2 operations  ")
+    assert first.endswith(" s")
     assert second.startswith(f"{files['no']}  no  2 operations  ")
     assert err.splitlines() == [
         f"{files['torn']}:1:1: this bracket is never closed; was the file cut short?",

@@ -78,7 +78,8 @@ def test_what_was_asked_for_is_printed(
     arguments = [str(path), "--model=register", "--format=json"]
     assert main(arguments) == 0
     plain = json.loads(capsys.readouterr().out)
-    assert "certificate" not in plain and plain["operations"] == 2
+    assert "certificate" not in plain
+    assert plain["operations"] == 2
     assert main([*arguments, "--certificate"]) == 0
     assert list(json.loads(capsys.readouterr().out)["certificate"].values()) == [[0, 3]]
     assert main([*arguments, "--input=etcd-log"]) == 64
@@ -151,7 +152,8 @@ def test_the_limits_reach_the_judge(monkeypatch: pytest.MonkeyPatch) -> None:
 
     monkeypatch.setattr(judging, "transactions", asked)
     judge(history(), "list-append", budget_s=1000.0, memory_bytes=77)
-    assert 900 < given[0].left_s() <= 1000 and given[0].memory_bytes == 77
+    assert 900 < given[0].left_s() <= 1000
+    assert given[0].memory_bytes == 77
     before_s = given[0].left_s()
     time.sleep(0.2)
     assert before_s - given[0].left_s() < 0.1, "waiting costs CPU time"

@@ -39,4 +39,5 @@ def test_transactions_need_an_order_that_is_checked(method, broken, reason, monk
     assert transactions(serial, "list-append").valid is Validity.YES
     monkeypatch.setattr(judge.Search, method, broken)
     verdict = transactions(serial, "list-append")
-    assert verdict.valid is Validity.UNKNOWN and reason in verdict.summary
+    assert verdict.valid is Validity.UNKNOWN
+    assert reason in verdict.summary

@@ -238,7 +238,8 @@ def test_a_timeout_is_unresolved_and_in_time() -> None:
                 await client.submit(Append("l", "1"))
             await client.close()
             await until(lambda: bool(left_s))
-        assert len(left_s) == 1 and left_s[0] < 2 * TIMEOUT_S
+        assert len(left_s) == 1
+        assert left_s[0] < 2 * TIMEOUT_S
 
     run(body())
 
@@ -254,7 +255,8 @@ def test_retry_sends_the_same_command_and_stays_unresolved() -> None:
             ) as caught:
                 await submit(addresses, Append("l", "1"), retry=True, attempt_timeout_s=1.0)
         assert caught.value.node == "b"
-        assert a.asked == b.asked and len(a.asked) == 1
+        assert a.asked == b.asked
+        assert len(a.asked) == 1
 
     run(body())
 
@@ -289,7 +291,8 @@ def test_ask_twice_returns_the_second_answer() -> None:
         a = Script(answer(pb.AppendResponse(index=17)), answer(pb.AppendResponse(index=18)))
         async with serving(a=a) as addresses:
             assert await submit(addresses, Append("l", "1"), ask_twice=True) == Answer("a", 18)
-        assert len(a.asked) == 2 and a.asked[0] == a.asked[1]
+        assert len(a.asked) == 2
+        assert a.asked[0] == a.asked[1]
 
     run(body())
 

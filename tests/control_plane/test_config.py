@@ -80,5 +80,6 @@ def test_a_bad_value_is_one_line_and_exit_2(name: str, value: str) -> None:
         timeout=30,
     )
     assert ended.returncode == 2
-    assert ended.stderr.count("\n") == 1 and name in ended.stderr
+    assert ended.stderr.count("\n") == 1
+    assert name in ended.stderr
     assert ended.stdout == ""

@@ -91,7 +91,8 @@ def test_proposals_linger_and_share_a_flush() -> None:
         for index, done in enumerate(bench.replica.pending):
             done(Applied(index, "applied", {}))
         assert [cast(Applied, await task).index for task in tasks] == [0, 1, 2, 3, 4]
-        assert len(bench.commits) == 5 and min(bench.commits) > 0
+        assert len(bench.commits) == 5
+        assert min(bench.commits) > 0
 
     run(body)
 

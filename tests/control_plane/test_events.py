@@ -95,7 +95,8 @@ def test_a_node_that_runs_for_long_keeps_its_recent_events(tmp_path: Path) -> No
             for name in ("events.old", f"events-000{boot}.jsonl")
             for event in read(tmp_path / name)
         ]
-        assert kept == list(range(kept[0], 101)) and 10 < len(kept) < 30
+        assert kept == list(range(kept[0], 101))
+        assert 10 < len(kept) < 30
         assert sum(path.stat().st_size for path in tmp_path.iterdir()) < 2200
 
 

@@ -72,7 +72,8 @@ def test_a_log_that_must_not_be_used_is_one_error_line_and_exit_3(tmp_path: Path
         (error,) = nodes.log(NODE)
         assert error["level"] == "ERROR"
         expected = {"corrupt": "wal.jsonl, line 2 (byte ", "foreign": "belongs to node 'cp-gcp-1'"}
-        assert expected[damage] in error["msg"] and "traceback" not in str(error).lower()
+        assert expected[damage] in error["msg"]
+        assert "traceback" not in str(error).lower()
         assert nodes.stderr(NODE).read_text() == ""
 
 
@@ -110,7 +111,8 @@ def test_a_failing_disk_ends_the_node_loudly_with_exit_4(tmp_path: Path) -> None
         acknowledged = asyncio.run(append_until_it_dies())
         assert nodes.wait(NODE) == 4
         last = nodes.log(NODE)[-1]
-        assert last["level"] == "ERROR" and "Input/output error" in last["msg"]
+        assert last["level"] == "ERROR"
+        assert "Input/output error" in last["msg"]
         synced = int.from_bytes((nodes.data(NODE) / "wal.synced").read_bytes(), "little")
         durable = (nodes.data(NODE) / "wal.jsonl").read_bytes()[:synced]
         assert durable.count(b'"op\\":\\"append') >= acknowledged

@@ -251,7 +251,9 @@ def test_hostile_raft_messages_change_nothing(three: Nodes) -> None:
                 garbage = send(b"\xff" * 100, timeout=5)
                 assert await code_of(garbage) in (grpc.StatusCode.INTERNAL, grpc.StatusCode.UNKNOWN)
         after = await three.status(other)
-        assert before and after and (before.term, before.leader_id) == (after.term, after.leader_id)
+        assert before
+        assert after
+        assert (before.term, before.leader_id) == (after.term, after.leader_id)
         async with opened(three) as client:
             await client.submit(Append("l6", "still here"))
 
@@ -335,7 +337,8 @@ def test_workers_come_and_go(three: Nodes) -> None:
                 ),
                 timeout=5,
             )
-            assert registered.index > 0 and registered.heartbeat_interval_s == OFFLINE_AFTER_S / 3
+            assert registered.index > 0
+            assert registered.heartbeat_interval_s == OFFLINE_AFTER_S / 3
             worker = workers_at(three, leader)["worker-aws-1"]
             assert list(worker) == ["id", "address", "cloud", "status", "last_seen"]
             assert (worker["address"], worker["cloud"], worker["status"]) == ("127.0.0.9:1", "aws", "online")
@@ -384,7 +387,8 @@ def test_kill_9_of_the_leader_loses_nothing_and_forgets_no_worker(three: Nodes) 
     async def catch_up() -> None:
         await wait_for_async(level, f"{old} to catch up")
         again = await three.status(old)
-        assert again and again.boot == 2
+        assert again
+        assert again.boot == 2
 
     asyncio.run(catch_up())
     asyncio.run(after([str(i) for i in range(21)]))
@@ -398,7 +402,8 @@ def test_event_logs_are_as_documented(three: Nodes) -> None:
             lines = file.read_text().splitlines(keepends=True)
             events = [json.loads(line) for line in lines if line.endswith("\n")]
             check_against_document(events, name, boot)
-            assert events[0]["cluster"] == CLUSTER and events[0]["pid"] > 0
+            assert events[0]["cluster"] == CLUSTER
+            assert events[0]["pid"] > 0
 
 
 @pytest.mark.slow

@@ -179,7 +179,9 @@ def test_a_peer_that_comes_back_is_heard_again() -> None:
             await again.start()
             await wait_for_async(heard, "a message after the restart")
             _, first = again.got[0]
-            assert isinstance(first, AppendEntries) and first.round >= 299  # nothing out of date
+            # nothing out of date
+            assert isinstance(first, AppendEntries)
+            assert first.round >= 299
             await again.stop()
             await b.start()  # so that the end of the test finds it running
 

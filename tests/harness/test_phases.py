@@ -115,7 +115,8 @@ def test_the_phases_of_a_run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) ->
     monkeypatch.setattr("crosswind.harness.trial.draw", lambda *_, **__: left_broken)
     result = run_plan(PLAN, tmp_path)
     assert result.crash is None
-    assert Pretended.made["mutant"] == "local-reads" and Pretended.made["nodes"] == 3
+    assert Pretended.made["mutant"] == "local-reads"
+    assert Pretended.made["nodes"] == 3
 
     history = load(result.directory).history
     facts = history.facts

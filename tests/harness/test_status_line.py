@@ -7,16 +7,19 @@ def test_a_text_is_cut_to_the_width_and_cleared_once(monkeypatch):
     monkeypatch.setenv("COLUMNS", "6")
     line = StatusLine(stream := StringIO(), is_on=True)
     line.show("0123456789")
-    assert line.clear() and not line.clear()
+    assert line.clear()
+    assert not line.clear()
     assert stream.getvalue() == f"{CLEAR}01234{CLEAR}"
 
 
 def test_nothing_is_written_while_it_is_off():
     line = StatusLine(stream := StringIO(), is_on=False)
     line.show("text")
-    assert not line.clear() and stream.getvalue() == ""
+    assert not line.clear()
+    assert stream.getvalue() == ""
 
 
 def test_after_the_cursor_the_line_s_beginning_stays():
     StatusLine(stream := StringIO(), is_on=True, after_cursor=True).show("text")
-    assert "text" in stream.getvalue() and "\r" not in stream.getvalue()
+    assert "text" in stream.getvalue()
+    assert "\r" not in stream.getvalue()

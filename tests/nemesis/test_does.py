@@ -57,7 +57,8 @@ def test_one_table_of_names_is_left_outside_the_package():
         if not (name := str(path.relative_to(ROOT))).startswith(tuple(MAY_LIST))
         for line in lists_in(path.read_text())
     ]
-    assert len(files) > 200 and not found, "declare it in nemesis/does.py, and read the declaration"
+    assert len(files) > 200, "declare it in nemesis/does.py, and read the declaration"
+    assert not found, "declare it in nemesis/does.py, and read the declaration"
 
 
 @pytest.mark.parametrize("name", NEMESES)

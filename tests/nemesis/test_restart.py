@@ -54,8 +54,10 @@ async def awaiting(node, restart):
 @pytest.mark.parametrize(("method", "said"), [(blocking, "stopped"), (awaiting, "killed")])
 def test_the_node_is_a_new_process(way, method, said):
     evidence, cluster = carry_out(way, method)
-    assert evidence.took_effect and f"{NODES[0]} was {said} and started again" in evidence.summary
-    assert cluster.pids[NODES[0]] != FakeCluster().pids[NODES[0]] and not in_force(cluster).silenced
+    assert evidence.took_effect
+    assert f"{NODES[0]} was {said} and started again" in evidence.summary
+    assert cluster.pids[NODES[0]] != FakeCluster().pids[NODES[0]]
+    assert not in_force(cluster).silenced
 
 
 def test_a_bug_while_the_node_is_down_is_told_and_the_node_starts():

@@ -192,7 +192,8 @@ def test_a_minority_that_agrees_is_asked_until_it_is_a_majority_of_the_rest(size
     minority = inject(cluster, change).nodes
     assert heal(cluster, change).took_effect
     added = {call[1] for call in cluster.calls if call[0] == "add"}
-    assert size - len(added) == 2 * len(minority) - 1 and added.isdisjoint(minority)
+    assert size - len(added) == 2 * len(minority) - 1
+    assert added.isdisjoint(minority)
 
 
 @pytest.mark.parametrize("size", [3, 4, 5])
@@ -212,7 +213,8 @@ def test_a_node_keeps_its_files_unless_the_others_serve_without_it() -> None:
     in_force(cluster).succeeded = lambda: 0
     inject_in_virtual_time(cluster, wipe)
     assert "so it kept its files" in heal(cluster, wipe).summary
-    assert not cluster.damaged and cluster.states[B] == "S"
+    assert not cluster.damaged
+    assert cluster.states[B] == "S"
 
 
 @pytest.mark.parametrize("can_join", [False, True])

@@ -54,14 +54,16 @@ def test_all_nodes_reach_the_newest_version_one_at_a_time(count, goes_back, time
     states = []
     planned = pairs(Upgrade(count, goes_back).plan(Random(count), Setting(NODES, time_s), 0))
     times = [one.at_s for pair in planned for one in pair]
-    assert times == sorted(set(times)) and times[-1] < time_s
+    assert times == sorted(set(times))
+    assert times[-1] < time_s
     for inject, _ in planned:
         assert wait(move(cluster, inject)).took_effect
         states.append(sorted(map(int, cluster.now.values())))
     assert [count] * len(NODES) in states
     assert all(state[-1] - state[0] <= 1 for state in states)
     assert any(later < earlier for earlier, later in itertools.pairwise(states)) == bool(goes_back)
-    assert not in_force(cluster).silenced and not in_force(cluster).injected
+    assert not in_force(cluster).silenced
+    assert not in_force(cluster).injected
 
 
 @pytest.mark.parametrize(

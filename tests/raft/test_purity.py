@@ -41,7 +41,8 @@ def test_imports_nothing_impure(path: Path) -> None:
         if isinstance(node, ast.Import):
             modules = [alias.name for alias in node.names]
         elif isinstance(node, ast.ImportFrom):
-            assert node.level == 0 and node.module, "relative import"
+            assert node.level == 0, "relative import"
+            assert node.module, "relative import"
             modules = [node.module]
         elif isinstance(node, ast.Call) and isinstance(node.func, ast.Name):
             assert node.func.id not in BANNED_CALLS, f"line {node.lineno}"

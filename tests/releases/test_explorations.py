@@ -40,7 +40,8 @@ def explore_again(project, *arguments, code, **env):
     was, now = (json.loads(it.read_text()) for it in (project / "explored/exploration.json", file))
     names = {it["name"] for it in was["findings"]}
     assert names == {it["name"] for it in now["findings"]}
-    assert was.keys() <= now.keys() and was["findings"][0].keys() <= now["findings"][0].keys()
+    assert was.keys() <= now.keys()
+    assert was["findings"][0].keys() <= now["findings"][0].keys()
     return names
 
 

@@ -50,15 +50,18 @@ def test_every_public_name_of_a_release_is_there_with_its_arguments(release):
     lines = (
         lzma.decompress(Path(__file__).with_name(f"{release}.names.xz").read_bytes()).decode().splitlines()
     )
-    assert len(lines) > 5000 and list(filter(None, map(lacking, lines))) == []
+    assert len(lines) > 5000
+    assert list(filter(None, map(lacking, lines))) == []
 
 
 @pytest.mark.parametrize("release", ["a6a770b", "94cec149"])
 def test_what_the_reference_of_a_release_promised_is_there(release):
     text = lzma.decompress(Path(__file__).with_name(f"{release}.promised.xz").read_bytes()).decode()
     old_words, old_names = (part.splitlines() for part in text.split("\n\n"))
-    assert len(old_words) > 200 and set(old_words) - set(words()) == set()
-    assert len(old_names) > 500 and list(filter(None, map(lacking, old_names))) == []
+    assert len(old_words) > 200
+    assert set(old_words) - set(words()) == set()
+    assert len(old_names) > 500
+    assert list(filter(None, map(lacking, old_names))) == []
 
 
 def test_checkers_without_the_prefix_are_the_same_objects(python):

@@ -83,7 +83,8 @@ def test_a_run_opens_whole_with_the_same_verdicts(stored, name):
 def test_a_schedule_keeps_its_steps(stored, name):
     path = stored / name
     was = load(path).meta["schedule"]
-    assert was and schedule.to_json(schedule.read(path / "schedule.json")) == was
+    assert was
+    assert schedule.to_json(schedule.read(path / "schedule.json")) == was
 
 
 def test_a_digest_gives_the_verdict_of_its_history(stored, monkeypatch):
@@ -110,8 +111,10 @@ def test_the_line_of_a_trial_repeats_it_into_a_file_with_the_same_fields(
     [file] = pytester.path.glob("reports/explorations/*/exploration.json")
     now = json.loads(file.read_text())
     [again] = now["trials"]
-    assert was.keys() <= now.keys() and failed.keys() <= again.keys()
-    assert again["outcome"] == "FAIL" and Point(**failed["point"]) == Point(**again["point"])
+    assert was.keys() <= now.keys()
+    assert failed.keys() <= again.keys()
+    assert again["outcome"] == "FAIL"
+    assert Point(**failed["point"]) == Point(**again["point"])
 
 
 @pytest.mark.slow
@@ -126,7 +129,8 @@ def test_a_hunt_opens_whole_and_keeps_its_findings(stored, monkeypatch, capsys):
     assert main(["hunt", f"--resume={HUNT}", "--time-limit=10s"]) == 1
     said = capsys.readouterr().out
     assert "2 findings in 4 runs" in said
-    assert "\nlost-write/kill+pause\n" in said and "\nnot-linearizable/kill+pause\n" in said
+    assert "\nlost-write/kill+pause\n" in said
+    assert "\nnot-linearizable/kill+pause\n" in said
 
 
 def test_a_hunt_of_94cec149_opens_whole(stored):
@@ -171,7 +175,8 @@ def test_a_line_of_48d5406_repeats_the_same_failure(stored, pytester, monkeypatc
     now = json.loads(file.read_text())
     failed = was["trials"][-1]
     again = now["trials"][-1]
-    assert was.keys() <= now.keys() and failed.keys() <= again.keys()
+    assert was.keys() <= now.keys()
+    assert failed.keys() <= again.keys()
     assert line.endswith(again["order"] or str(Point(**again["point"])))
     for field in ("outcome", "error", "notes", "order", "steps"):
         assert is_within(failed[field], again[field]), field

@@ -55,7 +55,8 @@ from crosswind.reports.stored.record import RunDirectory
 def test_what_looks_like_a_secret_is_hidden(line):
     hidden = Secrets().hide(f"before\n{line}\nafter")
     assert "swordfish" not in hidden
-    assert hidden.startswith("before\n") and hidden.endswith("\nafter")
+    assert hidden.startswith("before\n")
+    assert hidden.endswith("\nafter")
 
 
 @pytest.mark.parametrize(
@@ -75,7 +76,8 @@ def test_the_logins_of_curl_are_hidden(flags):
     command = f"curl -X POST {flags} localhost/pay"
     for text in (command, shlex.join(shlex.split(command)), shlex.join(["sh", "-c", command])):
         hidden = Secrets().hide(text)
-        assert "swordfish" not in hidden and "localhost/pay" in hidden
+        assert "swordfish" not in hidden
+        assert "localhost/pay" in hidden
 
 
 def test_only_secret_fields_are_hidden():
@@ -112,7 +114,8 @@ BEGIN, END = (f"-----{it} RSA PRIVATE KEY-----" for it in ("BEGIN", "END"))
 def test_a_secret_of_several_lines_is_hidden_and_the_next_line_stays(lines):
     hidden = Secrets().hide(f"it starts\n{lines}\n  panic: no leader")
     assert "swordfish" not in hidden
-    assert hidden.startswith("it starts\n") and hidden.endswith("\n  panic: no leader")
+    assert hidden.startswith("it starts\n")
+    assert hidden.endswith("\n  panic: no leader")
     assert hidden.count("\n") == lines.count("\n") + 2
 
 
@@ -230,7 +233,8 @@ def test_judge_hides_secrets_on_the_terminal_and_in_the_page(tmp_path, capsys):
     (file := tmp_path / "history.jsonl").write_text("\n".join(lines))
     assert main(["judge", str(file), "--model=register", "--explain", f"--html={tmp_path / 'page'}"]) == 1
     for text in (capsys.readouterr().out, texts_of((tmp_path / "page").read_text())):
-        assert "app:***@db" in text and "swordfish" not in text
+        assert "app:***@db" in text
+        assert "swordfish" not in text
 
 
 def test_a_later_report_hides_the_secrets_of_the_run_s_environment(tmp_path, monkeypatch):
@@ -244,7 +248,8 @@ def test_a_later_report_hides_the_secrets_of_the_run_s_environment(tmp_path, mon
         run.write_results([Verdict("run", Validity.UNKNOWN, "it ended")])
     known.cache_clear()
     page = texts_of(write_report(run.path).read_text())
-    assert "refused: ***" in page and "ord-f" not in page
+    assert "refused: ***" in page
+    assert "ord-f" not in page
     assert len(json.loads((run.path / "hidden.json").read_text())) == 1
 
 
@@ -294,5 +299,6 @@ def test_a_failing_run_shows_no_secret(pytester, monkeypatch):
     monkeypatch.delenv("DB_PASSWORD")
     later = texts_of(write_report(run).read_text())
     for page in (first, later):
-        assert "using *** ***" in page and "app:***@db" in page
+        assert "using *** ***" in page
+        assert "app:***@db" in page
     assert not re.findall("of-the-class|of-the-environment|in-a-url", done.stdout.str() + first + later)

@@ -73,7 +73,9 @@ def test_an_error_in_the_block_heals_the_fault_and_tells_the_story(app):
     with pytest.raises(ZeroDivisionError) as caught, app.paused("db"):
         raise ZeroDivisionError
     [note] = caught.value.__notes__
-    assert "paused: db; resumed" in note and "serving" in note and "hunter2" not in note
+    assert "paused: db; resumed" in note
+    assert "serving" in note
+    assert "hunter2" not in note
     assert count(app, "nothing") == 0
 
 

@@ -44,7 +44,8 @@ def test_async_with():
         return app
 
     app = asyncio.run(script())
-    assert is_gone(app.node("db").pid) and not app.directory.exists()
+    assert is_gone(app.node("db").pid)
+    assert not app.directory.exists()
     with pytest.raises(PlanError, match="has been stopped"):
         app.settle()
 

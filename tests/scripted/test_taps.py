@@ -36,7 +36,8 @@ def test_a_trap_cuts_a_pipeline_within_its_exchange(kind, forms):
             cuts = [0, *sorted(rng.sample(range(1, len(sent)), rng.randrange(30))), len(sent)]
             passed = b"".join(tap.sift(side, sent[a:b])[0] for a, b in pairwise(cuts))
             whole = chosen if side in kind else 5 if side == "request" else 0
-            assert sent.startswith(passed) and len(passed) // len(form % 0) == whole, seed
+            assert sent.startswith(passed), seed
+            assert len(passed) // len(form % 0) == whole, seed
 
     for seed in range(60):
         asyncio.run(check(seed))
@@ -56,9 +57,13 @@ def test_a_late_reply_and_all_behind_it_come_whole_with_the_next_request(forms):
         tap.sift("request", requests)
         cuts = [0, *sorted(rng.sample(range(1, len(replies)), rng.randrange(30))), len(replies)]
         passed = b"".join(tap.sift("reply", replies[a:b])[0] for a, b in pairwise(cuts))
-        assert len(passed) // len(forms[1] % 0) == chosen and trap.is_silent and not trap.gave_up.done()
+        assert len(passed) // len(forms[1] % 0) == chosen
+        assert trap.is_silent
+        assert not trap.gave_up.done()
         assert tap.sift("request", forms[0] % 5) == (forms[0] % 5, None)
-        assert passed + b"".join(late) == replies and trap.gave_up.result() and not taps.listeners
+        assert passed + b"".join(late) == replies
+        assert trap.gave_up.result()
+        assert not taps.listeners
 
     for seed in range(60):
         asyncio.run(check(seed))

@@ -85,7 +85,8 @@ class Child(Parent):
 def test_an_inherited_method_is_inherited_again() -> None:
     with replaced(Place(f"{__name__}:Child", "greet", lambda self: "bug")):
         assert (Child().greet(), Parent().greet()) == ("bug", "hello")
-    assert "greet" not in Child.__dict__ and Child().greet() == "hello"
+    assert "greet" not in Child.__dict__
+    assert Child().greet() == "hello"
 
 
 def test_a_place_without_the_method_is_an_error() -> None:
@@ -106,8 +107,10 @@ def test_by_id_and_by_name() -> None:
     assert len({mutant.id for mutant in MUTANTS.values()}) == len(MUTANTS)
     for mutant in MUTANTS.values():
         assert resolve(mutant.name) is resolve(mutant.id) is resolve(mutant.id.lower()) is mutant
-        assert mutant.summary and mutant.seen_in
-    assert resolve("E8") is None and resolve("") is None
+        assert mutant.summary
+        assert mutant.seen_in
+    assert resolve("E8") is None
+    assert resolve("") is None
 
 
 def test_real_nodes_need_no_simulator() -> None:
@@ -143,7 +146,8 @@ def test_the_score_as_a_table(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["mutants", "--mutant", "C01", "--repeats", "1", "--client-repeats", "0"]) == 0
     header, row, last = capsys.readouterr().out.splitlines()
     assert header.split()[:2] == ["id", "mutant"]
-    assert row.startswith("C01  figure-eight") and "invariants: commit-of-earlier-term" in row
+    assert row.startswith("C01  figure-eight")
+    assert "invariants: commit-of-earlier-term" in row
     assert last.startswith("found 1 of 1 mutants (100 %)")
 
 
@@ -188,4 +192,6 @@ def test_the_summary_counts() -> None:
 def test_bad_input_is_one_line(words: str, said: str, capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["mutants", *words.split()]) == 64
     out, error = capsys.readouterr()
-    assert out == "" and error.count("\n") == 1 and said in error
+    assert out == ""
+    assert error.count("\n") == 1
+    assert said in error

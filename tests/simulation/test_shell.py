@@ -72,7 +72,8 @@ def test_a_correct_system_is_not_accused_and_goes_through_the_real_shell(
     probes = [run(seed) for seed in SEEDS]
     assert [one.findings for one in probes] == [()] * len(SEEDS)
     assert sum(one.operations for one in probes) > 200
-    assert len(calls) == 5 and min(calls.values()) > 20
+    assert len(calls) == 5
+    assert min(calls.values()) > 20
 
 
 def _count(monkeypatch: pytest.MonkeyPatch, calls: Counter[str], owner: type, method: str) -> None:
@@ -157,7 +158,8 @@ def test_a_swarm_with_faults_of_disks_or_kills_runs_the_shell() -> None:
         for plan in plans
         if any(step.nemesis in ("disk", "kill") for step in simulation.schedule_of(plan))
     }
-    assert struck and shells == struck | {1, SHELL_EVERY + 1}
+    assert struck
+    assert shells == struck | {1, SHELL_EVERY + 1}
     assert any(simulation.tuning(plan).workers for plan in plans if plan.seed in shells)
 
 
@@ -270,7 +272,8 @@ def test_a_stopped_process_does_nothing_until_it_goes_on() -> None:
             bench.stub(follower).Read(ReadRequest(cluster_id=bench.cluster.cluster_id, key="k"), timeout=9.0)
         )
         await asyncio.sleep(5.0)
-        assert bench.steps(follower) == steps and not read.done()
+        assert bench.steps(follower) == steps
+        assert not read.done()
         await bench.cluster.resume([follower.name])
         assert (await failure(read)).code() is grpc.StatusCode.FAILED_PRECONDITION
 
@@ -288,11 +291,15 @@ def test_a_killed_process_answers_nobody_and_starts_from_its_log() -> None:
         await bench.cluster.kill([leader.name], lose_unsynced=True)
         assert (await failure(read)).code() is grpc.StatusCode.UNAVAILABLE
         await asyncio.sleep(3.0)
-        assert leader.status() is None and await bench.cluster.leader() is not None
+        assert leader.status() is None
+        assert await bench.cluster.leader() is not None
         await bench.cluster.start_nodes([leader.name])
         after = leader.status()
-        assert term is not None and after is not None and after["boot"] == 2
-        assert after["term"] >= term["term"] and after["last_log_index"] >= 1
+        assert term is not None
+        assert after is not None
+        assert after["boot"] == 2
+        assert after["term"] >= term["term"]
+        assert after["last_log_index"] >= 1
 
     assert play(body).kinds() == []
 
@@ -306,7 +313,8 @@ def test_an_exception_out_of_the_replica_ends_the_node() -> None:
         assert leader.replica is not None
         leader.replica.flush = broken.__get__(leader.replica)  # type: ignore[method-assign]
         await asyncio.sleep(5.0)
-        assert leader.status() is None and not leader.listens
+        assert leader.status() is None
+        assert not leader.listens
         assert bench.cluster.exits[0]["why"] == "broken invariant"
         assert await bench.cluster.leader() not in (None, leader.name)
 
@@ -390,7 +398,8 @@ def test_a_crash_leaves_of_what_was_not_synced_all_or_nothing_or_a_part() -> Non
             assert bool(of.torn) == (synced < left < whole)
             outcomes["whole" if left == whole else "torn" if of.torn else "gone"] += 1
             assert of.marks == [1]
-    assert outcomes["whole"] > 5 and outcomes["torn"] > 5
+    assert outcomes["whole"] > 5
+    assert outcomes["torn"] > 5
 
 
 def test_a_killed_process_leaves_what_it_had_written() -> None:
@@ -414,4 +423,5 @@ def test_a_flipped_bit_is_noticed_and_can_be_mended() -> None:
             of.start()
         assert "crosswind-" not in str(caught.value)
         of.disk.mend(2)
-        assert of.disk.data() == whole and of.start() == 3
+        assert of.disk.data() == whole
+        assert of.start() == 3

@@ -67,7 +67,8 @@ def test_few_faults_are_left(mutant: str) -> None:
     assert found.after == len(found.saved.schedule) // 2 <= min(3, found.before)
     assert found.saved.kinds[0] in was.kinds
     assert found.saved.plan.time_limit_s <= was.plan.time_limit_s
-    assert found.tries > 1 and found.took_s < 20
+    assert found.tries > 1
+    assert found.took_s < 20
 
 
 def test_the_violation_needs_each_fault_that_is_left() -> None:
@@ -147,7 +148,8 @@ def test_shrink_writes_a_run_and_a_test_that_fails_for_as_long_as_the_bug_is_the
     run = run_plan(plan, tmp_path / "reports/runs").directory
     assert main(["shrink", str(run)]) == 0
     said = capsys.readouterr().out
-    assert said.startswith("commit-of-earlier-term needs ") and "\n  test:   " in said
+    assert said.startswith("commit-of-earlier-term needs ")
+    assert "\n  test:   " in said
     small = (tmp_path / "reports/runs/latest").resolve()
     assert small != run.resolve()
     (test,) = small.glob("test_*.py")
@@ -167,7 +169,8 @@ def test_shrink_writes_a_run_and_a_test_that_fails_for_as_long_as_the_bug_is_the
         check=False,
     )
     assert ended.returncode == 1, ended.stdout + ended.stderr
-    assert "1 failed, 1 passed" in ended.stdout and f"FAILED {test.relative_to(tmp_path)}" in ended.stdout
+    assert "1 failed, 1 passed" in ended.stdout
+    assert f"FAILED {test.relative_to(tmp_path)}" in ended.stdout
     assert "by counting" in ended.stdout, "it says what is wrong"
 
 
@@ -279,7 +282,9 @@ def test_no_record(verb: str, run: Path, capsys: pytest.CaptureFixture[str]) -> 
 def assert_refused(argv: list[str], said: str, capsys: pytest.CaptureFixture[str]) -> None:
     assert main(argv) == 64
     out, error = capsys.readouterr()
-    assert out == "" and error.startswith("crosswind") and error.count("\n") == 1, error
+    assert out == "", error
+    assert error.startswith("crosswind"), error
+    assert error.count("\n") == 1, error
     assert said in error
     assert not Path("reports").exists(), "nothing is half-written"
 

@@ -87,7 +87,8 @@ def test_unsynced_writes_are_lost_kept_or_torn_when_the_machine_goes() -> None:
         assert last_index(recovered) in (1, 2)
         assert (lost_bytes > 0) == (end != "kept")
         assert of.later() == [1], "a sync that the crash came before says nothing"
-    assert ends["kept"] > 50 and ends["torn"] > 50, ends
+    assert ends["kept"] > 50, ends
+    assert ends["torn"] > 50, ends
 
 
 def test_what_is_queued_behind_a_sync_is_gone_with_the_process() -> None:
@@ -220,7 +221,8 @@ def test_a_snapshot_survives_the_machine_once_it_is_reported() -> None:
         of.later(2.5)
         of.disk.crash(lose_unsynced=True)
         found = of.boot().snapshot
-        assert found is not None and (found.index, found.data) in ((3, b"old"), (7, b"new"))
+        assert found is not None
+        assert (found.index, found.data) in ((3, b"old"), (7, b"new"))
         if len(of.snapshots) == 2:
             assert found.index == 7
         else:

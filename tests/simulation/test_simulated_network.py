@@ -197,7 +197,8 @@ def test_packets_cut_one_way_silence_the_other_way_too_half_a_second_later(kind:
     wire.network.cut([(AWS, GCP)], kind)
     wire.later(SILENT_NS / MS - 1)
     wire.send(src=GCP, dst=AWS)
-    assert wire.later(1) == [] and wire.later(50) == [1], "at first it still passes"
+    assert wire.later(1) == [], "at first it still passes"
+    assert wire.later(50) == [1], "at first it still passes"
     wire.send(src=GCP, dst=AWS)
     assert wire.later() == ([1, 2] if comes else [1])
     wire.network.mend([(AWS, GCP)])
@@ -230,4 +231,5 @@ def test_links_draw_apart_from_each_other() -> None:
             wire.later(50)
         return [ms for number, ms in wire.came if number % (noise + 1) == 0]
 
-    assert times(0) == times(3) and len(times(0)) == 20
+    assert times(0) == times(3)
+    assert len(times(0)) == 20

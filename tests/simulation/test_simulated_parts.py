@@ -91,7 +91,8 @@ def test_a_cancelled_timer_does_nothing() -> None:
     loop.call_at(loop.time() + 0.001, seen.append, 2)
     handle.cancel()
     run_for(loop, 5)
-    assert seen == [2] and handle.cancelled()
+    assert seen == [2]
+    assert handle.cancelled()
 
 
 def test_nothing_left_to_happen_is_a_standstill() -> None:
@@ -116,7 +117,8 @@ def test_tasks_that_wake_each_other_without_end_come_to_one(monkeypatch: pytest.
 
     with pytest.raises(RestlessError, match="tasks wake each other"):
         loop.run_until_complete(restless())
-    assert len(turns) <= 1_000 and loop.now_ns == START_NS
+    assert len(turns) <= 1_000
+    assert loop.now_ns == START_NS
 
 
 def test_far_more_events_a_second_than_a_load_explains_end_the_run() -> None:
@@ -224,7 +226,8 @@ def test_drawn_knobs_differ_and_stay_within_bounds() -> None:
         assert knobs.election_ms[0] == FASTEST_ELECTION_MS < knobs.election_ms[1]
         assert SYNC_MS[0] <= knobs.sync_ms <= SYNC_MS[1]
         assert knobs.keys in KEYS
-        assert len(knobs.drift) in (0, 3) and all(abs(share) <= DRIFT for share in knobs.drift)
+        assert len(knobs.drift) in (0, 3)
+        assert all(abs(share) <= DRIFT for share in knobs.drift)
 
 
 @pytest.mark.parametrize(

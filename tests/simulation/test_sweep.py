@@ -61,7 +61,8 @@ def figures(tally: Tally) -> dict[str, Any]:
 def test_a_correct_system(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["sweep", "--seeds", "5"]) == 0
     said = capsys.readouterr().out
-    assert said.startswith("5 seeds, ") and said.splitlines()[0].endswith("; 0 violations")
+    assert said.startswith("5 seeds, ")
+    assert said.splitlines()[0].endswith("; 0 violations")
     assert runs(tmp_path) == []
 
 
@@ -74,7 +75,8 @@ def test_a_planted_bug_is_reported_with_the_command_that_repeats_it(
     said = capsys.readouterr().out
     assert re.search(r"; 1 violation\n(.*\n)*\nseed \d+: invariants: commit-of-earlier-term: ", said)
     (run,) = runs(tmp_path)
-    assert f"report:  {run.relative_to(tmp_path)}/report.html" in said and (run / "report.html").exists()
+    assert f"report:  {run.relative_to(tmp_path)}/report.html" in said
+    assert (run / "report.html").exists()
     assert main(["judge", str(run)]) == 1
     assert "commit-of-earlier-term" in capsys.readouterr().out
     plan = saved.of_run(run).plan
@@ -93,7 +95,8 @@ def test_an_interrupted_sweep_tells_what_it_has_found(
     monkeypatch.setattr("crosswind.harness.cli.sweep.sweep", interrupted)
     assert main(["sweep", "--mutant=any-log"]) == 130
     said = capsys.readouterr().out
-    assert "interrupted after" in said and "--mutant=any-log" in said
+    assert "interrupted after" in said
+    assert "--mutant=any-log" in said
 
 
 def test_json_is_one_object(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
@@ -104,7 +107,9 @@ def test_json_is_one_object(tmp_path: Path, capsys: pytest.CaptureFixture[str]) 
         *("first_failing_seed", "mutant", "runs"),
     ]
     assert (clean["seeds"], clean["violations"], clean["first_failing_seed"]) == (4, {}, None)
-    assert clean["simulated_s"] > 4 * 12 and clean["cpu_s"] > 0 and clean["operations"] > 100
+    assert clean["simulated_s"] > 4 * 12
+    assert clean["cpu_s"] > 0
+    assert clean["operations"] > 100
     assert (clean["mutant"], clean["runs"]) == (None, [])
     assert main(["sweep", "--seeds", "4", "--seed", "3", "--mutant", "half-quorum", "--format", "json"]) == 1
     broken = as_json(capsys)
@@ -120,14 +125,17 @@ def test_all_counts_every_violation_and_keep_limits_run_directories(
     words = ["sweep", "--seeds", "6", "--mutant", "half-quorum", "--all", "--keep", "2"]
     assert main([*words, "--format", "json"]) == 1
     said = as_json(capsys)
-    assert said["seeds"] == 6 and said["violations"]["invariants"] == 6 and said["first_failing_seed"] == 1
+    assert said["seeds"] == 6
+    assert said["violations"]["invariants"] == 6
+    assert said["first_failing_seed"] == 1
     assert len(said["runs"]) == len(runs(tmp_path)) == 2
 
 
 def test_keep_0_saves_no_run(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["sweep", "--mutant", "half-quorum", "--keep", "0"]) == 1
     said = capsys.readouterr().out
-    assert "again:   " in said and "report:" not in said
+    assert "again:   " in said
+    assert "report:" not in said
     assert runs(tmp_path) == []
 
 
@@ -349,7 +357,9 @@ def test_bad_input_is_one_line(
 ) -> None:
     assert main(["sweep", *words.split()]) == 64
     out, error = capsys.readouterr()
-    assert out == "" and error.startswith("crosswind") and error.count("\n") == 1
+    assert out == ""
+    assert error.startswith("crosswind")
+    assert error.count("\n") == 1
     assert said in error
     assert not (tmp_path / "reports").exists()
 
@@ -370,4 +380,5 @@ def test_a_violation_is_told_although_it_cannot_be_saved(
     monkeypatch.setattr(RunDirectory, name, refuse)
     assert main(["sweep", "--mutant=local-reads"]) == 1
     said = capsys.readouterr()
-    assert "again:" in said.out and "was not saved: no space" in said.err
+    assert "again:" in said.out
+    assert "was not saved: no space" in said.err

@@ -76,7 +76,8 @@ def test_every_seed_counts_once_though_a_worker_dies(
 
     with on_dask(address) as (executor, at_a_time):
         there = sweep(CAMPAIGN, executor, at_a_time, kill_one)
-    assert killed and killed[0] < CAMPAIGN.seeds
+    assert killed
+    assert killed[0] < CAMPAIGN.seeds
     assert workers[0].wait(10) == -signal.SIGKILL
     assert (there.probes, there.operations) == (here.probes, here.operations) == (60, here.operations)
     assert there.simulated_s == pytest.approx(here.simulated_s)

@@ -84,9 +84,11 @@ def test_a_doubled_row_is_confirmed_with_nothing_but_the_engines_socket(tmp_path
         check=False,
     )
     assert "ExplorationFailed" in done.stderr, done.stderr
-    assert "FAIL" in done.stderr and "lose-reply api -> db: COMMIT" in done.stderr, done.stderr
+    assert "FAIL" in done.stderr, done.stderr
+    assert "lose-reply api -> db: COMMIT" in done.stderr, done.stderr
     said = done.stdout + done.stderr + "".join(it.read_text() for it in tmp_path.glob("**/*.html"))
-    assert "logs in with ***" in said and "word-of-postgres" not in said
+    assert "logs in with ***" in said
+    assert "word-of-postgres" not in said
     assert not networks_of(tmp_path)
 
 

@@ -74,7 +74,8 @@ def test_a_cluster_reads_what_the_constructors_set(tmp_path):
     for given in (Db, Db(), Description.of(Db)):
         cluster = SystemCluster(given, 1, (), data_dir=tmp_path)
         assert (cluster.layout.ports, cluster.options.failover_s) == ({"db": {"sql": 5432}}, 3)
-        assert cluster.can_lead("db") and "elections" in cluster.capabilities
+        assert cluster.can_lead("db")
+        assert "elections" in cluster.capabilities
 
 
 def test_a_wrong_value_is_refused_by_the_cluster(tmp_path):
@@ -151,7 +152,8 @@ def test_the_included_systems_and_the_examples_get_no_warning():
     classes = {it for module in modules for it in module.values() if isinstance(it, type)}
     of_roles = (crosswind.Program, crosswind.Postgres, crosswind.Kafka, Database)
     systems = [it for it in classes if Description.of(it).way and not issubclass(it, of_roles)]
-    assert len(systems) > 20 and all(issubclass(it, crosswind.System) for it in systems)
+    assert len(systems) > 20
+    assert all(issubclass(it, crosswind.System) for it in systems)
     roles = {"a": crosswind.Redis(), "b": crosswind.Postgres(), "c": crosswind.External("localhost:1")}
     assert [warning for it in (*systems, system(roles=roles)) for warning in misspelled(it)] == []
 

@@ -121,7 +121,8 @@ async def until_online(cluster: Any) -> None:
 @pytest.mark.parametrize("name", faults("simulator"))
 def test_a_simulated_fault_takes_effect_and_ends(name: str) -> None:
     found = probe(Plan("append", (name,), 1, "simulator", time_limit_s=4, rate=8, concurrency=5))
-    assert not found.findings and not found.vacuous
+    assert not found.findings
+    assert not found.vacuous
 
 
 def test_no_way_is_left_out() -> None:

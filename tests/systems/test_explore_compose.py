@@ -64,14 +64,16 @@ def test_a_recorded_script_shows_a_doubled_row_a_lost_job_and_a_race(explore, sh
     assert re.search(r"compose.override.yml.*db +postgres .* as shop.*migrate +runs once", said, re.DOTALL)
     assert sorted(it.name for it in (shop / "app").iterdir()) == ["Dockerfile", "store.py"]
     pages = [it.read_text() for it in (shop / "reports").rglob("*") if it.suffix in (".html", ".json")]
-    assert pages and not any("open-sesame" in text for text in (said, *pages))
+    assert pages
+    assert not any("open-sesame" in text for text in (said, *pages))
 
 
 def test_the_twin_passes_with_two_commands(explore, listener):
     listener.close()
     code, said = explore("app.toml", "order", "redeem+redeem", "--faults=lose-reply", FIXED="True")
     assert code == 0, said
-    assert "it changes invoices, orders" in said and "it changes coupons, credits" in said
+    assert "it changes invoices, orders" in said
+    assert "it changes coupons, credits" in said
 
 
 @pytest.mark.long
@@ -97,9 +99,8 @@ def test_a_server_that_only_the_code_names_gets_calls_only_with_consent(consents
         )
         assert bool(select.select([mine], [], [], 0)[0]) == consents, output
     refused = set(re.findall(rf"(\w+) was refused a connection to {address}", output))
-    assert ended == (2 if consents else 0) and refused == (
-        set() if consents else {"api", "migrate", "worker"}
-    ), output
+    assert ended == (2 if consents else 0), output
+    assert refused == (set() if consents else {"api", "migrate", "worker"}), output
 
 
 PAYING = """import http.server, os, socket, urllib.request as web
@@ -145,15 +146,19 @@ def test_a_stub_for_an_https_host_shows_a_double_charge(fixed, explore):
 
 def test_a_dry_run_shows_the_services_and_all_refusals(explore, shop):
     code, output = explore("compose.yml", "--dry-run")
-    assert code == 0 and "$URL would lead to api" in output, output
+    assert code == 0, output
+    assert "$URL would lead to api" in output, output
     write(shop, {"compose.override.yml": "services: {api: {privileged: true}, worker: {ipc: host}}"})
     code, output = explore("compose.yml", "--dry-run")
-    assert code == 64 and output.count("refused: ") == 2 and "runs once" in output, output
+    assert code == 64, output
+    assert output.count("refused: ") == 2, output
+    assert "runs once" in output, output
 
 
 def test_a_port_that_is_held_gets_one_line_and_no_call(explore, listener):
     code, said = explore("compose.yml", "--", "sh", "e2e.sh")
-    assert code == 64 and re.search(r"\ncrosswind: port \d+, which api publishes, is in use.*\n$", said), said
+    assert code == 64, said
+    assert re.search(r"\ncrosswind: port \d+, which api publishes, is in use.*\n$", said), said
     listener.setblocking(False)
     with pytest.raises(BlockingIOError):
         listener.accept()

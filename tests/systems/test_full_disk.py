@@ -44,7 +44,8 @@ async def crash(cluster, node):
 async def blames_the_host_only_before_the_fault(cluster):
     await crash(cluster, "b")
     failure = str(await cluster.failure())
-    assert failure.startswith("b ended: ") and failure.endswith("its disk is full")
+    assert failure.startswith("b ended: ")
+    assert failure.endswith("its disk is full")
     await cluster.harm_disk("b", "full")  # a may have its line from b
     await cluster.mend_disk("b")
     await crash(cluster, "a")

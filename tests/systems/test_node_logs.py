@@ -56,7 +56,8 @@ def test_a_line_outlasts_a_power_failure_and_a_restart(store, expected, tmp_path
     if expected is Validity.NO:
         page = (result.directory / "report.html").read_text()
         assert "node-1 logged `corrupt` (logs/logs/db.log, line 1): <b>CORRUPT</b> record" in said
-        assert "<div>&lt;b&gt;CORRUPT&lt;/b&gt; record for ***</div>" in page and SECRET not in page
+        assert "<div>&lt;b&gt;CORRUPT&lt;/b&gt; record for ***</div>" in page
+        assert SECRET not in page
 
 
 def program(script, **logs):
@@ -117,10 +118,12 @@ def judged(tmp_path, settings, logs):
 def test_logs_that_were_not_searched_are_never_green(logs, expected, without_patterns, said, tmp_path):
     settings = LogSettings(("db.log",), (re.compile("^panic$"),))
     validity, told = judged(tmp_path, settings, logs)
-    assert validity is expected and said in told, told
+    assert validity is expected, told
+    assert said in told, told
     (tmp_path / "again").mkdir()
     validity, told = judged(tmp_path / "again", replace(settings, patterns=()), logs)
-    assert validity is Validity.YES and without_patterns in told, told
+    assert validity is Validity.YES, told
+    assert without_patterns in told, told
 
 
 def test_a_match_far_into_a_line_is_shown(tmp_path):

@@ -94,10 +94,13 @@ def test_own_parts_from_the_command_line_are_repeated_but_never_loaded_unasked(c
 
     Path("loaded").unlink()
     (LATEST / "report.html").unlink()
-    assert main(["judge", str(LATEST)]) == 1 and "stored verdict" in capsys.readouterr().out
-    assert main(["report", "--no-browser"]) == 0 and main(["replay", str(LATEST)]) == 64
+    assert main(["judge", str(LATEST)]) == 1
+    assert "stored verdict" in capsys.readouterr().out
+    assert main(["report", "--no-browser"]) == 0
+    assert main(["replay", str(LATEST)]) == 64
     assert not Path("loaded").exists()
-    assert main(["judge", "--run-checks", str(LATEST)]) == 1 and Path("loaded").exists()
+    assert main(["judge", "--run-checks", str(LATEST)]) == 1
+    assert Path("loaded").exists()
 
     Path("app.py").write_text(APP.replace(" + self.switch.exists()", ""))
     assert command(*parts, f"--schedule={first.path}").returncode == 0
@@ -130,13 +133,15 @@ def test_roles_start_in_order_and_faults_hit_what_they_aim_at(tmp_path):
     run = load(crosswind.run(app, Opens, ["kill:db", EndWorker()], seed=2, time_limit_s=3).directory)
     started = Path("started").read_text().split()
     assert [name[:3] for name in started[:4]] == ["db", "api", "api", "wor"]
-    assert sorted(started[4:]) == ["db", "worker"] and len(run.history.facts["restarts"]) == 1
+    assert sorted(started[4:]) == ["db", "worker"]
+    assert len(run.history.facts["restarts"]) == 1
     assert int(Path("set-up").read_text()) != 0
     assert {(f.word, f.nodes) for f in run.history.faults()} == {
         ("kill:db", ("db",)),
         ("EndWorker:worker", ("worker",)),
     }
-    assert ["db"] in down and down[-1] == []
+    assert ["db"] in down
+    assert down[-1] == []
     assert "leader" not in json.dumps(run.meta["schedule"])
     assert run.meta["command"].endswith(
         "::test_roles_start_in_order_and_faults_hit_what_they_aim_at --network=proxies --seed=2"
@@ -211,7 +216,8 @@ def test_mistakes_that_a_plan_refuses(attributes, arguments, said):
     app = system(**{"roles": {"api": Program("true")}} | attributes)
     with pytest.raises(PlanError) as refusal:
         crosswind.run(app, **{"workload": Opens, "nemesis": "stop"} | arguments)
-    assert said in str(refusal.value) and "\n" not in str(refusal.value)
+    assert said in str(refusal.value)
+    assert "\n" not in str(refusal.value)
 
 
 def test_values_stay_single_arguments():

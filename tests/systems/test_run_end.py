@@ -208,5 +208,7 @@ def test_a_timeout_in_an_async_test_leaves_the_history_and_the_report():
     finally:
         signal.signal(signal.SIGUSR1, before)
     run = load(Path("reports/runs/latest"))
-    assert len(run.history.ops) > 30 and run.meta["status"] == "crashed: Failed: Timeout"
-    assert run.validity != "yes" and (run.path / "report.html").exists()
+    assert len(run.history.ops) > 30
+    assert run.meta["status"] == "crashed: Failed: Timeout"
+    assert run.validity != "yes"
+    assert (run.path / "report.html").exists()

@@ -65,9 +65,12 @@ def store(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
 @pytest.mark.slow
 def test_commands_are_the_faults_of_a_run(store: None) -> None:
     result = crosswind.run(Store, nemesis="pause,kill", time_limit_s=6, rate=40, seed=1)
-    assert result.validity is Validity.YES and result.counts["ok"] > 50
+    assert result.validity is Validity.YES
+    assert result.counts["ok"] > 50
     keys = {file.name for file in Path("a").iterdir()} - {"start", "pid", "log"}
-    assert keys and all(key.startswith("run") for key in keys)  # earlier runs had others
+    # earlier runs had others
+    assert keys
+    assert all(key.startswith("run") for key in keys)
 
 
 @pytest.mark.slow

@@ -174,7 +174,8 @@ def test_no_fault_that_silences_nodes_passes(name, tmp_path):
 def test_nor_does_a_copy_of_pause_or_a_fault_of_a_user(fault, tmp_path, monkeypatch):
     monkeypatch.setitem(NEMESES, "doze", Doze())
     validity, why = run(Sleepers(), fault, tmp_path)
-    assert validity is Validity.VACUOUS and "missed the process that serves" in why
+    assert validity is Validity.VACUOUS
+    assert "missed the process that serves" in why
 
 
 @pytest.mark.long

@@ -37,4 +37,5 @@ def test_a_released_subclass_keeps_its_verdict(name, workload, nemesis, validity
             raise
         lacking("galera" if "Galera" in name else "postgresql", name, missing)
     result = run_plan(plan, tmp_path)
-    assert result.validity == validity and not result.crash, failure(result.directory)
+    assert result.validity == validity, failure(result.directory)
+    assert not result.crash, failure(result.directory)

@@ -22,7 +22,8 @@ def changed(**attributes):
 @pytest.mark.slow
 def test_a_class_that_ignores_the_version_is_vacuous(tmp_path):
     result, said = run(UPGRADE, IgnoresVersion, tmp_path)
-    assert result.validity is Validity.VACUOUS and "it runs the same code as before" in said, said
+    assert result.validity is Validity.VACUOUS, said
+    assert "it runs the same code as before" in said, said
     assert "node-1 ran version 2?" in (result.directory / "report.html").read_text()
 
 

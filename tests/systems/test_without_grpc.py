@@ -32,7 +32,8 @@ def test_run_judge_report_and_shrink(tmp_path):
             text=True,
             check=False,
         )
-        assert done.returncode == code and not imported.exists(), done.stdout + done.stderr
+        assert done.returncode == code, done.stdout + done.stderr
+        assert not imported.exists(), done.stdout + done.stderr
         return done.stdout
 
     run("crosswind new store.py", 0)

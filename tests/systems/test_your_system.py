@@ -60,7 +60,8 @@ def test_the_new_file_passes_and_fails_once_it_is_broken(capsys: pytest.CaptureF
     assert main(["new", "mydb.py"]) == 0
     assert "pytest --system=mydb.py" in capsys.readouterr().out
     result = crosswind.run(load("mydb.py"), nemesis="partition", time_limit_s=5, rate=30, seed=1)
-    assert result.validity is Validity.YES and result.counts["ok"] > 50
+    assert result.validity is Validity.YES
+    assert result.counts["ok"] > 50
 
     text = Path("mydb.py").read_text()
     broken = text.replace("MAJORITY = (len(PEERS) + 1) // 2 + 1", "MAJORITY = 1")
@@ -131,7 +132,8 @@ def test_what_is_not_supported_is_refused_in_one_line() -> None:
     ):
         with pytest.raises(PlanError) as refusal:
             crosswind.run(Store, **options)
-        assert said in str(refusal.value) and "\n" not in str(refusal.value)
+        assert said in str(refusal.value)
+        assert "\n" not in str(refusal.value)
     for word, said in (
         ("etdc", "there are: orchestrator, pysyncobj, etcd"),
         ("gone.py", "`crosswind new gone.py`"),

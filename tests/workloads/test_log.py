@@ -127,7 +127,8 @@ def test_the_drain_waits_for_what_competing_consumers_have_abandoned(again_s, an
 
 def test_records_that_a_crashed_poll_may_have_taken_get_a_warning():
     verdict = judge(history_of(AutoCommit, Broker("commits-at-poll"), lost=0.05), "log")
-    assert verdict.valid == "yes" and "polls that crashed may have taken" in verdict.warnings[0]
+    assert verdict.valid == "yes"
+    assert "polls that crashed may have taken" in verdict.warnings[0]
 
 
 def test_a_transaction_that_broke_off_before_its_commit_is_not_excused_by_its_timeout():
@@ -140,7 +141,8 @@ def test_a_transaction_that_broke_off_before_its_commit_is_not_excused_by_its_ti
             return offset
 
     verdict = judge(history_of(Commits, Broker()), "log")
-    assert "unexpected" in verdict.evidence["anomalies"] and not verdict.warnings
+    assert "unexpected" in verdict.evidence["anomalies"]
+    assert not verdict.warnings
 
 
 def test_the_drain_finds_a_tail_that_was_lost_before_any_poll():
@@ -168,7 +170,8 @@ def test_a_drain_that_does_not_finish_is_unknown(silent, said):
         broker.poll = lambda who: [] if silent(broker, who) else Broker.poll(broker, who)
 
     verdict = coverage(history_of(InGroup, broker, before_the_end=stall))
-    assert verdict.valid == "unknown" and f"a drain did not finish: {said}" in verdict.summary
+    assert verdict.valid == "unknown"
+    assert f"a drain did not finish: {said}" in verdict.summary
 
 
 def test_a_follower_that_refuses_polls_need_not_be_drained():

@@ -66,7 +66,8 @@ def test_each_new_client_gets_its_own_state_and_its_first_step():
     history = Operations(history_of(Steps()))
     users = [op.value for op in history.ok("login")]
     assert len(set(users)) == len(users) > 20
-    assert history.failed("step") and history.unknown("step")
+    assert history.failed("step")
+    assert history.unknown("step")
     assert max(op.result for op in history.ok("step")) == 6
 
 
@@ -81,7 +82,8 @@ def test_final_reads_go_on_until_done_at_every_node_and_begin_anew_after_a_failu
         "a",
         "b",
     ]
-    assert operations.unknown("page") and coverage(history).valid == "yes"
+    assert operations.unknown("page")
+    assert coverage(history).valid == "yes"
 
 
 def test_final_reads_that_never_end_are_unknown():
@@ -91,7 +93,8 @@ def test_final_reads_that_never_end_are_unknown():
                 yield "page", PAGES
 
     verdict = coverage(history_of(Endless()))
-    assert verdict.valid == "unknown" and "a drain did not finish: it took over 12 s" in verdict.summary
+    assert verdict.valid == "unknown"
+    assert "a drain did not finish: it took over 12 s" in verdict.summary
 
 
 def test_a_wrong_first_step_is_named():

@@ -79,7 +79,9 @@ def test_unique_bodies_of_many_sizes_and_several_objects_that_retire() -> None:
         if not isinstance(request := workload.request(f, value), GetObject)
     ]
     shares = [sum(low < size <= high for size in sizes) / len(sizes) for low, high in BOUNDS]
-    assert shares[0] > 0.6 and shares[1] > 0.2 and 0.01 < shares[2] < 0.06
+    assert shares[0] > 0.6
+    assert shares[1] > 0.2
+    assert 0.01 < shares[2] < 0.06
     assert sum(shares) == pytest.approx(1)
 
 

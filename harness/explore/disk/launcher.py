@@ -35,7 +35,8 @@ class Launcher:
             cwd="/",
             start_new_session=True,
         )
-        assert self._process.stdin and self._process.stdout
+        assert self._process.stdin
+        assert self._process.stdout
         self._commands = self._process.stdin
         self._codes = self._process.stdout
 

@@ -236,7 +236,8 @@ class FaultSource:
     def learn(self, plan: Plan, made: Attempt) -> None:
         point = plan.point
         trial = made.trial
-        assert point and self._exchanges
+        assert point
+        assert self._exchanges
         self._under_way -= 1
         handling = trial.outcome, reaction(made.faulted, self._exchanges.timers)
         if plan.assumption == _AS_ON_FRESH:

@@ -102,7 +102,8 @@ class _Hooks:
     def prepare(self, app: App) -> None:
         cluster = app._session.cluster
         do = app._session.loop.do
-        assert isinstance(cluster, SystemCluster) and cluster.traps
+        assert isinstance(cluster, SystemCluster)
+        assert cluster.traps
         # A supervisor in a container may be on another machine than the test.
         if of_test := self._of_test and not isinstance(cluster, StackCluster):
             sitecustomize.listen()

@@ -56,7 +56,9 @@ class Files:
         self._follow()
 
     def _ask(self, *request: object) -> Any:
-        assert self._keeper.stdin and self._keeper.stdout and self._keeper.stderr
+        assert self._keeper.stdin
+        assert self._keeper.stdout
+        assert self._keeper.stderr
         print(json.dumps(request), file=self._keeper.stdin, flush=True)
         if not (line := self._keeper.stdout.readline()):
             raise StoreError(

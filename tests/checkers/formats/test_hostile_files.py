@@ -60,7 +60,8 @@ def line(path: Path, format: str | None = None) -> str:
         read_history(path, format)
     said = str(refused.value)
     assert said.startswith(str(path))
-    assert "\n" not in said and len(said) < len(str(path)) * 2 + 250
+    assert "\n" not in said
+    assert len(said) < len(str(path)) * 2 + 250
     return said
 
 

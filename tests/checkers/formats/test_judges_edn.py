@@ -55,7 +55,8 @@ def fault(text: str) -> str:
 def test_values(text: str, value: Any) -> None:
     ((found,),) = forms(f"[[{text}]]")
     expected = int(text) if value is None else value
-    assert found == expected and type(found) is type(expected)
+    assert found == expected
+    assert type(found) is type(expected)
 
 
 @pytest.mark.parametrize(

@@ -133,7 +133,8 @@ def test_no_contradiction_is_told_of_a_valid_history(name: str) -> None:
 @pytest.mark.slow
 def test_a_core_never_lacks_who_wrote_what_is_seen_in_it(name: str) -> None:
     model = LINEAR_MODELS[name]
-    assert model.observes is not None and model.produces is not None
+    assert model.observes is not None
+    assert model.produces is not None
     for rng, operations in smalls(name, "producers"):
         if brute_force(model, operations):
             continue
@@ -169,15 +170,19 @@ def test_a_stale_read_keeps_the_write_it_read() -> None:
         ("read", None, 3, 10, 11, 3),
     )
     found = whole_core("register", operations, hint=(4,))
-    assert 0 in found.positions and 4 in found.positions and len(found.positions) == 3
-    assert found.widened and found.kind == "stale-read"
+    assert 0 in found.positions
+    assert 4 in found.positions
+    assert len(found.positions) == 3
+    assert found.widened
+    assert found.kind == "stale-read"
     assert "never" not in found.message
 
 
 def test_a_read_of_what_was_written_later_keeps_the_write() -> None:
     operations = history(("write", 1, 1, 0, 1, 0), ("read", None, 5, 2, 3, 1), ("write", 5, 5, 4, 6, 0))
     found = whole_core("register", operations)
-    assert found.positions == (1, 2) and found.kind == "read-before-write"
+    assert found.positions == (1, 2)
+    assert found.kind == "read-before-write"
 
 
 def whole_core(name: str, operations: Sequence[Operation], hint: Sequence[int] = ()) -> Core:
@@ -338,7 +343,8 @@ def test_without_time_the_whole_history_is_returned_and_nobody_is_said_to_have_j
     operations.append(Operation(R, None, 10**6, last + 1, last + 2, 1000))
     model = LINEAR_MODELS["counter"]
     found = core(model, operations, by_search(model), (), Limits.of(0.0))
-    assert len(found.positions) > 9 and not found.refuted
+    assert len(found.positions) > 9
+    assert not found.refuted
     assert found.checked_by == ""
     assert found.kind == "out-of-bounds"
 
@@ -369,7 +375,8 @@ def test_one_violation_among_thousands_of_operations_is_brought_down_to_a_few(
     # Also compiles what is to be compiled, which is not part of the time that there is.
     assert decide(operations).validity is Validity.NO
     found = core(model, operations, decide, (), Limits.of(200.0))
-    assert len(operations) > 1900 and len(found.positions) <= 9
+    assert len(operations) > 1900
+    assert len(found.positions) <= 9
     assert (found.checked_by, found.refuted) == (BRUTE_FORCE, False)
     assert found.kind != "not-linearizable", found
 
@@ -380,7 +387,9 @@ def test_repeated_values_do_not_keep_every_write_of_a_value() -> None:
     operations = history(*rows, (R, None, 1, 700, 701, 1))
     model = LINEAR_MODELS["register"]
     found = core(model, operations, by_search(model), (), Limits.of(20.0))
-    assert len(found.positions) == 3 and 298 in found.positions and found.kind == "stale-read"
+    assert len(found.positions) == 3
+    assert 298 in found.positions
+    assert found.kind == "stale-read"
 
 
 def test_a_long_list_without_an_acknowledged_element_names_it() -> None:

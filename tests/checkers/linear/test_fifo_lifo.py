@@ -132,10 +132,13 @@ def test_large_histories(model: Model, algorithm: Algorithm, put: str, take: str
     started = time.process_time()
     decision = algorithm(operations)
     assert time.process_time() - started < 5
-    assert decision is not None and decision.validity is Validity.YES and decision.order is not None
+    assert decision is not None
+    assert decision.validity is Validity.YES
+    assert decision.order is not None
     assert verify(model, operations, decision.order) is None
     wrong = algorithm(_swapped(operations))
-    assert wrong is not None and wrong.validity is Validity.NO
+    assert wrong is not None
+    assert wrong.validity is Validity.NO
 
 
 def _swapped(operations: list[Operation]) -> list[Operation]:
@@ -157,7 +160,9 @@ def test_histories_of_many_clients(model: Model, algorithm: Algorithm, put: str,
     for clients in (3, 30):
         operations = simulated(random.Random(clients), model, clients, 5_000)
         decision = algorithm(operations)
-        assert decision is not None and decision.validity is Validity.YES and decision.order is not None
+        assert decision is not None
+        assert decision.validity is Validity.YES
+        assert decision.order is not None
         assert verify(model, operations, decision.order) is None
 
 

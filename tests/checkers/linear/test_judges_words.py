@@ -78,7 +78,8 @@ def test_values_are_told_as_a_reader_would_write_them(value: Any, words: str) ->
 def test_what_an_operation_did_is_told(f: str, argument: Any, result: Any, words: str) -> None:
     assert did(Operation(f, argument, result, 0, 1, index=7, process=3)) == words
     crashed = did(Operation(f, argument, UNKNOWN, 0, NEVER, index=7, process=3))
-    assert crashed.startswith(words[: words.index(")") + 1]) and crashed.endswith("never returned")
+    assert crashed.startswith(words[: words.index(")") + 1])
+    assert crashed.endswith("never returned")
 
 
 def test_of_many_operations_the_first_are_named() -> None:
@@ -268,7 +269,8 @@ def test_what_has_no_order_is_told_of(name: str, kind: str, words: str, rows: Ro
     operations = history(*rows)
     assert not brute_force(model, operations)
     told = explain(model, operations, range(len(operations)))
-    assert told.kind == kind and words in told.message, told
+    assert told.kind == kind, told
+    assert words in told.message, told
 
 
 def told_of(name: str, rows: Rows, positions: Collection[int]) -> list[str]:
@@ -305,7 +307,8 @@ def test_an_impasse_tells_what_states_were_possible() -> None:
     adds: Rows = [(ADD, 2**at, 2**at, at, None, at) for at in range(3)]
     operations = history(*adds, (R, None, 9, 10, 11, 9))
     impasse = find(counter, operations)
-    assert isinstance(impasse, Impasse) and impasse.blocked is operations[3]
+    assert isinstance(impasse, Impasse)
+    assert impasse.blocked is operations[3]
     assert sorted(impasse.states) == list(range(8))
     fixed = history((ADD, 3, 3, 0, 1, 0), *[(R, None, 3, 2 * at, 2 * at + 1, 1) for at in range(1, 200)])
     assert find(counter, [*fixed, *history((R, None, 4, 500, 501, 1))]) is None
@@ -372,7 +375,8 @@ def test_a_state_is_told_once_and_crashed_operations_need_not_return() -> None:
     counter = LINEAR_MODELS["counter"]
     operations = history((ADD, 1, 1, 0, None, 0), (ADD, 1, 1, 1, None, 1), (R, None, 9, 2, 3, 2))
     impasse = find(counter, operations)
-    assert impasse is not None and impasse.blocked is operations[2]
+    assert impasse is not None
+    assert impasse.blocked is operations[2]
     assert sorted(impasse.states) == [0, 1, 2]
     waiting = history(("acquire", None, None, 0, 1, 0), ("acquire", None, None, 2, None, 1))
     assert find(LINEAR_MODELS["mutex"], waiting) is None

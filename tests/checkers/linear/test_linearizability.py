@@ -119,7 +119,8 @@ def test_the_contradiction_that_showed_first_is_explained() -> None:
     ]
     anomalies = judged(*lost).anomalies
     first = min(anomalies, key=lambda anomaly: anomaly.time_ns or 0)
-    assert len(anomalies) == 20 and first.message.startswith("r19: Read #40 (process 19) returned nil, but")
+    assert len(anomalies) == 20
+    assert first.message.startswith("r19: Read #40 (process 19) returned nil, but")
 
 
 @pytest.mark.parametrize("seed", range(3))

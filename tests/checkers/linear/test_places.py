@@ -249,7 +249,8 @@ def test_large_histories(name: str) -> None:
     started = time.process_time()
     decision = decide(model, operations, Limits.of(600))
     assert time.process_time() - started < 5
-    assert decision.validity is Validity.YES and decision.order is not None
+    assert decision.validity is Validity.YES
+    assert decision.order is not None
     assert verify(model, operations, decision.order) is None
     assert decide(model, _broken(name, operations), Limits.of(600)).validity is Validity.NO
 

@@ -27,7 +27,8 @@ Way = Callable[[Sequence[Operation], Limits], Decision | None]
 def agrees(model: Model, operations: list[Operation], decision: Decision | None) -> bool:
     """Check a decision against brute force, and return it."""
     valid = brute_force(model, operations)
-    assert decision is not None and decision.validity is (Validity.YES if valid else Validity.NO), operations
+    assert decision is not None, operations
+    assert decision.validity is (Validity.YES if valid else Validity.NO), operations
     assert not valid or verify(model, operations, decision.order or ()) is None, operations
     return valid
 

@@ -36,7 +36,8 @@ def way(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None
 
 def judged(model: Model, operations: list[Operation]) -> bool:
     decision = (search if is_register(model, operations) else wing_gong)(model, operations, Limits.of(30))
-    assert decision is not None and decision.validity in (Validity.YES, Validity.NO), decision
+    assert decision is not None, decision
+    assert decision.validity in (Validity.YES, Validity.NO), decision
     if decision.validity is Validity.YES:
         assert verify(model, operations, decision.order or ()) is None
     return decision.validity is Validity.YES
@@ -170,7 +171,8 @@ def test_the_culprits_are_all_that_was_invoked_before_the_return_that_no_order_g
         ("write", 7, None, 6, 7),
     ]
     decision = search(CAS_REGISTER, ops(*rows), Limits.of(30))
-    assert decision is not None and tuple(decision.culprits) == (0, 1, 2)
+    assert decision is not None
+    assert tuple(decision.culprits) == (0, 1, 2)
 
 
 def hopeless(count: int) -> list[Operation]:
@@ -187,6 +189,7 @@ def test_a_limit_ends_the_search_and_says_how_far_it_got(limits: tuple[float, in
     began_s = time.process_time()
     compiling_s = COMPILING.spent_s()
     decision = search(CAS_REGISTER, hopeless(55), Limits.of(*limits))
-    assert decision is not None and decision.validity is Validity.UNKNOWN
+    assert decision is not None
+    assert decision.validity is Validity.UNKNOWN
     assert re.search(rf"{reason}.* \d+ of \d+", decision.reason)
     assert time.process_time() - began_s - (COMPILING.spent_s() - compiling_s) < 10

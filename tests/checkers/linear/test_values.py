@@ -24,7 +24,8 @@ NAN = float("nan")
     ],
 )
 def test_one_value(one: Any, other: Any) -> None:
-    assert frozen(one) == frozen(other) and hash(frozen(one)) == hash(frozen(other))
+    assert frozen(one) == frozen(other)
+    assert hash(frozen(one)) == hash(frozen(other))
 
 
 @pytest.mark.parametrize(

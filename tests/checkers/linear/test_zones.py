@@ -68,7 +68,8 @@ def test_registers_that_begin_with_a_value(crash: float) -> None:
     ]
     assert seen_all(tally)
     read = ops(("read", None, FIRST, 0, 1))
-    assert kind(zones, read) is not None and kind(zones, read) != "yes"
+    assert kind(zones, read) is not None
+    assert kind(zones, read) != "yes"
 
 
 def test_a_miss_has_its_place_in_real_time() -> None:
@@ -108,7 +109,8 @@ def test_what_is_read_of_two_crashed_writes_of_a_value_is_for_a_search() -> None
     assert zones(ops(*rows)) is None
     # Nobody read it, so neither need have happened.
     decision = zones(ops(rows[0], rows[1], rows[3]))
-    assert decision is not None and decision.validity is Validity.YES
+    assert decision is not None
+    assert decision.validity is Validity.YES
 
 
 def test_a_crashed_write_of_what_was_there_from_the_first_is_for_a_search() -> None:

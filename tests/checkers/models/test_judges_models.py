@@ -158,41 +158,50 @@ def test_keys_are_judged_as_brute_force_judges_them(empty: bool) -> None:
             if decision is not None:
                 assert decision.validity is (Validity.YES if expected else Validity.NO), operations
                 decided[decision.algorithm, expected] += 1
-    assert len(decided) >= 5 and min(decided.values()) >= 3, decided
+    assert len(decided) >= 5, decided
+    assert min(decided.values()) >= 3, decided
 
 
 def test_keys_hold_what_was_put_together() -> None:
     """What a text hangs on, and what is left where one may leave."""
-    assert KV.effects is not None and KV.needless is not None
+    assert KV.effects is not None
+    assert KV.needless is not None
     put = op("put", "a", "a")
     more = op("append", "bc", "bc", at=1)
     crash = crashed(op("put", "a", at=2))
     got = op("get", None, "abc", at=3)
     _, _, _, (changed, hung_on) = KV.effects([put, more, crash, got])
-    assert changed == () and hung_on is not None and {"a", "bc", None} <= set(hung_on)
+    assert changed == ()
+    assert hung_on is not None
+    assert {"a", "bc", None} <= set(hung_on)
     assert list(KV.needless([put, more, crash, got])) == []
     assert KV.needless([put, crash, op("get", None, "b", at=3)]) == [1]
-    assert KV.keyed is True and "cas" not in KV.reads
+    assert KV.keyed is True
+    assert "cas" not in KV.reads
 
 
 def test_lists_and_numbers_say_what_hangs_on_what() -> None:
     lists = LINEAR_MODELS["append"]
-    assert lists.produces is not None and lists.observes is not None
+    assert lists.produces is not None
+    assert lists.observes is not None
     assert lists.step((), op("read", None, None)) == ()
     assert (lists.produces(op("append", 3, 3)), lists.produces(op("read", None, (3,)))) == ((3,), ())
     assert lists.observes(op("read", None, (3, 4))) == (3, 4)
     assert lists.reads == {"read"}
     for name in ("counter", "fetch-add"):
         observes = LINEAR_MODELS[name].observes
-        assert observes is not None and observes(op("read", None, 3)) is None
+        assert observes is not None
+        assert observes(op("read", None, 3)) is None
         assert observes(crashed(op("read"))) == ()
-    assert KV.effects is not None and KV.effects([crashed(op("get"))]) == [((), ())]
+    assert KV.effects is not None
+    assert KV.effects([crashed(op("get"))]) == [((), ())]
 
 
 def test_a_first_token_may_be_nothing() -> None:
     fenced = LINEAR_MODELS["fenced-mutex"]
     assert fenced.step(fenced.initial, op("acquire", None, 0, 7)) == (7, 0)
-    assert fenced.by_process and not LINEAR_MODELS["mutex"].by_process
+    assert fenced.by_process
+    assert not LINEAR_MODELS["mutex"].by_process
 
 
 def test_an_acquire_leaves_with_the_release_after_it() -> None:
@@ -295,7 +304,8 @@ def test_crashed_writes_that_nobody_can_have_seen_are_needless() -> None:
 def test_crashed_takers_are_needless_where_there_is_nothing_to_take() -> None:
     for name, bring, take in (("queue", "enqueue", "dequeue"), ("stack", "push", "pop")):
         model = LINEAR_MODELS[name]
-        assert model.produces is not None and model.produces(op(bring, 3, 3)) == (3,)
+        assert model.produces is not None
+        assert model.produces(op(bring, 3, 3)) == (3,)
         lost = [(take, None, None, at, None, at) for at in (6, 8)]
         assert needless_of(name, (bring, 1, 1, 0, 1, 0), *lost) == [2]
         assert needless_of(name, (bring, 1, 1, 0, 1, 0), (take, None, 1, 2, 3, 0), *lost) == [2, 3]
@@ -307,7 +317,8 @@ def test_crashed_takers_are_needless_where_there_is_nothing_to_take() -> None:
 def test_what_crashed_saw_nothing_and_a_removal_hangs_on_its_element() -> None:
     register = LINEAR_MODELS["cas-register"]
     sets = LINEAR_MODELS["set"]
-    assert register.observes is not None and sets.observes is not None
+    assert register.observes is not None
+    assert sets.observes is not None
     assert register.observes(crashed(op("read"))) == sets.observes(crashed(op("contains", 1))) == ()
     assert effects_of("set", ("remove", 1, 1, 0, 1, 0)) == [((1,), (1,))]
     assert register.functions == {"read", "write", "cas", "miss"}

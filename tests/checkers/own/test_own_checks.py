@@ -41,7 +41,8 @@ def by_model(history):
 def test_a_failed_check_names_its_operations(check):
     assert worst(own_verdicts("mine", check, paid(70, 80))) == "yes"
     (verdict,) = own_verdicts("mine", check, paid(70))
-    assert {index // 2 for index in verdict.anomalies[0].ops} == {1, 2} and "80" in verdict.summary
+    assert {index // 2 for index in verdict.anomalies[0].ops} == {1, 2}
+    assert "80" in verdict.summary
 
 
 @pytest.mark.parametrize(

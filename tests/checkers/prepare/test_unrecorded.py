@@ -42,7 +42,8 @@ def test_no_model_decides_without_values(model, blank, nil_reads):
     except HistoryError as error:
         assert "op " in str(error) or "element" in str(error)
     else:
-        assert verdict.valid == "vacuous" and "no operation has a recorded value" in verdict.summary
+        assert verdict.valid == "vacuous"
+        assert "no operation has a recorded value" in verdict.summary
 
 
 @pytest.mark.parametrize(("model", "write"), [("list-append", "append"), ("rw-register", "w")])
@@ -74,7 +75,8 @@ def test_a_field_that_may_hold_the_values_is_named(read, form, timed):
         "csv": (",".join(map(str, row)) for row in [maps[0], *(one.values() for one in maps)]),
     }
     verdict = judge(read("\n".join(lines[form])), "register")
-    assert verdict.valid == "vacuous" and "the field `payload` is not used" in verdict.summary
+    assert verdict.valid == "vacuous"
+    assert "the field `payload` is not used" in verdict.summary
 
 
 def test_a_no_names_a_field_that_may_explain_it(read):

@@ -206,7 +206,8 @@ def test_an_index_is_applied_as_one_entry_for_ever_over_boots_too() -> None:
     again.append(applied(1, 2, "b"))
     verdict = judged("log-matching", history(events=logs(n1=[LED, again])))
     assert kinds(verdict) == ["diverged-apply"]
-    assert "command a (term 1)" in verdict.summary and "command b (term 2)" in verdict.summary
+    assert "command a (term 1)" in verdict.summary
+    assert "command b (term 2)" in verdict.summary
 
 
 def test_two_nodes_contradict_each_other_once_both_have_applied() -> None:
@@ -378,7 +379,8 @@ def test_an_unasked_exit_is_named() -> None:
     ended = [{"node": "n2", "time_ns": 5, "code": 4, "why": "KeyError: 'term'"}]
     verdict = judged("exits", history(events=GOOD, facts={"exits": ended}))
     assert kinds(verdict) == ["unexpected-exit"]
-    assert "n2 ended with exit code 4" in verdict.summary and "KeyError: 'term'" in verdict.summary
+    assert "n2 ended with exit code 4" in verdict.summary
+    assert "KeyError: 'term'" in verdict.summary
     assert judged("exits", history(events=GOOD, facts={"exits": None})).valid is Validity.UNKNOWN
 
 

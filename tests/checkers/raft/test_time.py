@@ -334,7 +334,8 @@ def test_a_worker_that_is_still_harmed_is_not_accused() -> None:
     found = watched([(50 * S, 99 * S)])
     found.facts["still_harmed"] = ["w1 is stopped"]
     verdict = workers(found)
-    assert verdict.valid is Validity.UNKNOWN and "w1 is stopped, though" in verdict.summary
+    assert verdict.valid is Validity.UNKNOWN
+    assert "w1 is stopped, though" in verdict.summary
 
 
 def test_workers_that_nobody_asked_for_are_unknown() -> None:

@@ -255,7 +255,8 @@ def test_a_leader_is_deposed_by_a_later_election() -> None:
     leaders((A, 1))(story)
     assert not story.dog.is_deposed(A)
     leaders((B, 2))(story)
-    assert story.dog.is_deposed(A) and not story.dog.is_deposed(B)
+    assert story.dog.is_deposed(A)
+    assert not story.dog.is_deposed(B)
 
 
 # What a run recorded of it.

@@ -65,7 +65,8 @@ def test_the_worst_that_the_arguments_allow() -> None:
     odd = [Anomaly("odd", f"number {at}") for at in range(ANOMALIES_NAMED + 1)]
     no = conclude("test", "fine", anomalies=odd, unknown=["a"], vacuous=["b"])
     assert (no.valid, no.summary) == (NO, f"odd: number 0 ({ANOMALIES_NAMED} more)")
-    assert list(no.anomalies) == odd[:-1] and no.evidence == {"anomalies": {"odd": len(odd)}}
+    assert list(no.anomalies) == odd[:-1]
+    assert no.evidence == {"anomalies": {"odd": len(odd)}}
     assert conclude("test", "fine", anomalies=odd[:1]).summary == "odd: number 0"
     unknown = conclude("test", "fine", unknown=["a", "c"], vacuous=["b"], evidence={"n": 1})
     assert (unknown.valid, unknown.summary) == (UNKNOWN, "a; c")
@@ -194,7 +195,8 @@ def test_a_heal_speaks_even_of_what_was_never_done() -> None:
         nemesis(0, "invoke", "inject"), nemesis(1, "invoke", "heal"), nemesis(2, "info", "heal",
         took_effect=True)
     ]).faults()  # fmt: skip
-    assert not found.took_effect and found.healed_ns == 20
+    assert not found.took_effect
+    assert found.healed_ns == 20
 
 
 SECOND = 1000
@@ -302,7 +304,8 @@ def test_who_is_under_way_during_a_fault(start: float, end: float | None, valid:
 
 def test_what_began_under_a_fault_that_was_never_healed_is_under_it() -> None:
     reasons = run(OK_OPERATIONS, faults=fault(1, "kill", ["n1"], 100, None)).evidence["reasons"]
-    assert len(reasons) == 1 and "never healed" in reasons[0]
+    assert len(reasons) == 1
+    assert "never healed" in reasons[0]
     late = [write(0, "k", at, 500 + 10 * at, 505 + 10 * at) for at in range(OK_OPERATIONS)]
     found = coverage(history(ops(*late, faults=fault(1, "kill", ["n1"], 100, None))))
     assert len(found.evidence["reasons"]) == 1

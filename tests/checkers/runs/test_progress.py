@@ -111,7 +111,8 @@ def test_healthy_shards_that_serve_nothing_get_a_warning() -> None:
         progress(run(leaders={}, served_s=(5, at_s), has_leaders=False, has_replicas=False))
         for at_s in (25, 15)
     )
-    assert "healthy shards" in stalled.warnings[0] and not serving.warnings
+    assert "healthy shards" in stalled.warnings[0]
+    assert not serving.warnings
 
 
 def test_a_run_in_which_no_leader_was_seen_is_vacuous():
@@ -124,4 +125,5 @@ def test_a_stuck_node_is_blamed_only_if_its_fault_was_healed(healed, valid):
     call = {"catch_up_s": 5, "stuck": {"n1": {"why": "timeout", "may_follow": False, "op": None}}}
     facts = {"roll_call": call, "phases": FACTS["phases"] | {"recovered": 31 * S}}
     verdict = progress(run(leaders=TAKEN_OVER, served_s=(5, 15, 25), healed=healed, **facts))
-    assert verdict.valid is valid and "did not serve again" in verdict.summary
+    assert verdict.valid is valid
+    assert "did not serve again" in verdict.summary

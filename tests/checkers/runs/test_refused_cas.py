@@ -47,7 +47,8 @@ def judged(*did, faults=()):
 def test_an_undisturbed_false_is_a_violation(did, faults):
     verdict = judged(*did, faults=faults)
     (anomaly,) = verdict.anomalies
-    assert anomaly.kind == "refused-cas" and "compare-and-set" in rule_of(verdict, anomaly)
+    assert anomaly.kind == "refused-cas"
+    assert "compare-and-set" in rule_of(verdict, anomaly)
 
 
 @pytest.mark.parametrize(
@@ -64,7 +65,8 @@ def test_an_undisturbed_false_is_a_violation(did, faults):
 )
 def test_a_possible_conflict_makes_it_a_warning(other, faults):
     verdict = judged(WRITTEN, refused(), FOUND, *other, faults=faults)
-    assert verdict.valid is Validity.YES and "1 cas operation answered False" in verdict.warnings[0]
+    assert verdict.valid is Validity.YES
+    assert "1 cas operation answered False" in verdict.warnings[0]
 
 
 @pytest.mark.parametrize(
@@ -117,7 +119,8 @@ def test_a_run_that_was_judged_on_the_way_is_judged_without_loading_it(tmp_path)
     stored = StoredOps(file, folder, Scan(file, folder, keyed=True).finish())
     run = Run(tmp_path, {"plan": {"workload": "register"}}, History(stored, facts=FACTS), None)
     (verdict,) = data_verdicts(run)
-    assert [it.ops for it in verdict.anomalies] == [(0, 2, 4)] and "loaded" not in vars(stored)
+    assert [it.ops for it in verdict.anomalies] == [(0, 2, 4)]
+    assert "loaded" not in vars(stored)
 
 
 @pytest.mark.parametrize(("during", "validity"), [(True, Validity.YES), (False, Validity.NO)])

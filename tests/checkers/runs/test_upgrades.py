@@ -66,10 +66,12 @@ def test_another_fault_excuses_failures():
     def fails(ms, f, node):
         return 400 <= ms < 880
 
-    assert warnings(fails) and not warnings(fails, fault(3, "partition", ["a"], 399, 880))
+    assert warnings(fails)
+    assert not warnings(fails, fault(3, "partition", ["a"], 399, 880))
 
 
 def test_mixed_versions_that_serve_nothing_prove_nothing():
     verdict = judged(lambda ms, f, node: 300 <= ms < 1000)
-    assert verdict.valid.value == "vacuous" and "while the versions were mixed" in verdict.summary
+    assert verdict.valid.value == "vacuous"
+    assert "while the versions were mixed" in verdict.summary
     assert judged(lambda ms, f, node: False).valid.value == "yes"

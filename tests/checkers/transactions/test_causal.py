@@ -131,7 +131,8 @@ def test_causal_follows_from_snapshots_with_sessions():
     }
     fork = to_columns(at_once("ax1", "ay1", "rx1ry", "rxry1"), "list-append")
     holding = strongest(fork, (), Limits.of(60)).models
-    assert "causal" in holding and "read-atomic" not in holding
+    assert "causal" in holding
+    assert "read-atomic" not in holding
 
 
 STALE = one_after_another("ax1", "rx", processes=[0, 0])
@@ -141,9 +142,11 @@ STALE = one_after_another("ax1", "rx", processes=[0, 0])
 def test_all_named_models_must_hold(names):
     verdict = judge(STALE, "list-append", consistency=names)
     assert verdict.evidence["by_consistency"] == {"serializable": "yes", "causal": "no"}
-    assert verdict.valid == "no" and "breaks causal:" in verdict.summary
+    assert verdict.valid == "no"
+    assert "breaks causal:" in verdict.summary
     right = judge(one_after_another("ax1", "rx"), "list-append", consistency=names)
-    assert right.valid == "yes" and right.evidence["certificate"].keys() == {"serializable", "causal"}
+    assert right.valid == "yes"
+    assert right.evidence["certificate"].keys() == {"serializable", "causal"}
     assert judge(one_after_another("ax1", "ax2"), "list-append", consistency=names).valid == "vacuous"
 
 

@@ -95,7 +95,8 @@ def test_programs_change_only_the_view_and_it_lists_that(confine, tmp_path):
     changed = {str(it.relative_to(mine)).removesuffix("/b") for it in sandbox.view.changes()}
     assert changed == {"app/made", "app/old", "media/c", "app/a", "data/db", "app/hard", "home/notes"}
     assert not sandbox.view.changes()
-    assert not sandbox.close() and not sandbox.view.tree.parent.exists()
+    assert not sandbox.close()
+    assert not sandbox.view.tree.parent.exists()
     assert {path for path, _ in contents(mine).items() ^ before.items()} == {app / "out/report"}
 
 

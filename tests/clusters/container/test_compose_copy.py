@@ -40,7 +40,9 @@ def copy_of(file: Facts, *, keep_ports: bool = False) -> Facts:
 def test_a_copy_shares_nothing_with_the_original() -> None:
     made = copy_of(users(container_name="shop-db"))
     db = made["services"]["db"]
-    assert "name" not in made and "container_name" not in db and db["restart"] == "no"
+    assert "name" not in made
+    assert "container_name" not in db
+    assert db["restart"] == "no"
     assert [port.get("published") for port in db["ports"]] == [None]
     assert all("name" not in network and "external" not in network for network in made["networks"].values())
     assert "name" not in made["volumes"]["data"]
@@ -165,4 +167,5 @@ def test_the_copy_joins_its_own_containers_and_moves_no_tag():
     assert (init["network_mode"], init["volumes_from"]) == ("service:db", ["db:ro"])
     assert init["image"] == db["image"] != web["image"]
     assert all(built["image"].startswith("crosswind-built:") for built in (db, web))
-    assert "tags" not in db["build"] and "pull_policy" not in cache
+    assert "tags" not in db["build"]
+    assert "pull_policy" not in cache

@@ -171,7 +171,8 @@ def test_mounted_folders_become_private_copies(tmp_path):
     )
     mounts = {name: it["volumes"] for name, it in found.file["services"].items()}
     assert {it["type"] for each in mounts.values() for it in each} == {"volume"}
-    assert mounts["api"][0] == mounts["jobs"][0] and found.file["volumes"]["mine"] == {}
+    assert mounts["api"][0] == mounts["jobs"][0]
+    assert found.file["volumes"]["mine"] == {}
     assert [len(it.copies) for it in found.services.values()] == [1, 0, 0]
     private_copies.fill(engine := Engine(), "api", found.services["api"].copies)
     assert engine.got == {"app": 0, "app/main.py": 4, "app/node_modules": 0, "app/pg": 0, "app/out": "/etc"}

@@ -30,7 +30,8 @@ def test_each_replica_gets_a_holder_with_all_its_names_and_only_one_builds():
     for name in ("web-1", "web-2"):
         holder = made[made[name]["network_mode"].removeprefix("service:")]
         assert (holder["networks"]["default"]["aliases"], holder["hostname"]) == (["web", "www"], "h")
-        assert "replicas" not in made[name]["deploy"] and "hostname" not in made[name]
+        assert "replicas" not in made[name]["deploy"]
+        assert "hostname" not in made[name]
     assert made["web-1"]["network_mode"] != made["web-2"]["network_mode"]
     assert ["build" in made[name] for name in ("web-1", "web-2")] == [True, False]
 
@@ -38,7 +39,8 @@ def test_each_replica_gets_a_holder_with_all_its_names_and_only_one_builds():
 def test_a_service_on_the_engines_bridge_gets_a_network_of_the_copy():
     made = with_holders(stack(old={"network_mode": "bridge"}), "side")
     holder = made["services"]["crosswind-holder-old"]
-    assert "network_mode" not in holder and holder["networks"].keys() <= made["networks"].keys()
+    assert "network_mode" not in holder
+    assert holder["networks"].keys() <= made["networks"].keys()
 
 
 def test_only_a_job_that_runs_once_may_share_a_network():

@@ -46,7 +46,8 @@ def soon(monkeypatch: pytest.MonkeyPatch) -> None:
 def test_what_goes_after_a_while_is_gone() -> None:
     engine = client([Thing("c-1", 1), Thing("c-2", 3)], [Thing("n", 4)], [Thing("v", 2)])
     assert projects.remove_project(engine, "project") == ["c-1", "c-2"]
-    assert not engine.networks.list() and not engine.volumes.list()
+    assert not engine.networks.list()
+    assert not engine.volumes.list()
 
 
 @pytest.mark.parametrize(

@@ -73,7 +73,8 @@ def test_a_fault_takes_effect_and_ends(
 ) -> None:
     assert fault(kind, *sides, by_ms=50) == 0
     assert said in capsys.readouterr().out
-    assert answers(A, B) and answers(B, C)
+    assert answers(A, B)
+    assert answers(B, C)
 
 
 def test_a_fault_without_effect_says_so(capsys: pytest.CaptureFixture[str]) -> None:

@@ -162,7 +162,8 @@ def test_an_append_has_gaps_only_of_whole_new_blocks(tmp_path):
     assert b"1" * 512 in found
     assert bytes(4096) + b"1" * 8192 in found
     for data in found:
-        assert len(set(data[:1500])) <= 1 and len(set(data[4096:8192])) <= 1
+        assert len(set(data[:1500])) <= 1
+        assert len(set(data[4096:8192])) <= 1
         assert data[:1] == b"1" or b"1" not in data[:4096]
 
 

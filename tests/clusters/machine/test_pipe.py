@@ -168,7 +168,8 @@ def test_an_answerer_tells_a_goodbye_from_an_asker_that_is_gone(
 
     async def test() -> None:
         process = await answerer(log)
-        assert process.stdin is not None and process.stdout is not None
+        assert process.stdin is not None
+        assert process.stdout is not None
         for number, verb in enumerate(("wait", "echo")):
             process.stdin.write(json.dumps({"id": number, "verb": verb}).encode() + b"\n")
         assert json.loads(await process.stdout.readline()) == {"id": 1, "ok": {}}

@@ -29,7 +29,8 @@ def locks(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 def test_a_slot_is_a_project_of_its_own_on_subnets_of_its_own() -> None:
     slot = slots.lease([])
-    assert slot.number == 1 and slot.project == "crosswind-1"
+    assert slot.number == 1
+    assert slot.project == "crosswind-1"
     assert slots.subnets(1) == ["10.10.1.0/24", "10.20.1.0/24", "10.30.1.0/24", "10.40.1.0/24"]
     slot.release()
 
@@ -52,7 +53,8 @@ def test_another_process_keeps_its_slot_until_it_is_gone_however_it_went() -> No
         stdout=subprocess.PIPE,
         text=True,
     )
-    assert holder.stdout is not None and holder.stdin is not None
+    assert holder.stdout is not None
+    assert holder.stdin is not None
     with holder.stdout, holder.stdin:
         assert holder.stdout.readline() == "1\n"
         slot = slots.lease([])
@@ -86,7 +88,8 @@ def test_with_every_subnet_taken_it_says_so() -> None:
 
 def test_only_one_is_attached_to_the_sim_at_a_time() -> None:
     slot = slots.attach()
-    assert slot.number == 0 and slot.project == "crosswind"
+    assert slot.number == 0
+    assert slot.project == "crosswind"
     with pytest.raises(ClusterError, match="another run is attached to the cluster of `make sim-up`"):
         slots.attach()
     assert slots.lease([]).number == 1

@@ -117,12 +117,15 @@ async def test_the_counts_are_what_happened_to_datagrams(lab):
         got, facts = await lab.datagrams("cut", "packets", version, ("held_bytes", 100 * size))
         assert (got, facts) == ([], {"held_bytes": 100 * size})
         got, facts = await lab.datagrams("loss", 0.3, version)
-        assert got == sorted(set(got)) and 15 < facts["dropped"] == 100 - len(got) < 45
+        assert got == sorted(set(got))
+        assert 15 < facts["dropped"] == 100 - len(got) < 45
         got, facts = await lab.datagrams("duplicate", 0.3, version)
-        assert set(got) == set(NUMBERS) and 15 < facts["duplicated"] == len(got) - 100 < 45
+        assert set(got) == set(NUMBERS)
+        assert 15 < facts["duplicated"] == len(got) - 100 < 45
         got, facts = await lab.datagrams("reorder", 0.3, version)
         late = sum(number < max(got[: place + 1]) for place, number in enumerate(got))
-        assert sorted(got) == NUMBERS and 15 < facts["reordered"] == late < 45
+        assert sorted(got) == NUMBERS
+        assert 15 < facts["reordered"] == late < 45
         got, facts = await lab.datagrams("rate_bytes_s", 100, version)
         assert 0 < facts["queued"] == len(got) == 100 - facts["dropped"] < 50
     assert await lab.net.still_harmed() == []
@@ -141,7 +144,8 @@ async def test_the_seed_decides_which_packets_are_lost(lab):
 async def test_pings_measure_a_delay_but_prove_no_fault(lab):
     await lab.net.harm([THERE], {"cut": "packets", "loss": 1})
     facts = (await lab.delay([THERE, BACK], 50, 10))["a->b"]
-    assert facts["rtt_ms"] >= 99 and facts["delayed_bytes"] == 0
+    assert facts["rtt_ms"] >= 99
+    assert facts["delayed_bytes"] == 0
     assert await lab.net.heal([THERE], ["cut", "loss"]) == {"a->b": {"held_bytes": 0, "dropped": 0}}
     assert sorted(await lab.net.still_harmed()) == [f"{of} is still harmed: delay" for of in ("a->b", "b->a")]
     got, facts = await lab.datagrams("delay", [50, 40], until=("delayed_bytes", 100))

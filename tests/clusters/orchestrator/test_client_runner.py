@@ -104,7 +104,8 @@ def test_a_session_is_opened_used_and_closed(running: Running) -> None:
         second = await here.submit(Append("list", "b"), ask_twice=True)
         assert (first.node, second.index) == (NODE, first.index + 1)
         read = await here.submit(Read("list"))
-        assert read.index >= second.index and read == Answer(NODE, read.index, items=("a", "b"), value=None)
+        assert read.index >= second.index
+        assert read == Answer(NODE, read.index, items=("a", "b"), value=None)
         assert not (await here.submit(CompareAndSet("register", "no", "x"))).swapped
         await here.close()
         with pytest.raises(ClusterError, match=r"^client c\d+ has not been opened$"):
@@ -129,7 +130,8 @@ def test_a_refusal_arrives_as_one(running: Running) -> None:
         stranger = running.client(cluster_id="another")
         with pytest.raises(Refused) as refusal:
             await stranger.open(10.0)
-        assert refusal.value.node == NODE and "cluster" in str(refusal.value)
+        assert refusal.value.node == NODE
+        assert "cluster" in str(refusal.value)
         await stranger.close()
         nobody = running.client("workers", addresses={"worker-aws-1": "127.0.0.1:1"}, pinned="worker-aws-1")
         await nobody.open(1.0)
@@ -150,7 +152,8 @@ def test_a_request_of_unknown_fate_arrives_as_one(running: Running) -> None:
         try:
             with pytest.raises(Unresolved) as doubt:
                 await here.submit(Append("list", "c"))
-            assert doubt.value.node == NODE and str(doubt.value)
+            assert doubt.value.node == NODE
+            assert str(doubt.value)
             late = running.client()
             with pytest.raises(Unresolved, match=r"^no session was opened within 0\.5 s"):
                 await late.open(0.5)
@@ -177,15 +180,21 @@ def test_who_looks_on_sees_what_an_observer_here_would(running: Running) -> None
             grpc_addresses={NODE: cluster.grpc_address(NODE), "absent": "127.0.0.1:1"},
             http_addresses={NODE: cluster.http_address(NODE), "absent": "127.0.0.1:1"},
         )
-        assert await looking.serving(NODE, 5.0) and not await looking.serving("absent", 0.1)
+        assert await looking.serving(NODE, 5.0)
+        assert not await looking.serving("absent", 0.1)
         here = await cluster.status(NODE)
         there = await looking.status(NODE)
-        assert there is not None and there == here and there["role"] == "leader"
+        assert there is not None
+        assert there == here
+        assert there["role"] == "leader"
         assert await looking.status("absent") is None
         answer = await looking.get(NODE, "/metrics")
-        assert answer is not None and answer[0] == 200 and b"# HELP" in answer[1]
+        assert answer is not None
+        assert answer[0] == 200
+        assert b"# HELP" in answer[1]
         missing = await looking.get(NODE, "/nothing")
-        assert missing is not None and missing[0] == 404
+        assert missing is not None
+        assert missing[0] == 404
         assert await looking.get("absent", "/metrics") is None
 
     running.run(test())

@@ -57,10 +57,12 @@ def test_it_starts_ten_containers_of_its_own(running: Running) -> None:
     assert running.project not in ("crosswind", "")
     running.online(cluster.workers)
     states = running.run(cluster.worker_states())
-    assert states["node"] == running.leader() and sorted(states["workers"]) == sorted(cluster.workers)
+    assert states["node"] == running.leader()
+    assert sorted(states["workers"]) == sorted(cluster.workers)
     for node in cluster.nodes:
         status = running.run(cluster.status(node))
-        assert status["node"] == node and status["boot"] == 1
+        assert status["node"] == node
+        assert status["boot"] == 1
 
 
 def test_clients_of_every_cloud_commit_and_reach_the_store_through_workers(running: Running) -> None:
@@ -68,7 +70,8 @@ def test_clients_of_every_cloud_commit_and_reach_the_store_through_workers(runni
     assert indexes == sorted(set(indexes))
     for number, site in enumerate(running.cluster.client_sites):
         put = running.put(PutObject(site, number, 1000), site)
-        assert put.etag is not None and running.put(GetObject(site), site).etag == put.etag
+        assert put.etag is not None
+        assert running.put(GetObject(site), site).etag == put.etag
 
 
 def test_it_is_not_started_twice_and_cuts_packets_only(running: Running) -> None:
@@ -198,12 +201,14 @@ def test_a_killed_node_comes_back(running: Running) -> None:
     boots = running.run(cluster.status(node))["boot"]
     running.run(cluster.pause([node]))
     facts = running.run(cluster.kill([node], lose_unsynced=False))[node]
-    assert facts["gone"] and facts["pid"] > 0
+    assert facts["gone"]
+    assert facts["pid"] > 0
     assert running.inspect(node)["State"]["Status"] == "exited"
     again = running.run(cluster.kill([node], lose_unsynced=False))[node]
     assert again["gone"]
     started = running.run(cluster.start_nodes([node]))[node]
-    assert started["was_pid"] == 0 and started["pid"] not in (0, facts["pid"])
+    assert started["was_pid"] == 0
+    assert started["pid"] not in (0, facts["pid"])
     assert running.shell(node, "stat -c %u:%a $DATA_DIR/wal.jsonl").startswith("10001:")
     assert running.run(cluster.status(node))["boot"] == boots + 1
 
@@ -273,7 +278,8 @@ def test_nodes_stand_still_while_their_logs_are_copied(
 
     monkeypatch.setattr(node_files, "save_files", watched)
     running.run(cluster.save_logs(tmp_path))
-    assert states and set(states) == {"paused"}
+    assert states
+    assert set(states) == {"paused"}
     for node in cluster.nodes:
         names = {path.name for path in (tmp_path / node).iterdir()}
         assert names >= {"stdout.log", "stderr.log", "wal.jsonl", "metrics.prom", "events-0001.jsonl"}

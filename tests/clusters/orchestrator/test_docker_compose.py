@@ -80,7 +80,8 @@ def test_two_slots_have_no_name_subnet_or_port_in_common() -> None:
     assert not {s["container_name"] for s in one.values()} & {s["container_name"] for s in two.values()}
     assert not set(compose.homes(SLOT).values()) & set(compose.homes(SLOT + 1).values())
     ports = [port for service in one.values() for port in service.get("ports", [])]
-    assert ports and all(port["published"] == "0" and port["host_ip"] == "127.0.0.1" for port in ports)
+    assert ports
+    assert all(port["published"] == "0" and port["host_ip"] == "127.0.0.1" for port in ports)
 
 
 def test_ports_are_the_ones_that_are_listened_on() -> None:
@@ -88,7 +89,8 @@ def test_ports_are_the_ones_that_are_listened_on() -> None:
         environment = services()[node]["environment"]
         assert environment["LISTEN_ADDR"] == f"0.0.0.0:{compose.GRPC_PORT}"
         assert environment["HTTP_ADDR"] == f"0.0.0.0:{compose.HTTP_PORT}"
-        assert environment["NODE_ID"] == node and environment["CLOUD"] == sites.cloud(node)
+        assert environment["NODE_ID"] == node
+        assert environment["CLOUD"] == sites.cloud(node)
     for worker in sites.WORKERS:
         environment = services()[worker]["environment"]
         assert environment["LISTEN_ADDR"] == f"0.0.0.0:{compose.WORKER_PORT}"

@@ -82,7 +82,8 @@ def test_a_killed_harness_leaves_nothing_and_another_cluster_never_notices(
         assert running.project != other["project"]
         left, prefix = states(other["project"]), f"{other['project']}-"
         assert len(left) == 10
-        assert left[f"{prefix}cp-azure-1"] == "paused" and left[f"{prefix}worker-aws-1"] == "exited"
+        assert left[f"{prefix}cp-azure-1"] == "paused"
+        assert left[f"{prefix}worker-aws-1"] == "exited"
         harness.kill()
         deadline_s = time.monotonic() + REMOVED_WITHIN_S
         while left_of(other["project"]):
@@ -147,7 +148,8 @@ def test_attached_it_begins_anew_and_leaves_the_cluster_up_and_healed(sim: str, 
     running = Running(tmp_path, attach=True)
     try:
         cluster = running.cluster
-        assert running.project == sim and cluster.cluster_id == "sim"
+        assert running.project == sim
+        assert cluster.cluster_id == "sim"
         with pytest.raises(ClusterError, match="another run is attached"):
             slots.attach()
         assert [running.run(cluster.status(node))["boot"] for node in cluster.nodes] == [1, 1, 1]

@@ -91,4 +91,5 @@ def test_a_planted_bug_is_caught(project: Project) -> None:
     else:
         pytest.fail(f"not caught by three seeds; the last one said:\n{text}")
     caught = [name for name, verdict in project.verdicts().items() if verdict["valid"] == "no"]
-    assert caught and "ack-before-fsync" in (project.latest / "run.json").read_text()
+    assert caught
+    assert "ack-before-fsync" in (project.latest / "run.json").read_text()

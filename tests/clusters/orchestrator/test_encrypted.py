@@ -24,7 +24,8 @@ def test_an_encrypted_cluster(tmp_path: Path) -> None:
     async def body() -> None:
         env = {"TLS_DIR": str(directory)}
         cluster = LocalCluster(3, nodes=1, cross_cloud_ms=100, data_dir=tmp_path / "data", env=env)
-        assert "cut" in cluster.capabilities and "cut-messages" not in cluster.capabilities
+        assert "cut" in cluster.capabilities
+        assert "cut-messages" not in cluster.capabilities
         await cluster.start()
         try:
             client: Any = cluster.client("client-gcp", client_id="c")

@@ -147,7 +147,8 @@ def test_a_site_that_starts_again_is_cut_again() -> None:
         count = len(engine.restored)
         await made.cut([(C, B)])
         await made.mend([(A, B)])
-        assert len(engine.restored) == count and await made.counts([(A, B)]) == {(A, B): (0, 0)}
+        assert len(engine.restored) == count
+        assert await made.counts([(A, B)]) == {(A, B): (0, 0)}
         await made.prepare(B, condition(99))
         assert [rule for rule in engine.last if "DROP" in rule] == [f"-A {CHAIN} -s {HOMES[C]} -j DROP"]
 
@@ -298,8 +299,10 @@ def test_packets_of_a_link_that_is_cut_are_really_dropped(
         assert await made.still_cut() == [f"{A}->{B} is still harmed: cut"]
         assert [namespace.reached_from(site) for site in (A, C)] == [False, True]
         counts = await made.counts([(A, B), (C, B)])
-        assert counts[A, B][0] > 0 and counts[A, B][1] == 0
-        assert counts[C, B][0] == 0 and counts[C, B][1] > 0
+        assert counts[A, B][0] > 0
+        assert counts[A, B][1] == 0
+        assert counts[C, B][0] == 0
+        assert counts[C, B][1] > 0
         await made.prepare(B, namespace.condition)
         assert namespace.chains.count(f"-A INPUT -j {CHAIN}\n") == 1
         assert not namespace.reached_from(A)

@@ -132,7 +132,8 @@ def test_without_messages_one_way_those_of_the_other_way_arrive_throughout() -> 
                 assert opened_meanwhile.since(cut_s) == 0
                 for hears, hears_nothing in ((opened_by_a, by_b[0]), (by_a[0], opened_by_b)):
                     assert hears_nothing.since(cut_s) == 0
-                    assert hears.ended_s is None and hears_nothing.ended_s is None
+                    assert hears.ended_s is None
+                    assert hears_nothing.ended_s is None
                 facts = await here.network.mend([(A, B)])
             assert facts[f"{B}->{A}"]["passed_messages"] > 150
             assert facts[f"{A}->{B}"]["passed_messages"] <= 1  # one that had begun
@@ -157,6 +158,7 @@ def test_messages_kept_back_for_a_moment_arrive_afterwards_all_of_them() -> None
             before = len(served[0].arrived_s)
             await here.network.mend([(A, B)])
             await until(lambda: len(served[0].arrived_s) > before + 8)
-            assert client.ended_s is None and served[0].ended_s is None
+            assert client.ended_s is None
+            assert served[0].ended_s is None
 
     finish(run())

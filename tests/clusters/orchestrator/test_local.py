@@ -81,7 +81,8 @@ def test_it_starts_with_seven_processes_at_fixed_ports(running: Running) -> None
     states = running.until(
         cluster.worker_states, lambda s: s and list(s["workers"].values()).count("online") == 4
     )
-    assert states is not None and states["node"] == running.leader()
+    assert states is not None
+    assert states["node"] == running.leader()
     status = running.run(cluster.status("cp-aws-1"))
     assert status.keys() >= {"node", "boot", "term", "role", "leader", "commit_index", "applied_index"}
 
@@ -178,7 +179,8 @@ def test_nodes_come_back_after_a_power_failure(tmp_path: Path) -> None:
             await cluster.start_nodes(cluster.nodes)
             after = [await cluster.status(node) for node in cluster.nodes]
             for old, new in zip(before, after, strict=True):
-                assert old and new
+                assert old
+                assert new
                 assert (new["boot"], new["term"]) >= (2, old["term"])
             assert await cluster.still_harmed() == []
             await cluster.save_logs(tmp_path / "saved")
@@ -206,7 +208,8 @@ def test_nodes_stand_still_while_their_logs_are_copied(
 
     monkeypatch.setattr(node_files, "save_node", watched)
     running.run(cluster.save_logs(tmp_path))
-    assert states and set(states) == {"T"}
+    assert states
+    assert set(states) == {"T"}
     assert "T" not in [process_state(pid) for pid in pids]
     running.leader()
 
@@ -359,7 +362,8 @@ def test_the_clients_environment_does_not_send_nodes_through_a_web_proxy(
         return told
 
     env = asyncio.run(start())
-    assert "http_proxy" not in env and "HTTPS_PROXY" not in env
+    assert "http_proxy" not in env
+    assert "HTTPS_PROXY" not in env
     assert env["NODE_ID"] == "cp-aws-1"
     assert env["DATA_DIR"] == str(tmp_path / "cp-aws-1")
     assert env["RAFT_MAX_BATCH"] == "1"

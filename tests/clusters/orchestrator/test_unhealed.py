@@ -118,4 +118,5 @@ def test_a_contradiction_is_one_though_nothing_heals(monkeypatch: pytest.MonkeyP
 def test_a_seed_in_which_nothing_heals_shows_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Network, "mend", no_heal)
     found = probe(Plan("append", ("partition",), 1, "simulator"))
-    assert not found.findings and "is still harmed: cut" in found.vacuous
+    assert not found.findings
+    assert "is still harmed: cut" in found.vacuous

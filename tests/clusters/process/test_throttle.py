@@ -25,7 +25,8 @@ async def slow_node(directory):
         await throttles.slow_down("n", 0.1)
         yield processes, throttles
         await throttles.speed_up("n")
-        assert not processes.still_stopped() and not throttles.still_slow()
+        assert not processes.still_stopped()
+        assert not throttles.still_slow()
     finally:
         processes.end_all()
 
@@ -47,10 +48,12 @@ def test_it_stands_and_works_in_turns_also_after_a_restart(tmp_path):
     async def test():
         async with slow_node(tmp_path) as (processes, throttles):
             assert throttles.still_slow() == ["n is slow"]
-            assert await comes(lambda: stands(processes)) and await works(tmp_path)
+            assert await comes(lambda: stands(processes))
+            assert await works(tmp_path)
             assert (await processes.terminate(["n"]))["n"]["exit_code"] == -15
             await processes.restart("n", COMMAND, os.environ, tmp_path)
-            assert await comes(lambda: stands(processes)) and await works(tmp_path)
+            assert await comes(lambda: stands(processes))
+            assert await works(tmp_path)
 
     asyncio.run(test())
 

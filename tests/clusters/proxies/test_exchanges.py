@@ -53,7 +53,8 @@ def test_other_traffic_is_watched_by_turns(talk, protocol):
 
 def test_an_error_on_a_connection_that_was_never_used_is_routine():
     [piece] = watch([(b"", TOO_IDLE)])
-    assert piece.exchange.routine and piece.exchange.protocol == "http"
+    assert piece.exchange.routine
+    assert piece.exchange.protocol == "http"
     assert watch([(b"", NO_CONTENT)])[-1].exchange.protocol == "unknown"
 
 

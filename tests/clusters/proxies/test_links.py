@@ -419,7 +419,8 @@ def test_a_cut_with_no_traffic_returns_after_two_seconds_and_says_so() -> None:
             began_s = now_s()
             wall_s = time.monotonic()
             facts = await here.network.cut([(A, B)], "packets")
-            assert time.monotonic() - wall_s > 1.9 and now_s() - began_s < 2.5
+            assert time.monotonic() - wall_s > 1.9
+            assert now_s() - began_s < 2.5
             assert all(link["held_bytes"] == 0 == link["held_connections"] for link in facts.values())
 
     finish(run())

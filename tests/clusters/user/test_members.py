@@ -148,7 +148,8 @@ def test_a_wipe_follows_no_link_and_counts_only_what_may_be_data(tmp_path: Path)
     (tmp_path / "outside" / "data").touch()
     asyncio.run(wipe())
     assert {it.name for it in (tmp_path / "node-1").iterdir()} <= {"stdout.log", "stderr.log"}
-    assert (tmp_path / "outside" / "data").exists() and (tmp_path / "node-2" / "settings").exists()
+    assert (tmp_path / "outside" / "data").exists()
+    assert (tmp_path / "node-2" / "settings").exists()
 
 
 class Forgetful(Club):

@@ -151,7 +151,8 @@ def test_old_and_new_spellings_are_one_flag(command, spellings, value, parsed):
     words = command.split()
     parser = _parser(words[0])
     first, *others = (vars(parser.parse_args([*words, flag, value])) for flag in spellings.split())
-    assert parsed in first.values() and all(other == first for other in others)
+    assert parsed in first.values()
+    assert all(other == first for other in others)
 
 
 @pytest.mark.parametrize("text", ["", "s", "-1", "nan", "inf", "1e99", "5d", "5hs", "1m30s"])
@@ -180,7 +181,8 @@ NOT_IN_THE_WHEEL = re.compile(r"(?<![\w/.-])(?:docs|examples|scripts|benchmarks|
 def test_no_help_cites_a_file_that_the_wheel_lacks(name, capsys):
     assert main([name, "--help"]) == 0
     said = capsys.readouterr().out
-    assert said.startswith(f"usage: crosswind {name} ") and not NOT_IN_THE_WHEEL.search(said)
+    assert said.startswith(f"usage: crosswind {name} ")
+    assert not NOT_IN_THE_WHEEL.search(said)
 
 
 @pytest.mark.slow
@@ -195,4 +197,5 @@ def test_no_message_cites_a_file_that_the_wheel_lacks():
             str(node.value) for node in nodes if isinstance(node, ast.Constant) and node not in docstrings
         ]
         cited += [(file.name, text) for text in texts if NOT_IN_THE_WHEEL.search(text)]
-    assert len(files) > 100 and cited == []
+    assert len(files) > 100
+    assert cited == []

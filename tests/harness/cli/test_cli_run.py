@@ -35,27 +35,35 @@ def run(folder, files, *words):
 @pytest.mark.parametrize("files", [{}, PROJECT], ids=["empty", "project"])
 def test_one_run_and_no_other_test(tmp_path, files):
     code, said = run(tmp_path, files, *QUICK)
-    assert code == 0 and "1 passed in" in said and "append-kill-simulator-s7" in said, said
+    assert code == 0, said
+    assert "1 passed in" in said, said
+    assert "append-kill-simulator-s7" in said, said
     assert (tmp_path / "reports/runs/latest/report.html").exists()
 
 
 @pytest.mark.slow
 def test_without_flags_it_runs_the_default_matrix(tmp_path):
     code, said = run(tmp_path, PROJECT, "--", "--collect-only", "-q")
-    assert code == 0 and "crosswind::register-pause-local" in said and "test_theirs" not in said, said
+    assert code == 0, said
+    assert "crosswind::register-pause-local" in said, said
+    assert "test_theirs" not in said, said
 
 
 @pytest.mark.slow
 def test_a_failure_exits_with_1_also_among_several_jobs(tmp_path):
     (tmp_path / "never.py").write_text("def check(history): assert False, 'as planned'")
     code, said = run(tmp_path, {}, *QUICK, "--check=never.py:check", "--jobs=2")
-    assert code == 1 and "as planned" in said and "2 workers" in said, said
+    assert code == 1, said
+    assert "as planned" in said, said
+    assert "2 workers" in said, said
 
 
 @pytest.mark.slow
 def test_what_pytest_refuses_is_bad_input(tmp_path):
     code, said = run(tmp_path, {}, "--workload=apend")
-    assert code == 64 and "did you mean append?" in said and len(said.strip().splitlines()) == 1, said
+    assert code == 64, said
+    assert "did you mean append?" in said, said
+    assert len(said.strip().splitlines()) == 1, said
 
 
 @pytest.mark.parametrize(
@@ -71,5 +79,7 @@ def test_bad_input_is_one_line(word, said, capsys, monkeypatch):
 def test_the_help_has_our_flags_workloads_and_faults(capsys):
     assert main(["run", "--help"]) == 0
     said = "".join(capsys.readouterr().out.split())
-    assert all(f"--{option.name}" in said for option in OPTIONS) and "--maxfail" not in said
-    assert ",".join(WORKLOADS) in said and ",".join(NEMESES) in said
+    assert all(f"--{option.name}" in said for option in OPTIONS)
+    assert "--maxfail" not in said
+    assert ",".join(WORKLOADS) in said
+    assert ",".join(NEMESES) in said

@@ -101,4 +101,5 @@ def test_a_fault_ends_with_its_command(number: signal.Signals, server: list[int]
 def test_a_mistake_is_one_line(words: str, said: str, capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["fault", *words.split()]) == 64
     error = capsys.readouterr().err
-    assert said in error and error.count("\n") == 1
+    assert said in error
+    assert error.count("\n") == 1

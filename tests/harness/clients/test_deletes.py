@@ -73,7 +73,8 @@ def erases(values, key):
 @pytest.mark.parametrize(("name", "kind"), [("register", "stale-read"), ("set", "revived-element")])
 def test_deleted_data_that_comes_back_after_the_load_is_found(name, kind):
     correct = Store(name, erases)
-    assert not correct.values and not correct.rig.recorder.ops
+    assert not correct.values
+    assert not correct.rig.recorder.ops
     assert correct.judged().valid is Validity.YES
     assert Counter(op.f for op in correct.history.ops if op.type == "ok")[correct.workload.delete_method] > 5
     assert {it.kind for it in Store(name, erases).judged(forgets_deletes=True).anomalies} == {kind}
@@ -98,7 +99,8 @@ def test_a_method_with_another_meaning_is_left_alone_with_a_warning(name, erase,
     store = Store(name, erase)
     verdict = store.judged()
     (warning,) = about_deletes(store.history, [verdict])
-    assert verdict.valid is Validity.YES and why in warning
+    assert verdict.valid is Validity.YES
+    assert why in warning
     assert store.workload.delete_method not in {op.f for op in store.history.ops}
 
 
@@ -109,7 +111,8 @@ def test_without_the_method_or_with_checks_of_the_user_a_seed_draws_as_ever(name
     rng = Random(1)
     again = Random(1)
     plain = WORKLOADS[name](None, {"cas"})
-    assert why in store.facts["deletes"][name]["why_not"] and not store.ever
+    assert why in store.facts["deletes"][name]["why_not"]
+    assert not store.ever
     assert all(store.workload.draw_for(store, rng) == plain.draw(again) for _ in range(200))
 
 

@@ -64,7 +64,8 @@ def test_the_sample_gets_a_fifth_of_the_time_and_leaves_no_gap(monkeypatch):
     result, taken = last_round(monkeypatch)
     assert set(taken[:2]) == {("GET", 41), ("BEGIN", 41)}
     assert sorted(Counter(name for name, _ in taken).values()) == [2, 3]
-    assert result.complete and "5 of 80 assumed repeats were tried" in text.summary(result)
+    assert result.complete
+    assert "5 of 80 assumed repeats were tried" in text.summary(result)
     assert last_round(monkeypatch)[1] == taken != last_round(monkeypatch, seed=2)[1]
     assert [len(last_round(monkeypatch, assumed=it)[1]) for it in ("all", "none")] == [80, 0]
     with pytest.raises(crosswind.PlanError, match='expected "sample", "all" or "none"'):
@@ -74,7 +75,8 @@ def test_the_sample_gets_a_fifth_of_the_time_and_leaves_no_gap(monkeypatch):
 def test_a_refuted_kind_gets_more_time_and_its_rest_is_a_gap(monkeypatch):
     result, taken = last_round(monkeypatch, failing=[("GET", 41)])
     tried = Counter(name for name, _ in taken)
-    assert tried["GET"] > 20 and tried["BEGIN"] < 4
+    assert tried["GET"] > 20
+    assert tried["BEGIN"] < 4
     assert result.account.count(ASSUMED).missed == 40 - tried["GET"]
     assert "but lose-reply api -> db: GET #41 did not" in result.gaps[0]
 
@@ -422,7 +424,8 @@ def test_a_worker_gets_a_second_round_in_the_last_round():
     orders = Orders(1, Account())
     steps = [Choice("A", ("A",), ""), Choice("w", ("w",), ""), Choice("A", ("A",), "", resting="w")]
     orders.tried(orders.take(), steps)
-    assert not orders and list(map(str, orders.assumed)) == ["A:1 w:2"]
+    assert not orders
+    assert list(map(str, orders.assumed)) == ["A:1 w:2"]
 
 
 @pytest.mark.long

@@ -81,7 +81,9 @@ def scheduled(background=(), **facts):
 
 def test_a_background_statement_passes_and_is_no_step():
     gate, trace = scheduled({("api", "tick")}, source="api", statement="tick")
-    assert gate.has_passed and [it.actor for it in trace.steps] == list("AAB") and trace.passed
+    assert gate.has_passed
+    assert [it.actor for it in trace.steps] == list("AAB")
+    assert trace.passed
     assert len(scheduled(source="api", statement="tick")[1].steps) == 4
 
 
@@ -100,6 +102,7 @@ def test_a_job_is_awaited_until_the_poll_of_its_table_has_come(monkeypatch):
         return watched.are_due([table], since_s=101)
 
     watched.see(poll, "api", 100, is_idle=True)
-    assert not is_due("orders", 102) and is_due("jobs", 102)
+    assert not is_due("orders", 102)
+    assert is_due("jobs", 102)
     watched.see(poll, "api", 103, is_idle=True)
     assert not is_due("jobs", 104)

@@ -107,7 +107,8 @@ def test_only_this_trial_fails_and_the_twin_passes(system, program, faults, line
     found = explored(system, lambda app, key: program(app, key, False), faults)
     assert [str(it.point) for it in found.failures] == [line], text.summary(found)
     twin = explored(system, lambda app, key: program(app, key, True), faults)
-    assert twin.complete and twin.validity.value == "yes", text.summary(twin)
+    assert twin.complete, text.summary(twin)
+    assert twin.validity.value == "yes", text.summary(twin)
 
 
 def test_the_account_says_which_breaks_need_no_trial(system):
@@ -117,7 +118,8 @@ def test_the_account_says_which_breaks_need_no_trial(system):
                 db.ask(*command)
 
     result = explored(system, scenario, "close-idle")
-    assert [it.point.exchange for it in result.trials] == ["client -> db: PING -> ok"] and result.complete
+    assert [it.point.exchange for it in result.trials] == ["client -> db: PING -> ok"]
+    assert result.complete
     reasons = {it.case: it.reason for it in result.account if it.effect is Effect.NONE}
     assert "once for each name and link" in reasons["close-idle client -> db: PING -> ok #2"]
     assert "not idle" in reasons["close-idle client -> db: INCR -> ok"]

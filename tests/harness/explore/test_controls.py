@@ -57,7 +57,8 @@ def explored(folder, habit, broken, faults=RACE, commands=""):
 def test_a_habit_neither_hides_a_bug_nor_is_one(tmp_path, habit, faults, table, broken):
     code, result = explored(tmp_path, habit, broken, faults)
     assert [it["tables"] for it in result["findings"]] == ([[table]] if broken else [])
-    assert code == bool(broken) and result["trials"]
+    assert code == bool(broken)
+    assert result["trials"]
 
 
 @pytest.mark.long
@@ -70,7 +71,8 @@ def test_a_column_that_both_a_timer_and_the_request_change_gives_no_pass(tmp_pat
 @pytest.mark.long
 def test_a_row_that_the_request_chooses_by_chance_gives_no_pass(tmp_path):
     _, result = explored(tmp_path, "any-row", "yes", LOST)
-    assert not result["complete"] and any("counters.votes" in it for it in result["gaps"])
+    assert not result["complete"]
+    assert any("counters.votes" in it for it in result["gaps"])
 
 
 @pytest.mark.long
@@ -79,7 +81,8 @@ def test_a_row_that_the_request_chooses_by_chance_gives_no_pass(tmp_path):
 def test_what_a_restart_cures_can_still_be_a_bug(tmp_path, habit, rule, broken):
     code, result = explored(tmp_path, habit, broken, LOST, f"commands.vote = '{VOTE}'\n")
     assert [it["rule"] for it in result["findings"]] == ([rule] if broken else [])
-    assert code == bool(broken) and result["trials"]
+    assert code == bool(broken)
+    assert result["trials"]
 
 
 @pytest.mark.long
@@ -93,13 +96,15 @@ def test_a_session_from_prepare_is_renewed_on_a_fresh_cluster(tmp_path):
         f"may_write = ['out']\nprepare = {json.dumps(prepare)}\ncommands.vote = 'sleep 1; {VOTE} -b jar'\n"
     )
     code, result = explored(tmp_path, "login", "", LOST, commands)
-    assert code == 0 and result["complete"]
+    assert code == 0
+    assert result["complete"]
     assert (tmp_path / "out/logins").read_text() == "\n\n"
 
 
 def test_a_file_that_only_the_recording_writes_is_a_gap(tmp_path):
     _, result = explored(tmp_path, "receipt", "", LOST)
-    assert not result["complete"] and any("`*.txt`: it was recorded" in it for it in result["gaps"])
+    assert not result["complete"]
+    assert any("`*.txt`: it was recorded" in it for it in result["gaps"])
 
 
 @pytest.fixture

@@ -83,8 +83,10 @@ def test_a_failure_is_blamed_reported_and_repeated(monkeypatch):
 
     page = result.report.read_text()
     data = result.report.with_name("exploration.json").read_text()
-    assert page.count('class="reply broken"') == 1 and "Ready to accept connections" in page
-    assert "&lt;b&gt;twice" in page and "<b>twice" not in page
+    assert page.count('class="reply broken"') == 1
+    assert "Ready to accept connections" in page
+    assert "&lt;b&gt;twice" in page
+    assert "<b>twice" not in page
     assert "swordfish" not in page + data + text.summary(result)
     assert json.loads(data)["validity"] == "no"
 
@@ -108,7 +110,8 @@ def test_a_correct_async_scenario_passes_inside_an_event_loop():
         return crosswind.explore(Store, visit_once, "lose-request,lose-reply", watch_s=0.01)
 
     result = asyncio.run(test())
-    assert outcomes(result) == ["ok", "ok"] and result.complete
+    assert outcomes(result) == ["ok", "ok"]
+    assert result.complete
 
 
 @real
@@ -124,7 +127,8 @@ def test_a_server_that_runs_already_gets_fresh_keys():
 @real
 def test_a_scenario_that_fails_by_itself_blames_no_exchange():
     result = failure(lambda app, key: pytest.fail("wrong"))
-    assert text.headline(result) == "the scenario fails without any fault" and not result.trials
+    assert text.headline(result) == "the scenario fails without any fault"
+    assert not result.trials
 
 
 @real
@@ -148,7 +152,8 @@ def test_a_fault_that_breaks_only_the_next_run_gets_the_blame(culprit, expected)
         assert not locked
 
     result = failure(leaves_a_lock)
-    assert outcomes(result) == expected and result.failures[0].broke_next_run
+    assert outcomes(result) == expected
+    assert result.failures[0].broke_next_run
 
 
 @real
@@ -169,7 +174,8 @@ def test_an_error_of_the_own_client_is_a_gap_and_no_failure():
 
     with pytest.warns(IncompleteExploration, match="own client"):
         result = crosswind.explore(Store, careless, "lose-reply", watch_s=0.01)
-    assert outcomes(result) == ["ok", "client error"] and not result.complete
+    assert outcomes(result) == ["ok", "client error"]
+    assert not result.complete
     assert "nothing was shown" in text.headline(failure(careless, only="GET"))
 
 
@@ -199,9 +205,11 @@ def test_traffic_without_names_is_explored_by_turns_and_does_not_pass():
         assert ask(app, "GET", key, direct=True)
 
     result = failure(inline)
-    assert outcomes(result) == ["ok", "ok"] and "only by turns" in text.summary(result)
+    assert outcomes(result) == ["ok", "ok"]
+    assert "only by turns" in text.summary(result)
     result.allow_gaps = True
-    assert result.validity.value == "yes" and not result.complete
+    assert result.validity.value == "yes"
+    assert not result.complete
     assert failure(inline, allow_gaps="db -> client").blocking_links == ["client -> db"]
     with pytest.warns(IncompleteExploration, match="only by turns"):
         crosswind.explore(Store, inline, "lose-reply", watch_s=0.01, allow_gaps="client -> db")
@@ -224,7 +232,8 @@ def test_each_write_is_tried_whatever_it_answers(guard):
 
     if guard:
         result = crosswind.explore(Store, order, "lose-reply", watch_s=0.01)
-        assert result.complete and text.headline(result) == "the scenario survived 3 of 3 faults"
+        assert result.complete
+        assert text.headline(result) == "the scenario survived 3 of 3 faults"
     else:
         tried = sorted((it.point.label, it.outcome) for it in failure(order).trials)
         assert tried == [("EVAL (INCR) -> empty", "FAIL"), *[("EVAL (SET) -> empty", "ok")] * 2]
@@ -247,16 +256,16 @@ def test_equal_polls_are_tried_once_and_other_reads_each_time():
             text.scripted_test(result, result.failures[0]) + "\ntest_lose_reply()",
             globals() | {"scenario": waits},
         )
-    assert result.account.count("faults").equivalent >= 11 and "assumed repeats were tried" in text.summary(
-        result
-    )
+    assert result.account.count("faults").equivalent >= 11
+    assert "assumed repeats were tried" in text.summary(result)
 
 
 @real
 def test_an_exchange_of_the_first_run_is_tried_on_a_fresh_cluster(monkeypatch):
     result = failure(opens_an_account)
     [failed] = result.failures
-    assert str(failed.point) == "lose-reply client -> db: INCR -> ok in the first run" and result.complete
+    assert str(failed.point) == "lose-reply client -> db: INCR -> ok in the first run"
+    assert result.complete
     with pytest.raises(AssertionError, match="bonus"):
         exec(text.scripted_test(result, failed) + "\ntest_lose_reply()", dict(globals()))
     monkeypatch.setenv("CROSSWIND_TRIAL", str(failed.point))
@@ -286,7 +295,9 @@ def test_a_long_diagram_is_cut_around_the_fault():
     others = replies(*(f"<C{n}> -> ok" for n in range(2000)))
     hit = Message(0, "worker", "db", "reply", "POP -> ok", 0, "redis", False, "hang")
     picture = diagram([*others[:1500], hit, *others[1500:]])
-    assert "reply never arrives" in picture and "&lt;C1501" in picture and picture.count("<g") < 100
+    assert "reply never arrives" in picture
+    assert "&lt;C1501" in picture
+    assert picture.count("<g") < 100
 
 
 def test_a_diagram_folds_idle_polls_and_shows_a_role_without_messages():
@@ -296,8 +307,10 @@ def test_a_diagram_folds_idle_polls_and_shows_a_role_without_messages():
         for side, label in (("request", "POP"), ("reply", "POP -> empty"))
     ]
     picture = diagram(polls, roles=["db", "worker", "mailer"])
-    assert picture.count('class="reply"') == 1 and "49 idle polls" in picture
-    assert ">mailer<" in picture and picture.count("no exchange") == 1
+    assert picture.count('class="reply"') == 1
+    assert "49 idle polls" in picture
+    assert ">mailer<" in picture
+    assert picture.count("no exchange") == 1
 
 
 @pytest.mark.slow
@@ -312,7 +325,8 @@ def test_an_error_of_grpc_is_a_client_error_with_its_status():
         with channel, pytest.raises(grpc.RpcError) as raised:
             channel.unary_unary("/Echo/Say")(b"", timeout=30)
     describe(trial := Trial(None), Outcome.FAIL, raised.value, str)
-    assert is_connection_error(raised.value, or_timeout=False) and "StatusCode.UNAVAILABLE" in trial.error
+    assert is_connection_error(raised.value, or_timeout=False)
+    assert "StatusCode.UNAVAILABLE" in trial.error
 
 
 @pytest.mark.parametrize(

@@ -214,7 +214,8 @@ def test_a_reply_that_the_caller_waits_for_is_not_late():
             assert db.incr(key) == 1
 
     result = explored(store(True), patient, "late-reply", late_s=0.1)
-    assert [it.outcome for it in result.trials] == ["waited"] and result.validity.value == "vacuous"
+    assert [it.outcome for it in result.trials] == ["waited"]
+    assert result.validity.value == "vacuous"
     with (
         crosswind.start(store(True)) as app,
         pytest.raises(crosswind.NoEffect, match="client did not give up"),
@@ -244,7 +245,8 @@ def test_a_gateway_fails_after_the_server_has_acted():
 
     line = "error-reply client -> api: POST /orders/* -> 204"
     twin = check_twins(provider, lambda _: pay, "error-reply", line, "charged twice")
-    assert twin.complete and [it.notes for it in twin.trials] == [
+    assert twin.complete
+    assert [it.notes for it in twin.trials] == [
         ["the caller got 503 Service Unavailable"],
         ["the caller got 502 Bad Gateway"],
     ]
@@ -302,10 +304,13 @@ def test_a_second_fault_hits_the_recovery(monkeypatch):
     line = "lose-reply client -> db: INCRBY -> ok; then lose-reply client -> db: EXISTS -> ok"
     assert explored(store(False), pays_after_a_look(False), "lose-reply").complete
     twin = check_twins(store, pays_after_a_look, "lose-reply", line, "paid twice", depth=2)
-    assert twin.complete and text.headline(twin).endswith("1 of 1 faults and 1 of 1 pairs of faults")
+    assert twin.complete
+    assert text.headline(twin).endswith("1 of 1 faults and 1 of 1 pairs of faults")
 
     cut = explored(store(False), pays_after_a_look(False), "lose-reply", depth=2, budget_s=1e-9)
-    assert not cut.complete and cut.account.count(PAIRS).missed == 1 and "budget_s" in cut.gaps[0]
+    assert not cut.complete
+    assert cut.account.count(PAIRS).missed == 1
+    assert "budget_s" in cut.gaps[0]
     monkeypatch.setenv("CROSSWIND_TRIAL", line)
     assert [
         str(it.point) for it in explored(store(False), pays_after_a_look(False), "lose-reply").failures
@@ -319,7 +324,8 @@ def test_a_role_that_is_still_starting_can_crash_again():
             app.fault("crash", "worker", "db", at="SCRIPT", after=first),
         ):
             order(app, "key")
-        assert app.output("worker").count("working") == 2 and sum("crash" in it for it in app.story) == 2
+        assert app.output("worker").count("working") == 2
+        assert sum("crash" in it for it in app.story) == 2
 
 
 @pytest.fixture
@@ -344,11 +350,14 @@ def test_a_server_that_is_no_role_is_a_gap_of_its_link(mock):
 
     result = explored(calling(mock), retries, "lose-reply", allow_gaps="client -> api")
     [gap] = result.gaps
-    assert result.validity.value == "unknown" and f"api calls {mock}" in gap and "crosswind.External" in gap
+    assert result.validity.value == "unknown"
+    assert f"api calls {mock}" in gap
+    assert "crosswind.External" in gap
     assert f'allow_gaps=["client -> api", "api -> {mock}"]' in text.summary(result)
 
     accepted = explored(calling(mock), retries, "lose-reply", allow_gaps=[f"api -> {mock}"])
-    assert accepted.validity.value == "yes" and not accepted.complete
+    assert accepted.validity.value == "yes"
+    assert not accepted.complete
     assert explored(calling("{bank}", bank=crosswind.External(mock)), retries, "lose-reply").complete
     with pytest.raises(PlanError, match="'apy', which is not a role"):
         explored(calling(mock), retries, "lose-reply", allow_gaps="client -> apy")

@@ -73,7 +73,8 @@ def test_an_exchange_of_a_later_run_joins_the_plan(command, line, monkeypatch):
     scenario = in_every_sixth_run(command)
     line = f"lose-reply client -> db: {line} in a later run"
     result = explored(Store, scenario, "lose-reply")
-    assert failed(result) == [line] and Point.parse(line) == result.failures[0].point
+    assert failed(result) == [line]
+    assert Point.parse(line) == result.failures[0].point
     with pytest.raises(AssertionError, match="twice"):
         source = text.scripted_test(result, result.failures[0]) + "\ntest_lose_reply()"
         exec(source, {"crosswind": crosswind, "system": Store, "scenario": scenario})
@@ -100,8 +101,10 @@ def test_the_end_of_a_later_transaction_joins_the_plan():
 @real
 def test_a_correct_exchange_of_a_later_run_is_covered():
     result = explored(Store, in_every_sixth_run("SET", 1), "lose-reply")
-    assert result.complete and result.account.count(FAULTS).tried == 3
-    assert result.account.count(ASSUMPTIONS).known and "at most one fault" in result.report.read_text()
+    assert result.complete
+    assert result.account.count(FAULTS).tried == 3
+    assert result.account.count(ASSUMPTIONS).known
+    assert "at most one fault" in result.report.read_text()
 
 
 @real
@@ -116,7 +119,8 @@ def test_an_exchange_that_does_not_come_back_is_a_gap_unless_a_fault_causes_it(i
         owed.append(retried(app, "SET", key, 1))
 
     result = explored(Store, scenario, "lose-reply", recover_s=0.1)
-    assert result.validity.value == "yes" and result.complete == is_recovery
+    assert result.validity.value == "yes"
+    assert result.complete == is_recovery
     assert is_recovery or "client -> db: DEL" in result.gaps[0]
 
 
@@ -131,7 +135,8 @@ def test_a_second_fault_hits_an_exchange_with_a_usual_name(correct):
 
     result = explored(Store, two_copies, "lose-request", depth=2)
     line = "lose-request client -> db: SADD; then lose-request client -> db: LPUSH"
-    assert failed(result) == [line] * (not correct) and result.complete
+    assert failed(result) == [line] * (not correct)
+    assert result.complete
 
 
 @real
@@ -163,7 +168,8 @@ def test_an_idle_poll_after_the_checks_is_no_gap():
         app.stays(lambda: (app.directory / key).read_text() == "x", for_s=0.1)
 
     result = explored(with_worker("keeps_a_script")(True), scenario, "lose-reply", watch_s=0.3, repeats=99)
-    assert any(it.after_checks for it in result.trials) and "app.stays" not in text.summary(result)
+    assert any(it.after_checks for it in result.trials)
+    assert "app.stays" not in text.summary(result)
 
 
 def test_a_compiled_pattern_selects_with_its_flags():
@@ -185,4 +191,5 @@ def test_a_caller_of_a_server_that_no_longer_listens_is_no_stranger():
         address = app.address("db", direct=True)
         with socket.create_connection((address.host, address.port)) as db:
             db.sendall(b"x")
-            assert db.recv(1) and not app.strangers()
+            assert db.recv(1)
+            assert not app.strangers()

@@ -77,9 +77,12 @@ def test_each_defect_is_one_finding_and_no_harmless_habit_is_any(capsys):
     assert (
         "refused: refuses answered 409, but its work in `db:name` is done, after lose-reply api -> db" in said
     )
-    assert "CROSSWIND_TRIAL='lose-request api -> db: SET' swallows" in said and "<- lose-request" in said
-    assert "a retry completes the work" in said and "until that expires" in said
-    assert all(it.name in page for it in result.findings) and result.exit_code == 1
+    assert "CROSSWIND_TRIAL='lose-request api -> db: SET' swallows" in said
+    assert "<- lose-request" in said
+    assert "a retry completes the work" in said
+    assert "until that expires" in said
+    assert all(it.name in page for it in result.findings)
+    assert result.exit_code == 1
     stored = json.loads(result.report.with_name("exploration.json").read_text())
     assert sorted(it["name"] for it in stored["findings"]) == names_of(result)
 
@@ -97,12 +100,15 @@ def test_work_that_a_failed_request_leaves_and_a_retry_repeats_is_to_review(tmp_
 def test_work_that_is_repeated_after_the_reply_is_found_and_can_be_known():
     name = "acknowledged:later:db:mails:doubled"
     result = judged("later", "lose-request,lose-reply", Rules(known=[name], within_s=1))
-    assert names_of(result) == [name] and result.exit_code == 0 and not result.failures
+    assert names_of(result) == [name]
+    assert result.exit_code == 0
+    assert not result.failures
 
 
 def test_a_leak_is_found_although_one_fault_does_not_show_it():
     [finding] = judged("leaks", "lose-request,lose-reply,close", fail_fast=True).findings
-    assert finding.name == "alive:api->db" and "3 times" in finding.hint
+    assert finding.name == "alive:api->db"
+    assert "3 times" in finding.hint
 
 
 def test_a_silent_connection_is_a_note_unless_other_requests_hang_too():
@@ -115,8 +121,10 @@ def test_a_silent_connection_is_a_note_unless_other_requests_hang_too():
 def test_a_read_is_vacuous_and_state_in_memory_gets_restarts():
     result = judged("nothing remembers", "lose-reply")
     nothing, remembers = result.cases
-    assert nothing.validity is Validity.VACUOUS and "changes nothing" in nothing.problem
-    assert remembers.validity is Validity.YES and any("a restart helped" in it for it in result.notes)
+    assert nothing.validity is Validity.VACUOUS
+    assert "changes nothing" in nothing.problem
+    assert remembers.validity is Validity.YES
+    assert any("a restart helped" in it for it in result.notes)
 
 
 def raced(name):
@@ -133,7 +141,8 @@ def test_a_rate_limit_hides_no_race():
 @pytest.mark.long
 def test_a_rate_limit_is_no_damage_of_a_fault():
     result = judged("limited", "lose-request")
-    assert result.exit_code == 0 and all(it.hit for it in result.trials)
+    assert result.exit_code == 0
+    assert all(it.hit for it in result.trials)
 
 
 @pytest.mark.long
@@ -142,12 +151,15 @@ def test_a_number_that_survives_the_reset_is_not_masked():
         redis.from_url(f"redis://{app.address('db')}", protocol=2).set("total", 0)
 
     result = judged("drifts", "lose-request", Rules(prepare=prepare))
-    assert not result.masks and any("a restart with each reset" in it for it in result.notes)
+    assert not result.masks
+    assert any("a restart with each reset" in it for it in result.notes)
 
 
 def test_what_controls_also_show_is_chance():
     result = raced("queues")
-    assert result.exit_code == 0 and not result.to_review and any("db:sweep" in it for it in result.gaps)
+    assert result.exit_code == 0
+    assert not result.to_review
+    assert any("db:sweep" in it for it in result.gaps)
 
 
 @pytest.mark.long
@@ -158,7 +170,8 @@ def test_a_bug_that_shows_one_time_in_five_is_confirmed():
 @pytest.mark.long
 def test_jobs_find_the_same():
     result = judged("swallows sound", "lose-request,lose-reply", jobs=2)
-    assert [it.validity for it in result.cases] == [Validity.NO, Validity.YES] and not result.warnings
+    assert [it.validity for it in result.cases] == [Validity.NO, Validity.YES]
+    assert not result.warnings
 
 
 def visit(app, key):
@@ -174,4 +187,5 @@ def test_a_python_scenario_needs_no_assertion(monkeypatch):
     again = crosswind.Rules(known=[finding.name])
     with pytest.warns(crosswind.IncompleteExploration):
         result = crosswind.explore({"db": crosswind.Redis()}, visit, judge=again)
-    assert {it.trials for it in result.cases} == {1} and names_of(result) == [finding.name]
+    assert {it.trials for it in result.cases} == {1}
+    assert names_of(result) == [finding.name]

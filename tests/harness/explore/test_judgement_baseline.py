@@ -55,9 +55,11 @@ def explored(*findings, outcome=Outcome.FAIL, untried=0, **options):
 def test_a_difference_to_review_is_never_a_pass_and_fails_with_a_baseline(file):
     logged = found(ORDER, AUDIT, AUDIT)
     result = explored(logged)
-    assert (result.exit_code, verdict(result)[0]) == (0, "REVIEW") and "PASS" not in summary(result)
+    assert (result.exit_code, verdict(result)[0]) == (0, "REVIEW")
+    assert "PASS" not in summary(result)
     assert "explore app.toml --baseline crosswind-baseline.toml --accept" in summary(result, names_flags=True)
-    assert explored(logged, baseline=file).exit_code == 1 and not file.exists()
+    assert explored(logged, baseline=file).exit_code == 1
+    assert not file.exists()
     assert [explored(logged, outcome=Outcome.FLAKY, baseline=it).exit_code for it in (None, file)] == [0, 2]
     assert explored(logged, baseline=file, accept=True).exit_code == 0
     result = explored(logged, baseline=file)
@@ -71,7 +73,8 @@ def test_an_entry_accepts_only_its_kind_and_a_harmless_one_holds_for_all_request
     assert explored(found(ORDER, AUDIT, AUDIT, name="other"), baseline=file).exit_code == 0
     for it in (found(ORDER), found(ORDER, ORDER, AUDIT, name="other"), found(ORDER, ORDER, AUDIT, CHARGE)):
         result = explored(found(ORDER, ORDER, AUDIT), it, baseline=file)
-        assert [trial.case for trial in result.failures] == ["1"] and result.exit_code == 1
+        assert [trial.case for trial in result.failures] == ["1"]
+        assert result.exit_code == 1
 
 
 def test_an_entry_accepts_only_its_columns_and_holds_no_values(file):
@@ -89,7 +92,8 @@ def test_accept_keeps_reasons_and_only_a_complete_search_reports_unmet_entries(f
     file.write_text('["old:missing"]\nreason = """a "b"\n\\\\ 🙂"""\n')
     result = explored(found(ORDER), baseline=file, accept=True)
     assert tomllib.loads(file.read_text())["old:missing"]["reason"] == 'a "b"\n\\ 🙂'
-    assert result.unmet == ["old:missing"] and "old:missing" in summary(result)
+    assert result.unmet == ["old:missing"]
+    assert "old:missing" in summary(result)
     assert not explored(baseline=file, untried=1).unmet
 
 
@@ -97,7 +101,8 @@ def test_accept_keeps_reasons_and_only_a_complete_search_reports_unmet_entries(f
 def test_a_printed_name_works_in_known_and_in_the_baseline(end, file):
     finding = found(*end, name="POST /new-password")
     [name] = re.findall("Name: +(.*)", summary(explored(finding)))
-    assert explored(finding, baseline=file, known=[name]).exit_code == 0 and "hunter2" not in name
+    assert explored(finding, baseline=file, known=[name]).exit_code == 0
+    assert "hunter2" not in name
     file.write_text(f'["{name}"]')
     assert explored(finding, baseline=file).exit_code == 0
 
@@ -113,7 +118,8 @@ def test_a_wrong_file_is_refused_and_left_alone(text, file):
 def test_a_finding_leads_with_what_the_baseline_lacks(file):
     file.write_text('["orders:doubled"]')
     [finding] = explored(found(ORDER, ORDER), baseline=file).new_findings
-    assert "audit_log" in finding.name and finding.sentence.startswith("`audit_log` lacks a row")
+    assert "audit_log" in finding.name
+    assert finding.sentence.startswith("`audit_log` lacks a row")
 
 
 def test_accept_needs_a_file():

@@ -54,4 +54,5 @@ def test_its_repair_passes(file, tmp_path):
 def test_celery_loses_a_job(tmp_path):
     arguments = ["order", "--faults", "lose-reply", "--only", "BRPOP -> ok"]
     code, [name] = explore("celery_jobs/app.toml", arguments, tmp_path)
-    assert code == 1 and re.fullmatch("acknowledged:order:redis:celery-task-meta.*:missing", name)
+    assert code == 1
+    assert re.fullmatch("acknowledged:order:redis:celery-task-meta.*:missing", name)

@@ -150,9 +150,12 @@ def test_a_call_counts_once_only_if_its_method_or_its_key_says_so():
     def keyed(key, **more):
         return new("bank:calls", store="stub", key="POST /a", idempotency=key, **more)
 
-    assert not is_doubled(call("PUT /a"), call("PUT /a")) and is_doubled(CHARGE, CHARGE)
-    assert not is_doubled(keyed(1), keyed(1)) and is_doubled(keyed(1), keyed(2))
-    assert is_doubled(keyed(None), keyed(None)) and is_doubled(keyed(1700000001), keyed(1700000002))
+    assert not is_doubled(call("PUT /a"), call("PUT /a"))
+    assert is_doubled(CHARGE, CHARGE)
+    assert not is_doubled(keyed(1), keyed(1))
+    assert is_doubled(keyed(1), keyed(2))
+    assert is_doubled(keyed(None), keyed(None))
+    assert is_doubled(keyed(1700000001), keyed(1700000002))
     assert not is_doubled(keyed(1, sent=1700000001), keyed(1, sent=1700000002))
 
 
@@ -169,7 +172,8 @@ def test_a_value_that_varies_in_one_row_masks_no_other_row():
 def test_the_user_names_caches_and_what_to_ignore():
     price = new("db:price", value=1)
     other = new("db:price", value=2)
-    assert differs([ORDER, price], [ORDER]) and not differs([ORDER, price], [ORDER], cache=["^db:"])
+    assert differs([ORDER, price], [ORDER])
+    assert not differs([ORDER, price], [ORDER], cache=["^db:"])
     assert differs([ORDER, price], [ORDER, other], cache=["^db:"])
     assert not differs([ORDER, price], [ORDER, other], ignore=["db:price.value"])
     assert differs([ORDER, price], [ORDER], ignore=["db:price.value"])
@@ -189,7 +193,8 @@ def test_two_entries_may_tell_one_change_of_status_but_not_pay_for_it_twice():
     first = new("followups", new_status=3, title="Resolved", fee=5)
     second = new("followups", new_status=None, title="Comment", fee=5)
     assert not differs([first, second], [first, first], in_race=True)
-    assert differs([first, second], [first, first]) and differs([first, first], [first, second], in_race=True)
+    assert differs([first, second], [first, first])
+    assert differs([first, first], [first, second], in_race=True)
     free = new("followups", new_status=None, title="Comment", fee=0)
     assert differs([first, free], [first, first], in_race=True)
 
@@ -198,7 +203,8 @@ def test_a_race_may_void_a_new_token_but_not_bring_a_used_one_back():
     used = changed("profiles", "token", "a", "")
     renewed = changed("profiles", "token", "a", "b")
     assert not differs([renewed], [used], in_race=True)
-    assert differs([used], [renewed], in_race=True) and differs([renewed], [used])
+    assert differs([used], [renewed], in_race=True)
+    assert differs([renewed], [used])
 
 
 def test_a_race_may_change_the_text_of_a_log_but_not_that_of_a_ledger():
@@ -300,7 +306,8 @@ def test_a_race_shows_only_the_replies_that_differ():
     gone = [deleted("vouchers")]
     serial = (ok(), Reply(Answer.REFUSAL, "404"))
     [row] = race(gone, gone, serial, [ok(), ok()], gone).rows
-    assert "200" in row.found and "404" in row.expected
+    assert "200" in row.found
+    assert "404" in row.expected
 
 
 def test_the_last_line_of_an_incomplete_pass_says_so_and_the_gaps_name_flags():
@@ -313,9 +320,13 @@ def test_the_last_line_of_an_incomplete_pass_says_so_and_the_gaps_name_flags():
     note_stop(result, str(stop.value))
     said = summary(result, names_flags=True)
     last = said.splitlines()[-1]
-    assert last.startswith("INCOMPLETE  no finding in 0 of 39 trials") and result.exit_code == 0
-    assert "--time-limit -100s was" in said and "--budget 60s was" in said and "~ means" in said
-    assert "_s=" not in said and "time_limit_s=" in summary(result)
+    assert last.startswith("INCOMPLETE  no finding in 0 of 39 trials")
+    assert result.exit_code == 0
+    assert "--time-limit -100s was" in said
+    assert "--budget 60s was" in said
+    assert "~ means" in said
+    assert "_s=" not in said
+    assert "time_limit_s=" in summary(result)
 
 
 def test_two_removals_may_both_set_a_flag_but_not_both_take_the_last_item():
@@ -388,7 +399,8 @@ def test_links_between_new_rows_count_although_their_ids_vary(buyers):
     assert not comparison.match(state((8, 9), (5, 6), (8, 9)), usual[0]).differences
     for wrong in ((6, 6), (5, 1)):
         [found] = comparison.match(state((5, 6), (5, 6), wrong), usual[0]).suspects
-        assert str(found) == "`items` refers to the wrong row in `x`" and len(set(found.rows())) == 2
+        assert str(found) == "`items` refers to the wrong row in `x`"
+        assert len(set(found.rows())) == 2
 
 
 def test_a_lost_extension_of_a_time_is_to_review_also_beside_another_change():
@@ -396,14 +408,16 @@ def test_a_lost_extension_of_a_time_is_to_review_also_beside_another_change():
         until = datetime.fromisoformat(NOW) + timedelta(hours=hours)
         return Change("meters", "1", {"n": 0, "until": NOW}, {"n": 2, "until": until.isoformat()})
 
-    assert not differs([extended(2)], [extended(1)]) and not differs([extended(2)], [extended(0)])
+    assert not differs([extended(2)], [extended(1)])
+    assert not differs([extended(2)], [extended(0)])
 
 
 def test_a_2xx_is_a_promise():
     bench = bench_of([ORDER], [ORDER], (ok("stored"), ok("duplicate")), [])
     for reply in (ok("duplicate"), ok("pending", "202"), ok("failed, will retry", "202")):
         found = under_fault(bench, reply)
-        assert found.name == "acknowledged:order:orders:missing" and not found.guess
+        assert found.name == "acknowledged:order:orders:missing"
+        assert not found.guess
     assert "acknowledged:former:orders:missing" in found.aliases
     assert under_fault(bench, ok('{"ok": false}')).guess
 
@@ -416,7 +430,8 @@ def test_work_that_the_retry_of_a_client_doubles(keys, is_finding):
         message("client", "request", "POST /a", note=f"idempotency key {it}") for it in keys
     ]
     found = under_fault(bench, BROKEN)
-    assert bool(found.guess) != is_finding and not found.is_general
+    assert bool(found.guess) != is_finding
+    assert not found.is_general
 
 
 @pytest.mark.parametrize(("minutes", "code"), [(20, 2), (-20, 1)])
@@ -425,7 +440,8 @@ def test_a_job_that_waits_for_its_retry_is_a_gap(minutes, code):
     bench = bench_of([ORDER, CHARGE], [], (ok(), ok()), [ORDER, job])
     bench.is_late, result = True, Judgement("", "t", False, "", 1, False, finished=True)
     result.add(Trial(None, Outcome.FAIL, finding=under_fault(bench, ok())), "", [])
-    assert result.exit_code == code and ("still retrying" in summary(result)) == (code == 2)
+    assert result.exit_code == code
+    assert ("still retrying" in summary(result)) == (code == 2)
 
 
 def test_a_refusal_after_the_work_is_to_review_only_if_a_session_is_all_that_is_missing():
@@ -435,7 +451,8 @@ def test_a_refusal_after_the_work_is_to_review_only_if_a_session_is_all_that_is_
         return under_fault(bench, CONFLICT, label="INSERT django_session")
 
     assert judge(ORDER).guess
-    assert judge(ORDER, SESSION).name == "refused:order:orders" and not judge(ORDER, SESSION).guess
+    assert judge(ORDER, SESSION).name == "refused:order:orders"
+    assert not judge(ORDER, SESSION).guess
 
 
 def test_a_refund_is_a_finding_if_the_work_stays():
@@ -443,8 +460,10 @@ def test_a_refund_is_a_finding_if_the_work_stays():
         return under_fault(bench_of([ORDER, CHARGE], [], (ok(), ok()), [ORDER, CHARGE, more]), ok(), target)
 
     refund = call("POST /refunds")
-    assert not judge(refund).guess and not judge(new("refunds")).guess
-    assert judge(call("POST /alerts")).guess and judge(refund, "bank").guess
+    assert not judge(refund).guess
+    assert not judge(new("refunds")).guess
+    assert judge(call("POST /alerts")).guess
+    assert judge(refund, "bank").guess
 
 
 def test_a_lock_that_expires_excuses_the_wait_but_not_half_of_the_work():
@@ -461,7 +480,8 @@ def test_a_lock_that_expires_excuses_the_wait_but_not_half_of_the_work():
         expected = Expected(bench, Case((Action("order", print),)), {})
         return UnderFault(bench, expected, Point("crash", "api", "db", "x")).judge(BROKEN, may_repeat=False)
 
-    assert not judge([]) and judge([ORDER]).tables == ["orders"]
+    assert not judge([])
+    assert judge([ORDER]).tables == ["orders"]
 
 
 def test_a_reset_writes_through_no_link(tmp_path):
@@ -508,9 +528,11 @@ def test_the_steps_of_one_defect_are_one_finding_and_a_known_one_hides_no_other(
     result.cases.append(CaseResult("sign_up", ["sign_up"], trials=3, validity=Validity.NO))
     for trial in (failed("checks"), failed("projects"), failed("checks", "projects")):
         result.add(trial, "", ["atomic:sign_up:projects"])
-    assert [len(it.trials) for it in result.findings] == [3] and result.exit_code == 0
+    assert [len(it.trials) for it in result.findings] == [3]
+    assert result.exit_code == 0
     result.add(failed("mails", sentence="<img src=x>"), "", ["atomic:sign_up:projects"])
-    assert [it.name for it in result.new_findings] == ["atomic:sign_up:mails"] and result.exit_code == 1
+    assert [it.name for it in result.new_findings] == ["atomic:sign_up:mails"]
+    assert result.exit_code == 1
     assert "&lt;img src=x&gt;" in write_report(result, tmp_path).read_text()
 
 

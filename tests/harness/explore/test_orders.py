@@ -226,7 +226,8 @@ def test_the_others_go_on_before_the_last_tries_and_within_a_row_of_different_re
 def test_a_poll_that_was_cut_off_is_a_gap():
     orders = Orders(1, account := Account())
     orders.tried(orders.take(), [Choice("A", (), "", "SET", mark="*", polls=["SET"] * 200, is_endless=True)])
-    assert not account.complete and "give its retries a lower limit" in account.gaps()[0]
+    assert not account.complete
+    assert "give its retries a lower limit" in account.gaps()[0]
 
 
 @pytest.mark.parametrize(

@@ -95,7 +95,8 @@ def test_every_second_fault_has_an_entry():
 
         known = points_in(run_of(*(it for it in added if it[1] != "PING")), faults)
         assert {it.case for it in account} == {str(replace(first, then=it)) for it in known}
-        assert account.count(PAIRS).missed == len(known) and {it.then for it in pairs} <= known
+        assert account.count(PAIRS).missed == len(known)
+        assert {it.then for it in pairs} <= known
         assert all(Point.parse(str(it)) == it for it in pairs)
         tried[len(pairs) == len(known)] += 1
     assert min(tried[True], tried[False]) > 30
@@ -162,7 +163,8 @@ def test_different_writes_whose_number_varies_are_a_gap():
     for commands, complete in ((["EVAL a", "EVAL a", "EVAL b"], False), (["EVAL a"] * 3, True)):
         steps = [("api", it) for it in commands]
         points, gaps = Selection("hang", "", "", 10, "").points([run_of(*steps), run_of(*steps[1:])], ())
-        assert len(points) == 3 and (not gaps) == complete
+        assert len(points) == 3
+        assert (not gaps) == complete
 
 
 def test_a_trial_line_is_read_back():

@@ -58,7 +58,8 @@ def test_each_trial_comes_once_in_its_round_and_the_seed_orders_only_later_round
     everything = sorted((number, place) for place, some in enumerate(rounds) for number in some)
     taken = drained(rounds, seed)
     firsts = sum(it.count(0) for it in rounds)
-    assert sorted(taken) == everything and [it for it, _ in taken] == [it for it, _ in everything]
+    assert sorted(taken) == everything
+    assert [it for it, _ in taken] == [it for it, _ in everything]
     assert taken[:firsts] == everything[:firsts]
     assert taken == drained(rounds, seed) != drained(rounds, seed + 1)
 
@@ -120,10 +121,8 @@ def test_the_first_round_of_a_race_switches_between_the_read_and_the_write(seed)
         ("COMMIT", True),
     ]
     orders, tried = first_round([program, program], [0, 0])
-    assert (
-        tried == ["", *(f"A:{it} B:1" for it in (len(program) - 3, len(program) - 1, len(before)))]
-        and orders.bound == 0
-    )
+    assert tried == ["", *(f"A:{it} B:1" for it in (len(program) - 3, len(program) - 1, len(before)))]
+    assert orders.bound == 0
 
 
 @pytest.mark.parametrize("shard", ["0/4", "5/4", "2", "2/0", "a/b", "1/2/3", "1/5000", (1, 2)])
@@ -167,7 +166,8 @@ def test_the_shards_have_each_trial_once_whatever_their_seeds():
     whole = judged(paint, label)
     parts = [judged(paint, label, shard=f"{it}/2", seed=it) for it in (1, 2)]
     names = [Counter((it.case, it.name) for it in result.trials) for result in (whole, *parts)]
-    assert names[0] == names[1] + names[2] and whole.complete
+    assert names[0] == names[1] + names[2]
+    assert whole.complete
     assert all(it.exit_code == 0 and it.first_round_done and not it.complete for it in parts)
 
 
@@ -189,10 +189,13 @@ def test_a_search_that_ends_early_says_how_far_it_got(trials, is_required, code,
     monkeypatch.setattr(Limits, "check", check)
     result = judged(paint, label, require_first_round=is_required)
     first_round = ["paint+paint"] * 2 + ["label+label"] * 2 + ["paint", "label"]
-    assert [it.case for it in result.trials] == first_round[:trials] and result.exit_code == code
+    assert [it.case for it in result.trials] == first_round[:trials]
+    assert result.exit_code == code
     output = capsys.readouterr().out
-    assert "PASS" not in output + result.report.read_text() and f"{trials} of " in output.splitlines()[-1]
-    assert ending in output.splitlines()[-1] and ending in result.report.read_text()
+    assert "PASS" not in output + result.report.read_text()
+    assert f"{trials} of " in output.splitlines()[-1]
+    assert ending in output.splitlines()[-1]
+    assert ending in result.report.read_text()
 
 
 @real

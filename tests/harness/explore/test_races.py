@@ -395,8 +395,10 @@ def test_what_shows_nothing_is_not_green(servers):
     assert explored(servers, atomic).validity is Validity.VACUOUS
     assert explored(servers, two_reads, switches=0).validity is Validity.VACUOUS
     spent = explored(servers, two_reads, budget_s=1e-9)
-    assert (spent.validity, spent.bound) == (Validity.UNKNOWN, 0) and len(spent.trials) == 1
-    assert "budget_s" in spent.gaps[0] and "budget_s" in text.headline(spent)
+    assert (spent.validity, spent.bound) == (Validity.UNKNOWN, 0)
+    assert len(spent.trials) == 1
+    assert "budget_s" in spent.gaps[0]
+    assert "budget_s" in text.headline(spent)
     assert text.headline(explored(servers, wrong)) == "the scenario fails without any race"
     with pytest.raises(PlanError, match=r"calls app\.together"):
         explored(servers, lambda app, key: kv(app).get(key))

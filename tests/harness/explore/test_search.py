@@ -52,7 +52,8 @@ def test_writes_come_first_and_each_name_before_any_gets_a_second_trial(seed):
     assert [str(it) for it in ordered[:2]] == [
         f"lose-reply worker -> db: {it} -> ok" for it in ("INCR", "GET")
     ]
-    assert {it.request for it in ordered[2:4]} == {"POLL", "PING"} and ordered[4].request == "INCR"
+    assert {it.request for it in ordered[2:4]} == {"POLL", "PING"}
+    assert ordered[4].request == "INCR"
     waits = [it.fault in ("hang", "late-reply") for it in ordered]
     assert waits == sorted(waits)
 
@@ -86,9 +87,11 @@ def test_failures_with_one_symptom_at_one_exchange_are_one_entry(tmp_path):
         result.record(Trial(Point.parse(line), Outcome.FAIL, error=f"{crosswind.new_key()} has {total}"))
     groups = [[it.point.fault for it in group] for group in grouped_failures(result)]
     assert groups == [["lose-reply", "close"], ["lose-reply"], ["crash"]]
-    assert text.summary(result).count("\nFAIL") == 3 and "also  close" in text.summary(result)
+    assert text.summary(result).count("\nFAIL") == 3
+    assert "also  close" in text.summary(result)
     page = write_report(result, tmp_path).read_text()
-    assert page.count('<section id="failure-') == 3 and page.count("CROSSWIND_TRIAL=") == 4
+    assert page.count('<section id="failure-') == 3
+    assert page.count("CROSSWIND_TRIAL=") == 4
 
 
 def test_a_failure_says_when_its_fault_struck_and_which_line_raised():
@@ -96,7 +99,8 @@ def test_a_failure_says_when_its_fault_struck_and_which_line_raised():
         Point.parse("close a -> db: INCR"), Outcome.FAIL, error="twice", where="test_a.py:7: assert once"
     )
     row, where = text.lines_of([trial])
-    assert row.endswith("INCR (before the request arrives)  [twice]") and where.strip() == trial.where
+    assert row.endswith("INCR (before the request arrives)  [twice]")
+    assert where.strip() == trial.where
 
 
 @pytest.mark.parametrize("option", [{"jobs": 0}, {"jobs": "many"}, {"time_limit_s": 0}, {"fail_fast": "no"}])
@@ -113,8 +117,10 @@ def test_fail_fast_ends_at_the_first_failure_and_tries_the_write_first(monkeypat
 
     monkeypatch.setitem(SESSION, "fail_fast", "yes")
     result = explored(Store, scenario, "lose-request,lose-reply")
-    assert [it.name for it in result.trials] == ["lose-reply client -> db: INCR -> ok"] and result.failures
-    assert result.account.count(FAULTS).missed == 3 and "first failure" in result.gaps[0]
+    assert [it.name for it in result.trials] == ["lose-reply client -> db: INCR -> ok"]
+    assert result.failures
+    assert result.account.count(FAULTS).missed == 3
+    assert "first failure" in result.gaps[0]
 
 
 @real
@@ -130,8 +136,11 @@ def test_a_failure_is_confirmed_once_and_another_one_too():
                 raise AssertionError("gone" if command == "DEL" else "twice")
 
     result = explored(Store, scenario, "lose-request")
-    assert sorted(retries.values()) == [1, 1, 2, 2] and retries["DEL"] == 2 and len(clusters) <= 5
-    assert len(result.failures) == 4 and [it.is_repeat for it in result.failed] == [False, False, True, True]
+    assert sorted(retries.values()) == [1, 1, 2, 2]
+    assert retries["DEL"] == 2
+    assert len(clusters) <= 5
+    assert len(result.failures) == 4
+    assert [it.is_repeat for it in result.failed] == [False, False, True, True]
     assert text.summary(result).count("unconfirmed") == 2
 
 
@@ -141,7 +150,9 @@ def test_the_time_limit_ends_a_trial_that_hangs():
         retried(app, "SET", key, 1)
 
     result = explored(Store, scenario, "hang", time_limit_s=2, timeout_s=600)
-    assert result.validity.value == "vacuous" and not result.trials and not result.complete
+    assert result.validity.value == "vacuous"
+    assert not result.trials
+    assert not result.complete
     assert "time_limit_s=2 was used up" in text.summary(result)
 
 
@@ -160,7 +171,8 @@ def test_a_search_that_is_cut_short_is_no_complete_pass_and_loses_no_failure(is_
 
     result = explored(Store, scenario, "lose-reply", time_limit_s=600)
     assert [it.outcome for it in result.trials] == ["FLAKY" if is_buggy else "ok"]
-    assert result.validity.value == ("unknown" if is_buggy else "yes") and not result.complete
+    assert result.validity.value == ("unknown" if is_buggy else "yes")
+    assert not result.complete
     assert ("before it could confirm" if is_buggy else "1 of 2 faults") in text.headline(result)
 
 
@@ -172,16 +184,20 @@ def test_three_jobs_give_the_result_of_one(tmp_path):
 
     one, three = (explored(Store, scenario, "lose-request,lose-reply", jobs=it) for it in (1, 3))
     assert [(it.name, it.outcome) for it in three.trials] == [(it.name, it.outcome) for it in one.trials]
-    assert three.complete and len(three.failures) == 1 and not three.warnings
+    assert three.complete
+    assert len(three.failures) == 1
+    assert not three.warnings
     forks = {int(it.stem) for it in tmp_path.glob("*.pid")} - {os.getpid()}
-    assert len(forks) == 3 and not any(map(psutil.pid_exists, forks))
+    assert len(forks) == 3
+    assert not any(map(psutil.pid_exists, forks))
 
 
 @real
 @pytest.mark.long
 def test_a_job_can_begin_with_a_trial_of_the_first_run():
     result = explored(Store, opens_an_account, "lose-reply", jobs=2)
-    assert [it.point.first_run for it in result.failures] == [True] and not result.warnings
+    assert [it.point.first_run for it in result.failures] == [True]
+    assert not result.warnings
 
 
 @real
@@ -219,7 +235,8 @@ def test_a_deadline_that_a_stall_has_broken_is_no_failure(monkeypatch, stalls, o
 
     monkeypatch.setattr(attempt, "_stalls", stalling)
     [trial] = explored(Store, scenario, "lose-request").trials
-    assert trial.outcome == outcome and "stalled for 2.0 s" in trial.notes[-1]
+    assert trial.outcome == outcome
+    assert "stalled for 2.0 s" in trial.notes[-1]
 
 
 STUCK = """

@@ -119,14 +119,18 @@ def mixes(summary):
 @pytest.mark.parametrize("seed", [1, 2])
 def test_a_hunt_tries_everything_first_and_then_goes_deep(seed):
     summary = hunted(correct, time_s=1200, seed=seed)
-    assert summary.conclusion[0] == "yes" and 1180 < summary.spent_s <= 1200
-    assert {"power-off", "clock"} <= summary.tried["faults"].keys() and list(summary.left_out) == [
+    assert summary.conclusion[0] == "yes"
+    assert 1180 < summary.spent_s <= 1200
+    assert {"power-off", "clock"} <= summary.tried["faults"].keys()
+    assert list(summary.left_out) == [
         "bit-rot",
         "wipe",
     ]
     calm, *later = mixes(summary)
     early = [mix for mix in later[:7] if not mix.turns and "many keys" not in mix.shapes]
-    assert calm.nemeses == ("none",) and later[2].turns and summary.outcomes[2].at_s < 60
+    assert calm.nemeses == ("none",)
+    assert later[2].turns
+    assert summary.outcomes[2].at_s < 60
     assert {it for mix in early for it in mix.nemeses} == summary.tried["faults"].keys() - {"none"}
     assert {it for mix in early for it in mix.workloads} == summary.tried["workloads"].keys()
     assert {it for mix in (calm, *later[:7]) for it in mix.shapes} == {"hot key", "quiet time", "many keys"}
@@ -143,7 +147,8 @@ def test_a_hunt_tries_everything_first_and_then_goes_deep(seed):
 
 def test_a_short_hunt_says_which_shapes_it_has_not_tried():
     (gap,) = [it for it in hunted(correct, time_s=20).gaps if "many keys" in it]
-    assert "long faults: not drawn yet" in gap and "hot key" not in gap
+    assert "long faults: not drawn yet" in gap
+    assert "hot key" not in gap
 
 
 def test_a_fault_that_spoils_broad_runs_ends_up_alone():
@@ -167,7 +172,8 @@ def test_workloads_that_share_data_are_kept_apart():
         return both and Outcome(attempt, "dropped", "shared", "rehearsal", culprits=("set", "register"))
 
     summary = hunted(model, time_s=120)
-    assert summary.conclusion[0] == "yes" and "1 dropped" in summary.endings
+    assert summary.conclusion[0] == "yes"
+    assert "1 dropped" in summary.endings
     assert summary.account.count("workloads").tried == 3
 
 
@@ -209,7 +215,8 @@ def test_a_fault_that_shrinking_has_cleared_joins_broad_runs_again():
 @pytest.mark.parametrize("ending", ["vacuous", "unknown"])
 def test_a_pass_without_faults_is_not_green(ending):
     summary = hunted(lambda attempt, faults: faults and Outcome(attempt, ending, "its reason"), time_s=60)
-    assert summary.conclusion[0] == ending and "its reason" in text(summary)
+    assert summary.conclusion[0] == ending
+    assert "its reason" in text(summary)
 
 
 @pytest.mark.parametrize(("part", "reached"), [("nodes=1", "start"), ("queue", "rehearsal")])
@@ -219,7 +226,8 @@ def test_what_cannot_run_is_dropped_once_and_told(part, reached):
         return fails and Outcome(attempt, "dropped", "no way", reached, culprits=(part,) * (part == "queue"))
 
     summary = hunted(model, time_s=400)
-    assert summary.conclusion[0] == "yes" and sum(it.ending == "dropped" for it in summary.outcomes) <= 2
+    assert summary.conclusion[0] == "yes"
+    assert sum(it.ending == "dropped" for it in summary.outcomes) <= 2
     assert f"{part}: dropped: no way" in summary.gaps
 
 
@@ -259,7 +267,8 @@ def test_own_parts_join_and_unpromised_ones_do_not():
         "class Flood:\n def inject(self, node): ...\n def heal(self, node): ...\n"
     )
     space = Space(Options("promises.py", 1))
-    assert "promises.py:Flood" in space.faults and space.nodes == [3]
+    assert "promises.py:Flood" in space.faults
+    assert space.nodes == [3]
     assert set(space.left_out) == {"power-off", "crash-point-power", "queue", "nodes=1", "bit-rot", "wipe"}
     assert list(
         Space(Options("promises.py", 1, include=("power-off", "queue", "bit-rot", "wipe"))).left_out
@@ -331,7 +340,8 @@ def test_bad_input_is_one_line(flag, said, capsys):
     Path("torn.py").write_text("class (")
     assert main(["hunt", f"--system={STORE}", flag]) == 64
     (line,) = capsys.readouterr().err.splitlines()
-    assert said in line and not Path("reports").exists()
+    assert said in line
+    assert not Path("reports").exists()
 
 
 def test_only_transactions_get_the_consistency_model():
@@ -373,7 +383,8 @@ def test_named_faults_go_before_shapes_that_cost_time_and_before_pairs():
         mix = outcome.attempt.mix
         assert not (untried and (mix.turns or {"many keys", "quiet time"} & set(mix.shapes)))
         untried -= set(outcome.faults_tried)
-    assert not untried and summary.conclusion[0] == "yes"
+    assert not untried
+    assert summary.conclusion[0] == "yes"
 
 
 def test_a_named_pair_must_be_proven_and_an_unwanted_one_is_not_drawn():
@@ -385,14 +396,18 @@ def test_a_named_pair_must_be_proven_and_an_unwanted_one_is_not_drawn():
 
     summary = hunted(correct, nemeses=("kill-during-pause@same",), time_s=60)
     assert {it for mix in mixes(summary) for it in mix.turns} == {"kill-during-pause@same"}
-    assert summary.conclusion[0] == "yes" and "1 of 1 ordered pairs tried" in text(summary)
+    assert summary.conclusion[0] == "yes"
+    assert "1 of 1 ordered pairs tried" in text(summary)
     summary = hunted(unproven, nemeses=("kill-during-pause@same",), time_s=60)
-    assert summary.conclusion[0] == "unknown" and "was asked for, but no proof" in summary.blockers[0]
+    assert summary.conclusion[0] == "unknown"
+    assert "was asked for, but no proof" in summary.blockers[0]
     summary = hunted(correct, nemeses=("kill", "pause"), without=("kill-during-pause",), time_s=100)
     turns = {it.partition("@")[0] for mix in mixes(summary) for it in mix.turns}
-    assert "kill-after-pause" in turns and "kill-during-pause" not in turns
+    assert "kill-after-pause" in turns
+    assert "kill-during-pause" not in turns
     summary = hunted(correct, without=("pairs",), time_s=60)
-    assert not any(mix.turns for mix in mixes(summary)) and "pairs: left out by --without" in summary.gaps
+    assert not any(mix.turns for mix in mixes(summary))
+    assert "pairs: left out by --without" in summary.gaps
     assert "ordered pairs tried" not in text(summary)
 
 
@@ -437,14 +452,17 @@ def test_a_named_fault_goes_first_although_it_has_a_known_finding(seed):
 
 def test_a_named_fault_that_was_never_drawn_prevents_a_pass():
     summary = hunted(correct, nemeses=("kill", "pause"), exclude=("lost-write/kill",), time_s=18)
-    assert summary.conclusion[0] == "unknown" and "asked for, but not drawn yet" in summary.blockers[0]
+    assert summary.conclusion[0] == "unknown"
+    assert "asked for, but not drawn yet" in summary.blockers[0]
 
 
 @pytest.mark.parametrize("fault", ["wipe", "bit-rot"])
 def test_an_included_fault_with_lasting_damage_gets_an_early_run_of_its_own(fault):
     summary = hunted(correct, include=(fault,), time_s=45)
-    assert mixes(summary)[1].nemeses == (fault,) and mixes(summary)[1].time_limit_s <= 10
-    assert summary.conclusion[0] == "yes" and any(len(it.nemeses) > 1 for it in mixes(summary))
+    assert mixes(summary)[1].nemeses == (fault,)
+    assert mixes(summary)[1].time_limit_s <= 10
+    assert summary.conclusion[0] == "yes"
+    assert any(len(it.nemeses) > 1 for it in mixes(summary))
 
 
 @pytest.mark.parametrize("seed", [1, 2, 3])
@@ -460,7 +478,8 @@ def test_a_single_node_is_restarted_early_under_a_workload_that_deletes(seed):
 @pytest.mark.parametrize("seed", [1, 2, 3])
 def test_a_short_hunt_tries_each_named_node_count(seed):
     summary = hunted(correct, nodes=(3, 5), seed=seed, time_s=35)
-    assert {mix.nodes for mix in mixes(summary)} == {3, 5} and summary.conclusion[0] == "yes"
+    assert {mix.nodes for mix in mixes(summary)} == {3, 5}
+    assert summary.conclusion[0] == "yes"
 
 
 def test_a_finding_names_the_variation_of_sql_that_it_needs(monkeypatch):
@@ -501,15 +520,19 @@ def test_a_hunt_without_maintenance_has_none_in_the_background():
 def test_only_a_hunt_that_has_used_its_time_advises_more_and_an_overrun_has_a_reason():
     summary = hunted(lambda it, schedule: schedule and Outcome(it, "vacuous"), time_s=20)
     early, punctual, late = (replace(summary, spent_s=it) for it in (9, 20, 27))
-    assert "--time-limit" in punctual.conclusion[1] and "--time-limit" not in early.conclusion[1]
-    assert not punctual.overrun and "7 s more than its limit, since" in late.overrun
+    assert "--time-limit" in punctual.conclusion[1]
+    assert "--time-limit" not in early.conclusion[1]
+    assert not punctual.overrun
+    assert "7 s more than its limit, since" in late.overrun
 
 
 def test_the_first_faults_on_shards_are_kills_amid_many_commits():
     _, first, second, third, *_ = mixes(hunted(correct, system=SHARDED, time_s=120))
     assert (first.workload, first.turns) == ("txn", ("kill-during-kill@others",))
-    assert first.keys > first.concurrency and first.shapes == ("background maintenance",)
-    assert second.back_to_back and len(third.turns) > 1
+    assert first.keys > first.concurrency
+    assert first.shapes == ("background maintenance",)
+    assert second.back_to_back
+    assert len(third.turns) > 1
     spared = mixes(hunted(correct, system=SHARDED, time_s=60, without=("kill",)))
     assert not any("kill" in it.nemeses for it in spared)
 
@@ -519,7 +542,8 @@ def test_a_slow_hunt_tries_further_faults_before_pairs_on_one_node_and_names_its
         return schedule and Outcome(attempt, "yes", faults=1, effective=attempt.mix.nemeses[:1], stall_s=4)
 
     summary = hunted(slow, time_s=40)
-    assert len(mixes(summary)) > 2 and not any(it.turns and it.nodes == 1 for it in mixes(summary))
+    assert len(mixes(summary)) > 2
+    assert not any(it.turns and it.nodes == 1 for it in mixes(summary))
     assert "the machine stalled" in text(summary)
     assert "stalled" not in text(hunted(correct, time_s=20))
 
@@ -541,4 +565,5 @@ def test_a_clock_that_one_shard_never_reads_still_joins_pairs():
         return is_hit and Outcome(attempt, "yes", faults=len(others), effective=others, unproven=("clock",))
 
     runs = mixes(hunted(unread, system=SHARDED, time_s=120, seed=101))
-    assert "clock" in runs[2].nemeses and any("during-clock@same" in it for it in runs[3].turns)
+    assert "clock" in runs[2].nemeses
+    assert any("during-clock@same" in it for it in runs[3].turns)

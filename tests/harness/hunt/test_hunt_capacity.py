@@ -101,7 +101,8 @@ def test_a_failure_in_a_stall_counts_only_if_it_comes_back_alone(again, verdict)
         return fails and Outcome(attempt, "no", failure=STUCK, stall_s=5, doubted=True)
 
     summary = machine.hunt(model)
-    assert summary.conclusion[0] == verdict and beside == [0]
+    assert summary.conclusion[0] == verdict
+    assert beside == [0]
     assert [it.why for it in summary.doubts] == ["the machine stalled: node-1 is stuck"]
 
 
@@ -122,13 +123,15 @@ def test_a_doubted_failure_that_had_no_time_to_run_again_prevents_a_pass():
         return is_last and Outcome(attempt, "no", failure=STUCK, doubted=True)
 
     summary = machine.hunt(model, time_s=30)
-    assert summary.conclusion[0] == "unknown" and "node-1 is stuck" in summary.blockers[0]
+    assert summary.conclusion[0] == "unknown"
+    assert "node-1 is stuck" in summary.blockers[0]
 
 
 def test_clusters_that_keep_each_other_from_starting_run_one_at_a_time():
     machine = Machine()
     summary = machine.hunt(lambda it, _: machine.running and Outcome(it, "no", "in use", "start", EXIT), 120)
-    assert summary.conclusion[0] == "yes" and summary.warnings == [DISTURBED]
+    assert summary.conclusion[0] == "yes"
+    assert summary.warnings == [DISTURBED]
     doubted = [it for it in summary.outcomes if it.doubted]
     assert max(it.at_s - it.took_s for it in doubted) < min(it.at_s for it in doubted)
     repeated_s = min(it.at_s - it.took_s for it in summary.outcomes if it.attempt.rechecks)

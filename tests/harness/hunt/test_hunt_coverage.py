@@ -81,16 +81,19 @@ def test_the_numbers_add_up_whatever_is_filtered_or_lost(seed):
         units.POINTS: min(7, len(outcomes)),
         units.RUNS: len(outcomes),
     }
-    assert all(it.reason for it in account if it.status is not Status.TRIED) and not account.complete
+    assert all(it.reason for it in account if it.status is not Status.TRIED)
+    assert not account.complete
 
 
 def test_the_headline_and_the_page_say_how_much_was_tried():
     summary = hunted(correct, nemeses=("kill", "pause"), workloads=("set",), time_s=100)
     faults, workloads = (summary.account.count(it) for it in (units.FAULTS, units.WORKLOADS))
-    assert (faults.tried, workloads.tried) == (2, 1) and faults.missed > 10
+    assert (faults.tried, workloads.tried) == (2, 1)
+    assert faults.missed > 10
     assert summary.conclusion == ("yes", f"Nothing found in {faults} and {workloads}")
     page = Path("report.html").read_text()
-    assert summary.conclusion[1] in page and "partial" in page
+    assert summary.conclusion[1] in page
+    assert "partial" in page
     for told in (
         "register, queue: not named in --workload",
         "they need --network=hosts",
@@ -106,7 +109,8 @@ def test_a_fault_that_was_only_drawn_is_not_tried(ending):
 
     # With much time left, a run that was cut short would count as one that hangs.
     summary = hunted(model, time_s=200 if ending == "cut" else 400)
-    assert summary.tried["faults"]["partition"] and summary.conclusion[0] == "yes"
+    assert summary.tried["faults"]["partition"]
+    assert summary.conclusion[0] == "yes"
     assert "partition" in cases(summary.account, units.FAULTS, tried=False)
     assert "partition (" not in text(summary)
 
@@ -118,7 +122,8 @@ def test_a_fault_that_was_asked_for_must_take_effect():
         )
 
     summary = hunted(model, nemeses=("kill", "pause"), time_s=200)
-    assert summary.conclusion[0] == "unknown" and "pause: asked for, but no effect" in text(summary)
+    assert summary.conclusion[0] == "unknown"
+    assert "pause: asked for, but no effect" in text(summary)
 
 
 @pytest.mark.parametrize(
@@ -188,8 +193,11 @@ def test_a_finding_is_told_although_it_cannot_be_saved(full, monkeypatch):
         hunt.take(job, Answer(Outcome(job.attempt, "no", failure=EXIT), b"" if full else b"half an archive"))
         summary = hunt.report(complete=True)
     said = text(summary)
-    assert summary.conclusion[0] == "no" and "node-1 ended" in said and "not saved:" in said
-    assert "--schedule" not in said and "--seed=" in said
+    assert summary.conclusion[0] == "no"
+    assert "node-1 ended" in said
+    assert "not saved:" in said
+    assert "--schedule" not in said
+    assert "--seed=" in said
 
 
 def test_without_a_finding_a_full_disk_ends_the_hunt(monkeypatch):
@@ -217,10 +225,12 @@ def test_a_journal_of_an_earlier_release_opens_and_resumes(capsys):
     assert [it.ending for it in earlier] == ["yes", "no", "no", "yes", "yes"]
     assert main(["hunt", "--resume=.", "--time=10s"]) == 1
     said = capsys.readouterr().out
-    assert "1 finding in 5 runs, which tried 1 of" in said and "run-2/report.html" in said
+    assert "1 finding in 5 runs, which tried 1 of" in said
+    assert "run-2/report.html" in said
     given = {name: getattr(options, name) for name in options.__struct_fields__} | {"time_s": 120}
     summary = hunted(correct, earlier, **given)
-    assert read(Path())[1] == summary.outcomes and summary.outcomes[5].attempt.number == 6
+    assert read(Path())[1] == summary.outcomes
+    assert summary.outcomes[5].attempt.number == 6
     assert cases(summary.account, units.FAULTS, tried=True) == {"kill", "pause"}
 
 
@@ -241,5 +251,7 @@ def test_a_hunt_whose_faults_all_hit_a_known_finding_says_so():
         time_s=30,
     )
     validity, reason = summary.conclusion
-    assert validity == "vacuous" and "ended in a known finding" in reason and "--time" not in reason
+    assert validity == "vacuous"
+    assert "ended in a known finding" in reason
+    assert "--time" not in reason
     assert summary.totals.endswith("1 fault in 1 run that neither passed nor failed (excluded)")

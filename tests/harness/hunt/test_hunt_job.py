@@ -71,7 +71,9 @@ def test_a_failure_is_told_from_a_workload_that_is_not_supported(name, ending, r
     outcome = answer.outcome
     assert (outcome.ending, outcome.reached, outcome.broke) == (ending, reached, broke), outcome.why
     if ending == "no":
-        assert outcome.failure.kind == "unexpected-exit" and answer.archive and not outcome.why
+        assert outcome.failure.kind == "unexpected-exit"
+        assert answer.archive
+        assert not outcome.why
 
 
 def test_a_run_whose_time_is_up_is_still_judged(monkeypatch):
@@ -83,12 +85,14 @@ def test_a_run_whose_time_is_up_is_still_judged(monkeypatch):
 
     monkeypatch.setattr(job, "_wait", until_judging)
     answer = answer_of("Invents", SLOW_JUDGE)
-    assert answer.outcome.ending == "no" and answer.archive
+    assert answer.outcome.ending == "no"
+    assert answer.archive
 
 
 def test_a_run_that_cannot_be_saved_still_answers():
     answer = answer_of("Invents", FULL)
-    assert answer.outcome.ending == "no" and not answer.archive
+    assert answer.outcome.ending == "no"
+    assert not answer.archive
 
 
 def test_a_single_run_says_that_its_server_died_in_the_rehearsal(monkeypatch):

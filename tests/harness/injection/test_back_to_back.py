@@ -126,11 +126,16 @@ def test_each_kind_has_its_turn_while_the_system_serves_and_the_time_lasts(seed)
     faults = list(history.faults())
     said = history.facts["back_to_back"]
     words = [fault.word for fault in faults]
-    assert tuple(words[:4]) == KINDS and sorted(words[4:8]) == sorted(KINDS)
-    assert len(faults) >= 10 and all(fault.took_effect for fault in faults) and took_s <= 26
+    assert tuple(words[:4]) == KINDS
+    assert sorted(words[4:8]) == sorted(KINDS)
+    assert len(faults) >= 10
+    assert all(fault.took_effect for fault in faults)
+    assert took_s <= 26
     assert all(first.healed_ns < second.inject_ns for first, second in pairwise(faults))
-    assert min(said["served_between"]) >= 15 and len(said["served_between"]) == len(faults)
-    assert sum(said["proven"].values()) == len(faults) and said["not_reached"] == said["unproven"] == []
+    assert min(said["served_between"]) >= 15
+    assert len(said["served_between"]) == len(faults)
+    assert sum(said["proven"].values()) == len(faults)
+    assert said["not_reached"] == said["unproven"] == []
     assert from_json(to_json(injector.schedule)) == injector.schedule
     assert coverage(history).valid is Validity.YES
 
@@ -140,7 +145,8 @@ def test_a_fault_of_the_leader_lasts_until_another_node_has_served(election_s):
     cluster = Model(election_s)
     injector, _, _ = play(("kill",), cluster=cluster, time_limit_s=3)
     inject, heal = pairs(injector.schedule)[0]
-    assert inject.target == "leader" and cluster.leaders[:2] == ["a", "b"]
+    assert inject.target == "leader"
+    assert cluster.leaders[:2] == ["a", "b"]
     assert election_s + 0.5 < heal.at_s - inject.at_s < election_s + 1.2
 
 
@@ -162,14 +168,17 @@ def test_kinds_without_a_turn_make_a_run_vacuous_unless_it_may_skip_them():
     strict, lenient = (play(time_limit_s=3, may_skip=may_skip)[1] for may_skip in (False, True))
     said = "no turn came for kill, stop, lose-reply: the time was up"
     assert strict.facts["back_to_back"]["not_reached"] == ["kill", "stop", "lose-reply"]
-    assert coverage(strict).valid is Validity.VACUOUS and said in coverage(strict).summary
-    assert coverage(lenient).valid is Validity.YES and said in coverage(lenient).warnings[0]
+    assert coverage(strict).valid is Validity.VACUOUS
+    assert said in coverage(strict).summary
+    assert coverage(lenient).valid is Validity.YES
+    assert said in coverage(lenient).warnings[0]
 
 
 def test_without_a_time_limit_every_kind_has_its_turn():
     kinds = (*KINDS, "kill:node", "stop:node", "pause:node")
     _, history, took_s = play(cluster=Model(election_s=9), kinds=kinds)
-    assert took_s > 14 and list(history.facts["back_to_back"]["proven"]) == list(kinds)
+    assert took_s > 14
+    assert list(history.facts["back_to_back"]["proven"]) == list(kinds)
 
 
 def test_no_fault_follows_while_the_system_is_down():
@@ -220,7 +229,8 @@ def test_a_plan_keeps_its_time_limit_and_names_the_mode():
     )
     assert (drawn.length_s, turns.length_s) == (12, 5)
     assert {"--back-to-back", "--rate=auto"} <= set(shlex.split(turns.command))
-    assert Plan.from_json(turns.to_json()) == turns and "stop+bare-majority+5-more" in turns.id
+    assert Plan.from_json(turns.to_json()) == turns
+    assert "stop+bare-majority+5-more" in turns.id
     for options in ({"back_to_back": True}, {"rate": "auto"}):
         with pytest.raises(PlanError, match="the orchestrator does not have this option"):
             Plan("register", ("kill",), 1, **options)
@@ -256,7 +266,8 @@ def test_a_broken_store_fails_and_its_line_replays_the_faults_as_they_happened(t
     result = run_plan(plan, tmp_path)
     assert "lost-element" in {found.kind for verdict in result.verdicts for found in verdict.anomalies}
     command = load(result.directory).meta["command"]
-    assert "--back-to-back" in command and "--schedule=" in command
+    assert "--back-to-back" in command
+    assert "--schedule=" in command
     assert replace(plan, schedule=str(result.directory)).steps == result.schedule
 
 
@@ -268,4 +279,5 @@ def test_the_correct_twin_passes_every_kind_with_a_failover(tmp_path, monkeypatc
     )  # no time limit, and so a whole round on any machine; but no second
     result = crosswind.run(stores.Led, "set", "kill,partition", seed=1, rate="auto", back_to_back=True)
     facts = load(result.directory).history.facts
-    assert list(facts["back_to_back"]["proven"]) == ["kill", "partition"] and result.leader_changes >= 1
+    assert list(facts["back_to_back"]["proven"]) == ["kill", "partition"]
+    assert result.leader_changes >= 1

@@ -104,7 +104,8 @@ def test_a_heal_that_fails_keeps_no_other_from_being_tried(monkeypatch: pytest.M
     asyncio.run(work.heal())
     assert nemesis.asked[2:] == [("heal", 0), ("heal", 1)]
     for window in History(ops=recorder.ops).faults():
-        assert window.healed_ns is None and window.took_effect
+        assert window.healed_ns is None
+        assert window.took_effect
         assert window.summary == "inject seen; heal failed: the supervisor is gone"
 
 
@@ -114,7 +115,8 @@ def test_after_a_heal_that_failed_nothing_more_is_broken(monkeypatch: pytest.Mon
     work, _ = harm(monkeypatch, nemesis, steps(*SHORT))
     asyncio.run(work.run())
     assert nemesis.asked == [("inject", 0), ("heal", 0)]
-    assert work.left_out == [1] and work.stuck
+    assert work.left_out == [1]
+    assert work.stuck
 
 
 @pytest.mark.slow

@@ -38,7 +38,8 @@ def test_a_pair_has_its_order_and_its_node_and_so_has_its_replay(word, seed):
     _, replayed, _ = play(pair[:1], schedule=schedule, cluster=Model(election_s=1.4))
     for history in (drawn, replayed):
         first, second = history.faults()
-        assert (first.word, second.word) == pair[:2] and len(first.nodes) == 1
+        assert (first.word, second.word) == pair[:2]
+        assert len(first.nodes) == 1
         assert (first.nodes[0] in second.nodes) == (pair.on == SAME)
         assert (
             second.healed_ns <= first.heal_ns if pair.when == DURING else second.inject_ns == first.healed_ns
@@ -49,7 +50,8 @@ def test_a_pair_has_its_order_and_its_node_and_so_has_its_replay(word, seed):
 def test_a_pair_without_a_place_takes_both_in_turn():
     _, history, _ = play(("kill-during-pause", "lose-reply"), time_limit_s=20)
     assert set(proven_pairs(history)) == {"kill-during-pause@same", "kill-during-pause@others"}
-    assert coverage(history).valid is Validity.YES and "proven pairs" in coverage(history).summary
+    assert coverage(history).valid is Validity.YES
+    assert "proven pairs" in coverage(history).summary
 
 
 class SlowToDie(Model):
@@ -68,7 +70,8 @@ class SlowToDie(Model):
 )
 def test_a_pair_without_proof_is_not_green(word, cluster, said):
     _, history, _ = play((word,), cluster=cluster(), time_limit_s=3)
-    assert not proven_pairs(history) and said in made_pairs(history)[0][1]
+    assert not proven_pairs(history)
+    assert said in made_pairs(history)[0][1]
     assert coverage(history).valid is Validity.VACUOUS
     assert "lose-reply" in word or f"{word} is not proven: {said}" in coverage(history).summary
 
@@ -82,7 +85,8 @@ def test_a_node_that_cannot_start_under_the_first_half_gets_its_chance():
             return await self.resume(nodes)
 
     injector, history, _ = play(("kill-during-pause@others",), cluster=NeedsAll(), time_limit_s=3)
-    assert not injector.errors and proven_pairs(history)
+    assert not injector.errors
+    assert proven_pairs(history)
 
 
 def test_a_schedule_repeats_pairs_and_a_half_alone_is_a_single_fault(tmp_path):
@@ -90,7 +94,8 @@ def test_a_schedule_repeats_pairs_and_a_half_alone_is_a_single_fault(tmp_path):
     steps = from_json(to_json(injector.schedule))
     assert len(proven_pairs(play(("kill",), schedule=from_json(to_json(repeated(steps, 3, 1))))[1])) == 3
     _, history, _ = play(("kill",), schedule=pairs(steps)[1])
-    assert [it.word for it in history.faults()] == ["kill"] and "pairs" not in history.facts["back_to_back"]
+    assert [it.word for it in history.faults()] == ["kill"]
+    assert "pairs" not in history.facts["back_to_back"]
     write(steps, tmp_path / "pair.json")
     assert plan_of("none", schedule=str(tmp_path / "pair.json")).back_to_back
     with pytest.raises(ScheduleError, match="follows is 3, expected an object such as"):
@@ -114,7 +119,8 @@ def test_no_pair_leaves_a_node_without_data_in_a_minority(nodes):
 
 def test_a_plan_keeps_its_pairs_in_its_line_and_its_file():
     plan = plan_of("stop", "kill-during-pause@same")
-    assert plan.nemeses == ("stop", "pause", "kill") and plan.back_to_back
+    assert plan.nemeses == ("stop", "pause", "kill")
+    assert plan.back_to_back
     assert "--nemesis=stop,kill-during-pause@same" in shlex.split(plan.command)
     assert Plan.from_json(plan.to_json()) == plan == replace(plan)
     assert replace(plan, nemeses=("kill",)).turns == ()

@@ -22,7 +22,8 @@ def test_a_run_repeats_the_faults_of_another(tmp_path: Path) -> None:
     first = run_plan(Plan("append", ("partition", "kill"), 5, "simulator"), tmp_path)
     plan = Plan("register", ("none",), 6, "simulator", schedule=str(tmp_path / "latest"))
     assert plan.nemeses == tuple(dict.fromkeys(step.nemesis for step in read(first.directory)))
-    assert f"--schedule={first.directory}" in plan.command and "--nemesis" not in plan.command
+    assert f"--schedule={first.directory}" in plan.command
+    assert "--nemesis" not in plan.command
     second = run_plan(plan, tmp_path)
     assert read(second.directory) == read(first.directory)
 

@@ -27,9 +27,11 @@ def test_the_usual_time_is_a_limit_if_it_is_given():
     given = plan(time_limit_s=12)
     usual = plan(time_limit_s=None)
     assert (given.length_s, round(usual.length_s, 1), usual.time_limit_s) == (12, 26.7, 12)
-    assert "time-limit=12" in given.command and "time-limit" not in usual.command
+    assert "time-limit=12" in given.command
+    assert "time-limit" not in usual.command
     for made in (given, usual):
-        assert Plan.from_json(made.to_json()) == made and replace(made, seed=2).length_s == made.length_s
+        assert Plan.from_json(made.to_json()) == made
+        assert replace(made, seed=2).length_s == made.length_s
     assert replace(usual, time_limit_s=13).length_s == 13
 
 

@@ -128,7 +128,8 @@ def test_spellings_give_the_same_plans(pytester, spellings, field, values):
 
 def test_the_help_names_all_workloads_and_faults(pytest_says):
     ours = "".join(pytest_says("--help")[1].partition("Crosswind: runs")[2].split())
-    assert ",".join(WORKLOADS) in ours and ",".join(NEMESES) in ours
+    assert ",".join(WORKLOADS) in ours
+    assert ",".join(NEMESES) in ours
 
 
 def test_command_line_over_environment_over_ini(pytest_says: CommandLine) -> None:

@@ -71,7 +71,9 @@ def test_a_project_gets_the_values_of_its_flags(project, place):
 def test_a_flag_that_pytest_would_refuse_is_not_swallowed(project, workers):
     assert project(PLACES["collection"], "--seed=3", "-p", "no:crosswind")[0] == pytest.ExitCode.USAGE_ERROR
     code, text = project(PLACES["collection"], "--seed=3", "-n", workers)
-    assert code and "name its folder" in text and "passed" not in text, text
+    assert code, text
+    assert "name its folder" in text, text
+    assert "passed" not in text, text
     assert project(PLACES["collection"], "--crosswind-seed=3", "-n", workers)[0] == 0
 
 
@@ -87,7 +89,8 @@ def test_the_value_of_a_project_s_flag_is_not_rewritten(project):
 @pytest.mark.parametrize("seed", [["--seed", "7"], ["--crosswind-seed=7"], ["@flags"]])
 def test_our_flags_work_in_every_spelling(project, seed):
     code, text = project({"flags": "--seed=7"}, "--co", "--workload=append", "--nemesis=kill", *seed)
-    assert code == 0 and "crosswind::append-kill-local-s7" in text, text
+    assert code == 0, text
+    assert "crosswind::append-kill-local-s7" in text, text
 
 
 def test_a_test_reads_our_flag_by_its_name(project):
@@ -108,9 +111,12 @@ def test_the_help_has_the_short_spelling(project):
 def test_a_project_keeps_a_marker_that_it_declares_late_or_never(project):
     marked = {"shop/tests/test_marked.py": f"import pytest\n@pytest.mark.{MARK}\ndef test_theirs(): pass"}
     code, text = project(marked, "--co", "-m", MARK)
-    assert code == 0 and "test_theirs" in text and "crosswind::" not in text, text
+    assert code == 0, text
+    assert "test_theirs" in text, text
+    assert "crosswind::" not in text, text
 
 
 def test_a_text_that_names_the_marker_is_no_use_of_it(project):
     code, text = project({"test_words.py": f'"""Not pytest.mark.{MARK}."""'}, "--co", "-m", MARK)
-    assert code == 0 and "crosswind::" in text, text
+    assert code == 0, text
+    assert "crosswind::" in text, text

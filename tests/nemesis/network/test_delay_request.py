@@ -23,7 +23,8 @@ def test_the_seed_says_which_requests_are_late():
     link, drawn = delays(1)
     late = [delay_s for delay_s in drawn if delay_s]
     assert 150 < len(late) == link.delayed_requests < 250
-    assert min(late) >= 0.05 and max(late) <= 0.1
+    assert min(late) >= 0.05
+    assert max(late) <= 0.1
     assert drawn == delays(1)[1] != delays(2)[1]
     assert link.harms() == ["delays requests"]
 

@@ -92,10 +92,13 @@ def test_what_each_node_sees_in_a_split(size):
         return [frozenset(b for b in nodes if (a, b) not in cluster.cuts) for a in nodes]
 
     halves, bridge, ring = map(views, ("halves", "bridge", "ring"))
-    assert len(halves[0]) == size // 2 and set(halves) == {halves[0], frozenset(nodes) - halves[0]}
+    assert len(halves[0]) == size // 2
+    assert set(halves) == {halves[0], frozenset(nodes) - halves[0]}
     left, right, middle = sorted(set(bridge), key=len)
-    assert len(left & right) == 1 and left | right == middle == set(nodes)
-    assert len(set(ring)) == size and all(size / 2 < len(view) < size for view in ring)
+    assert len(left & right) == 1
+    assert left | right == middle == set(nodes)
+    assert len(set(ring)) == size
+    assert all(size / 2 < len(view) < size for view in ring)
 
 
 def test_further_targets_need_their_capabilities_and_splits_five_nodes():

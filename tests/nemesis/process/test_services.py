@@ -32,7 +32,8 @@ def test_pauses_and_resumes(name: str, stopped: str) -> None:
     cluster.stopped = stopped
     begun = inject(cluster, name, "pause")
     ended = heal(cluster, name, "pause")
-    assert begun.took_effect and ended.took_effect, ended.summary
+    assert begun.took_effect, ended.summary
+    assert ended.took_effect, ended.summary
     assert begun.nodes == (name,)
     assert cluster.calls == [("pause", (name,)), ("resume", (name,))]
     assert begun.facts["paused"][name]["state"] == stopped
@@ -43,7 +44,8 @@ def test_kills_and_starts_again(name: str) -> None:
     cluster = FakeCluster()
     begun = inject(cluster, name, "kill")
     ended = heal(cluster, name, "kill")
-    assert begun.took_effect and ended.took_effect, ended.summary
+    assert begun.took_effect, ended.summary
+    assert ended.took_effect, ended.summary
     assert cluster.calls == [("kill", (name,), False), ("start", (name,))]
 
 

@@ -137,7 +137,8 @@ def test_a_name_has_its_variants_and_a_repeated_trial_has_one_case(monkeypatch):
     with pytest.raises(PlanError, match="there are: a, b"):
         titles("a+c")
     monkeypatch.setenv(TRIAL_VARIABLE, "race")
-    assert titles("a+a") == ["a+a"] and titles("a+a, after one run") == ["a+a, after one run"]
+    assert titles("a+a") == ["a+a"]
+    assert titles("a+a, after one run") == ["a+a, after one run"]
     requests = sent("POST /a n=1", ROW), sent("POST /a n=2", ROW), sent("POST /a n=3", status="409")
     for case in cases_of(*requests):
         assert [it.title for it in cases_of(*requests, wanted=[case.title])] == [case.title]

@@ -59,24 +59,30 @@ def test_the_guide_leads_to_a_finding(tmp_path):
     new, first, whole, race, recorded, clicked = re.findall(r"^\$ (.*)", GUIDE, re.MULTILINE)
     assert run(new, tmp_path)[0] == 0
     code, said = run(first, tmp_path)
-    assert code == 1 and re.search(r"```\n(acknowledged.*?)```", GUIDE, re.DOTALL)[1] in said, said
+    assert code == 1, said
+    assert re.search(r"```\n(acknowledged.*?)```", GUIDE, re.DOTALL)[1] in said, said
     assert whole.split()[:4] == ["crosswind", "explore", "app.toml", "#"]  # the wheel's tests run this one
     assert run(race, tmp_path)[0] == 0
     code, said = run(recorded, tmp_path)
-    assert code == 1 and "Not covered" not in said and "\nrecorded 1 request" in said, said
+    assert code == 1, said
+    assert "Not covered" not in said, said
+    assert "\nrecorded 1 request" in said, said
     code, said = run(re.search("Repeat: (.*)", said)[1], tmp_path)
-    assert code == 1 and "1 finding in 1 " in said, said
+    assert code == 1, said
+    assert "1 finding in 1 " in said, said
 
     # A person opens the address, and then presses Enter.
     with start(f"{clicked} 'POST /pay/*' --faults=lose-reply", tmp_path) as process:
         url = next(re.search(r"http://\S+", it)[0] for it in process.stdout if it.startswith("Open"))
         assert run(f"curl -fsS -X POST {url}/pay/3", tmp_path)[0] == 0
         said = process.communicate("\n")[0]
-    assert process.returncode == 1 and "recorded POST /pay/*: provider:calls" in said, said
+    assert process.returncode == 1, said
+    assert "recorded POST /pay/*: provider:calls" in said, said
 
     edit(tmp_path, "# Put your own", 'known = ["acknowledged:pay:provider:calls:doubled"]\n#')
     code, said = run(first, tmp_path)
-    assert code == 0 and "Known:" in said, said
+    assert code == 0, said
+    assert "Known:" in said, said
 
 
 @pytest.mark.slow
@@ -85,7 +91,8 @@ def test_the_fixed_example_passes_on_all_addresses_but_not_on_localhost(host, co
     edit(example, "18000", "18037" if host else "18038")  # other tests use the usual port at the same time
     edit(example, 'FIXED = "no"', f'FIXED = "yes", HOST = "{host}"')
     ended, output = run("crosswind explore app.toml pay --faults=lose-reply", example)
-    assert ended == code and said in output, output
+    assert ended == code, output
+    assert said in output, output
 
 
 def start(line, folder):
@@ -105,7 +112,8 @@ def start(line, folder):
 def test_a_recording_that_shows_nothing_is_not_green(script, code, said, example):
     edit(example, 'FIXED = "no"', 'FIXED = "yes"')
     ended, output = run(f"crosswind explore app.toml --faults=race --allow-gaps -- {script}", example)
-    assert ended == code and said in output, output
+    assert ended == code, output
+    assert said in output, output
 
 
 @pytest.mark.slow
@@ -119,7 +127,8 @@ def test_an_interrupted_recording_leaves_no_process(number, example):
         process.send_signal(number)
         process.communicate()
     assert process.returncode == (130 if number == signal.SIGINT else -number)
-    assert len(family) > 4 and not [it for it in psutil.wait_procs(family, 0)[1] if lasts(it)]
+    assert len(family) > 4
+    assert not [it for it in psutil.wait_procs(family, 0)[1] if lasts(it)]
 
 
 def lasts(process):
@@ -142,7 +151,8 @@ def test_clicks_in_a_browser_find_a_lost_update(is_fixed, tmp_path):
     code, said = run(line, tmp_path)
     assert (code, "serial:" in said and "starred" in said) == (int(not is_fixed), not is_fixed), said
     stored = "".join(it.read_text() for it in tmp_path.glob("reports/**/*.*"))
-    assert stored and "hunter2" not in said + stored
+    assert stored
+    assert "hunter2" not in said + stored
 
 
 @pytest.mark.systems
@@ -162,5 +172,6 @@ def test_commands_start_from_a_dump_and_from_the_same_files(store, client, tmp_p
         commands.sell = "{client} < ../sell.sql; echo more >> jar; test $(wc -l < jar) -le 3"
     """)
     code, said = run("crosswind explore app/app.toml sell --faults=lose-request", tmp_path)
-    assert code == 0 and re.search(r"changes \S*stock", said), said
+    assert code == 0, said
+    assert re.search(r"changes \S*stock", said), said
     assert (folder / "jar").read_text() == "mine\n"

@@ -71,7 +71,8 @@ def test_default_addresses_lead_to_the_roles_and_changed_files_are_named(machine
     toml = f'prepare = "redis-cli flushall; cat built > ~/notes"\n{APP}'
     write(app, {"work.py": work, "setup.sh": "redis-cli flushall; echo > built", "app.toml": toml})
     output = beside_servers(app, f"{EXPLORE} --only='api -> db.*SET'", MACHINES[machine])
-    assert "exit 0 keys mine mine." in output and "it changes db:sold, photos/a\n" in output, output
+    assert "exit 0 keys mine mine." in output, output
+    assert "it changes db:sold, photos/a\n" in output, output
 
 
 @pytest.mark.parametrize(
@@ -106,10 +107,12 @@ def test_the_project_gets_only_the_new_files_of_the_recorded_command(machine, ap
     output = beside_servers(
         app, "crosswind explore app.toml 'POST /' --faults=lose-reply -- ./tool", MACHINES[machine]
     )
-    assert "exit 0 keys mine mine once." in output and "it changes *, db:sold\n" in output, output
+    assert "exit 0 keys mine mine once." in output, output
+    assert "it changes *, db:sold\n" in output, output
     assert {it.name for it in set(app.iterdir()) - before} == {"out", "reports"}
     assert (app / "out/report").read_text() == "ok\n"
-    assert not (app / "lib/new").exists() and not (app / "env/more").exists()
+    assert not (app / "lib/new").exists()
+    assert not (app / "env/more").exists()
 
 
 @LONG
@@ -124,7 +127,8 @@ def test_setup_downloads_and_a_refusal_explains_its_failure(app):
     setup = "curl -sS --noproxy '*' 10.9.0.2; curl -sS packages.test"
     write(app, {"setup.sh": setup, "app.toml": f'prepare = "curl -sS 10.9.0.2"\n{APP}'})
     output = beside_servers(app, f"{other_machine} {EXPLORE}")
-    assert output.count("was refused") == 1 and "exit 64" in output, output
+    assert output.count("was refused") == 1, output
+    assert "exit 64" in output, output
     assert "`prepare` was refused a connection to 10.9.0.2:80" in output
 
 
@@ -145,7 +149,8 @@ def test_clients_without_settings_reach_the_sql_role(store, clients, app):
     write(app, {"app.toml": toml})
     line = f"unshare -m sh -c 'mount -t tmpfs none /run && {EXPLORE.replace('reply', 'request')}'"
     output = beside_servers(app, line)
-    assert "exit 0" in output and "sales" in output, output
+    assert "exit 0" in output, output
+    assert "sales" in output, output
 
 
 @LONG
@@ -173,9 +178,11 @@ def test_a_machine_that_cannot_confine_says_so_and_needs_consent(app):
         app, "crosswind doctor --require=confinement", BARE
     )
     output = beside_servers(app, EXPLORE, BARE)
-    assert "exit 64 keys mine mine." in output and "--may-reach=localhost:6379" in output, output
+    assert "exit 64 keys mine mine." in output, output
+    assert "--may-reach=localhost:6379" in output, output
     work = "redis.from_url(os.environ['DB_URL']).set('sold', 1)"
     toml = f'may_reach = "localhost:6379"\n{APP.replace("localhost:8000", "$URL")}'
     write(app, {"work.py": work, "app.toml": toml})
     output = beside_servers(app, EXPLORE, BARE)
-    assert "exit 0" in output and output.count("Not confined: ") == 2, output
+    assert "exit 0" in output, output
+    assert output.count("Not confined: ") == 2, output

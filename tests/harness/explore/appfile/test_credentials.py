@@ -79,6 +79,7 @@ def test_a_login_is_repeated_with_its_form_but_other_work_is_not(server):
 
     assert (status(), server.paths) == ("200", ["/pay"])
     server.valid.clear()
-    assert status() == "401" and credentials.expire()
+    assert status() == "401"
+    assert credentials.expire()
     assert (status(), server.paths) == ("200", ["/form", "/login", "/pay"])
     assert not CaseCredentials(keyring, recording.requests[:1]).expire()

@@ -84,7 +84,8 @@ def test_a_dump_of_postgres_loads_as_text_and_as_an_archive(tmp_path, capsys):
             assert found == [("grant ä,maintain", ["ann", "bob"])]
             content = gzip.compress(subprocess.check_output([role._initdb.with_name("pg_dump"), "-Fc", url]))
     notes = capsys.readouterr().err
-    assert "default locale" in notes and "The App (superuser)" in notes
+    assert "default locale" in notes
+    assert "The App (superuser)" in notes
 
 
 @pytest.mark.slow

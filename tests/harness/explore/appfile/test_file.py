@@ -62,7 +62,9 @@ def test_bad_input_gets_one_line(text, arguments, said, tmp_path, monkeypatch, c
     (tmp_path / "app.toml").write_text(text)
     assert main(["explore", "app.toml", *arguments.split()]) == 64
     error = capsys.readouterr().err
-    assert said in error and error.count("\n") == 1 and "hunter22" not in error, error
+    assert said in error, error
+    assert error.count("\n") == 1, error
+    assert "hunter22" not in error, error
 
 
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
@@ -131,7 +133,8 @@ def test_a_command_ends_with_its_children(end, code, tmp_path):
     until_s = time.monotonic() + 10
     while any(map(runs, pids)) and time.monotonic() < until_s:
         time.sleep(0.01)
-    assert pids and not any(map(runs, pids))
+    assert pids
+    assert not any(map(runs, pids))
 
 
 def runs(pid):
@@ -144,7 +147,8 @@ def runs(pid):
 def test_the_port_of_a_role_does_not_name_the_same_role_of_another_cluster():
     settings = "serve\0PORT=18000"
     assert not _names(settings, ("127.77.2.2", 18000))
-    assert _names(settings, ("127.0.0.1", 18000)) and _names("A=127.77.2.2:18000", ("127.77.2.2", 18000))
+    assert _names(settings, ("127.0.0.1", 18000))
+    assert _names("A=127.77.2.2:18000", ("127.77.2.2", 18000))
 
 
 def test_new_writes_both_files_or_none(tmp_path):

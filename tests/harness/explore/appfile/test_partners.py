@@ -49,7 +49,8 @@ def test_a_race_is_found_and_repeated(race, is_fixed, tmp_path):
     )
     if not is_fixed:
         code, output = run(re.search("Repeat: (.*)", output)[1], tmp_path)
-        assert code == 1 and "1 finding in 1 " in output, output
+        assert code == 1, output
+        assert "1 finding in 1 " in output, output
 
 
 def test_a_race_may_use_a_later_example_than_the_one_that_names_it(tmp_path):
@@ -57,7 +58,8 @@ def test_a_race_may_use_a_later_example_than_the_one_that_names_it(tmp_path):
     race = "'POST /tags/*+POST /login/*'"
     script = posts("tags/1 tags/2 login/2")
     code, output = run(f"FIXED=yes crosswind explore app.toml {race} {script}", tmp_path)
-    assert code == 0 and "it changes logins, tags" in output, output
+    assert code == 0, output
+    assert "it changes logins, tags" in output, output
 
 
 def test_odd_bytes_early_hints_and_calls_to_its_own_address_are_recorded_and_replayed(tmp_path):
@@ -76,5 +78,7 @@ if "second" in os.sys.argv:
     assert b" 413 " in send("POST /b HTTP/1.1\r\nContent-Length: 9999999999\r\n\r\n")
 """)
     code, output = run("crosswind explore app.toml --faults=race -- python use.py second", tmp_path)
-    assert code == 0 and "recorded 3 requests, of which 1 wrote" in output, output
-    assert "it changes logins" in output and "POST /b, not recorded" in output, output
+    assert code == 0, output
+    assert "recorded 3 requests, of which 1 wrote" in output, output
+    assert "it changes logins" in output, output
+    assert "POST /b, not recorded" in output, output

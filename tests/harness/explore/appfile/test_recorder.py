@@ -106,4 +106,5 @@ def test_each_request_is_explored_or_accounted_for(tmp_path):
         ("GET /notes, its repeats", "same statements", False),
         ("POST /event/nothing -> 200", "nothing", False),
     ]:
-        assert word in reasons[case][0] and reasons[case][1] is is_gap, case
+        assert word in reasons[case][0], case
+        assert reasons[case][1] is is_gap, case

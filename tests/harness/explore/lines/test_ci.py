@@ -32,7 +32,9 @@ RESULT = SearchResult(ODD, Validity.NO, "FAIL", ODD, True, 1, 2.0, "", FINDINGS,
 def test_each_format_keeps_names_and_hides_secrets():
     commands = unquote("".join(as_annotations(RESULT, Path.cwd())))
     for text in (as_json(RESULT), as_junit(RESULT).decode(), step_summary(RESULT), commands):
-        assert NAME in text and "open-sesame" not in text and "\0" not in text
+        assert NAME in text
+        assert "open-sesame" not in text
+        assert "\0" not in text
     assert set(re.findall(r"</?(\w+)", step_summary(RESULT))) == {"h2", "h3", "p", "pre"}
 
 
@@ -40,8 +42,11 @@ def test_an_annotation_is_one_line_with_a_path_in_the_repository():
     error, warning = as_annotations(RESULT, Path.cwd().parent)
     _, head, message = error.split("::", 2)
     assert head == f"error file={Path.cwd().name}/a%2Cb.py,line=7,title={NAME.replace(':', '%3A')}"
-    assert "100%250A" in message and message.endswith("%0Amore")
-    assert warning.startswith("::warning title=") and warning.count("::") == 2 and "\n" not in error + warning
+    assert "100%250A" in message
+    assert message.endswith("%0Amore")
+    assert warning.startswith("::warning title=")
+    assert warning.count("::") == 2
+    assert "\n" not in error + warning
 
 
 @pytest.mark.parametrize(
@@ -98,4 +103,5 @@ def test_a_finding_arrives_in_a_github_job(tmp_path):
     ).groups()
     assert "urlopen(" in (tmp_path / file).read_text().splitlines()[int(line) - 1]
     page = Path(result["report"]).read_text()
-    assert f"<code>{file}:{line} in" in page and not re.search("<h2>.*`", page)
+    assert f"<code>{file}:{line} in" in page
+    assert not re.search("<h2>.*`", page)

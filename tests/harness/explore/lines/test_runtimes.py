@@ -91,7 +91,9 @@ def test_the_verdict_stands_without_lines(tmp_path, command, reason):
     project(tmp_path, "with_asyncio.py")
     (tmp_path / "app.toml").write_text(APP.format(command))
     finding, output = explored(tmp_path)
-    assert finding["statements"] and not finding["places"] and reason in output, output
+    assert finding["statements"], output
+    assert not finding["places"], output
+    assert reason in output, output
 
 
 @pytest.mark.docker(images=False)

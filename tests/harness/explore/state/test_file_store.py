@@ -61,7 +61,8 @@ def test_each_change_is_a_row_and_is_undone(confine, tmp_path):  # noqa: F811
         for wanted, shown in (({}, start), (delta, end), ({}, start)):
             files.restore(wanted)
             assert (files.delta(), shell(show)) == (wanted, shown)
-        assert not files.verify() and not remarks.gaps
+        assert not files.verify()
+        assert not remarks.gaps
     assert contents(app) == before
 
 
@@ -145,7 +146,8 @@ API = 'roles.api = { port = 18044, run = "$PYTHON filing.py" }'
 def test_a_lost_update_in_an_open_database(machine, is_fixed, app):
     names, output = explore(app, API, "sell+sell -x", is_fixed=is_fixed, machine=MACHINES[machine])
     assert names == ([] if is_fixed else ["serial:sell+sell:shop.bin:stock"]), output
-    assert "any request: `pulse`" in output and "for nothing: `trail`" in output, output
+    assert "any request: `pulse`" in output, output
+    assert "for nothing: `trail`" in output, output
     assert not is_fixed or "only a sample" in output
 
 
@@ -172,7 +174,8 @@ def test_a_mount_and_the_layer_of_a_container(is_fixed, app):
     arguments = "upload sell+sell --faults=lose-reply,crash --only='SET ->'"
     names, output = explore(app, 'compose = "compose.yml"', arguments, is_fixed=is_fixed)
     found = ["acknowledged:upload:api:/etc/photos/*.png:doubled", "serial:sell+sell:api:/app/shop.bin:stock"]
-    assert names == ([] if is_fixed else found) and "each start: `api:/app/running`" in output, output
+    assert names == ([] if is_fixed else found), output
+    assert "each start: `api:/app/running`" in output, output
 
 
 @pytest.mark.slow

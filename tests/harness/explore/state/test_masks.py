@@ -120,7 +120,8 @@ def test_long_values_are_shown_where_they_differ():
         Masks().view((new("kv:menu", hash={"items": "tea, " * 40 + it}),)) for it in ("jam", "oil")
     )
     found, expected = differences(got, wanted)[0].rows()
-    assert found.endswith("tea, jam") and expected.endswith("tea, oil")
+    assert found.endswith("tea, jam")
+    assert expected.endswith("tea, oil")
 
 
 def test_short_random_names_in_json_are_masked_but_not_their_values_or_their_number():
@@ -130,6 +131,7 @@ def test_short_random_names_in_json_are_masked_but_not_their_values_or_their_num
     masks = Masks()
     masks.learn([user("FrGNvNfwpM"), user("qTzLbWxkAe")])
     usual = masks.view(user("hYcRmPdsVu"))
-    assert usual == masks.view(user("FrGNvNfwpM")) and masks.listed() == ["users.rights.*"]
+    assert usual == masks.view(user("FrGNvNfwpM"))
+    assert masks.listed() == ["users.rights.*"]
     for wrong in (user(), user("hYcRmPdsVu", may="read"), user("hYcRmPdsVu", "KoJnEiXgaB")):
         assert differences(masks.view(wrong), usual)

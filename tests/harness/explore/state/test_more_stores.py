@@ -51,7 +51,8 @@ def test_a_doubled_receipt_is_found_and_its_twin_passes(kind, table, port, tmp_p
         roles.api = {{ port = {port}, run = "$PYTHON {Path(__file__).with_name("receipts.py")}" }}""")
     # One exploration starts the server only once. It passes only if the known finding is the only difference.
     code, output = run(f"KIND={kind} crosswind explore app.toml pay twin --faults=lose-reply", tmp_path)
-    assert code == 0 and f"acknowledged:pay:{table}:doubled: pay answered 204" in output, output
+    assert code == 0, output
+    assert f"acknowledged:pay:{table}:doubled: pay answered 204" in output, output
     assert re.search(rf"twin: [1-9]\d* trials?; it changes {table}", output), output
 
 
@@ -109,7 +110,8 @@ def test_mongodb_is_read_and_reset():
                 stores.reset()
                 with pytest.raises(pymongo.errors.OperationFailure):
                     session.commit_transaction()
-                assert dump() == before and db.a.index_information()["n_1"]["unique"]
+                assert dump() == before
+                assert db.a.index_information()["n_1"]["unique"]
 
 
 def test_s3_is_read_and_reset():
@@ -171,9 +173,11 @@ def test_rabbitmq_is_read_and_reset():
                 channel.basic_publish("", "held", "e")
                 assert rows() == [("mq:held", None, True)]
                 stores.reset()
-            assert not stores.gaps and "counted, but not reset" in stores.notes[0]
+            assert not stores.gaps
+            assert "counted, but not reset" in stores.notes[0]
             channel.queue_declare("log", durable=True, arguments={"x-queue-type": "stream"})
-            assert not rows() and "`mq:log` is a stream" in stores.gaps[0]
+            assert not rows()
+            assert "`mq:log` is a stream" in stores.gaps[0]
 
 
 def test_a_store_that_cannot_be_read_is_a_gap_only_once_it_is_called():

@@ -312,7 +312,8 @@ def test_a_new_table_is_read_and_emptied_and_an_altered_one_is_a_gap(app, db):
         assert [(it.table, it.new) for it in stores.read()] == [("late", {"n": "1"})] * 2
         stores.reset()
         assert not db.run("select * from late")
-        assert not stores.gaps and "created the table late" in stores.notes[0]
+        assert not stores.gaps
+        assert "created the table late" in stores.notes[0]
         db.run("alter table parent add more int")
         stores.read()
         assert "`parent` was altered" in stores.gaps[0]
@@ -650,7 +651,8 @@ def test_fields_of_a_hash_get_their_times_to_live_back(app):
             db.hexpire("h", 60, "a", "b")
             assert [list(it.new["expiring"]) for it in stores.read()] == [["a", "b"]]
             stores.reset()
-            assert db.httl("h", "a")[0] > 60 and db.httl("h", "b") == [-1]
+            assert db.httl("h", "a")[0] > 60
+            assert db.httl("h", "b") == [-1]
 
 
 def test_a_missing_driver_is_named_before_the_start(monkeypatch):
