@@ -109,7 +109,8 @@ class Bench:
                 node: status["leader"] if status else "no answer"
                 for node, status in zip(self._cluster.nodes, statuses, strict=True)
             }
-            if len(leaders := set(said.values())) == 1 and leaders <= said.keys():
+            leaders = set(said.values())
+            if len(leaders) == 1 and leaders <= said.keys():
                 return str(leaders.pop())
             if time.monotonic() > deadline_s:
                 raise ClusterError(
@@ -195,7 +196,8 @@ async def measure(name: str, round_trip_ms: float, seed: int, sizes: Sizes) -> S
             clients_s, nodes_s = await bench.replication(sizes.load_s)
             kills: list[Kill] = []
             while len(kills) < sizes.kills:
-                if (kill := await bench.kill()) is not None:
+                kill = await bench.kill()
+                if kill is not None:
                     kills.append(kill)
         finally:
             await cluster.stop()

@@ -50,7 +50,8 @@ def baseline(cache: Path) -> Path:
     """Return the source of the earlier hunt, from the history of this repository. Raises InstallError."""
     tree = cache / BASELINE
     if not tree.is_dir():
-        (part := cache / f"{BASELINE}.part").mkdir(parents=True, exist_ok=True)
+        part = cache / f"{BASELINE}.part"
+        part.mkdir(parents=True, exist_ok=True)
         archive = subprocess.run(["git", "archive", BASELINE], cwd=ROOT, capture_output=True, check=False)
         if archive.returncode:
             raise InstallError(f"this clone lacks the commit {BASELINE}; fetch it, or use --side={NOW}")
@@ -109,7 +110,8 @@ def search(part: str, side: str, seed: int, env: Mapping[str, str], folder: Path
         flags = [f"--system={VERSIONS[part][0]}", "--all", f"--time={limit_s:g}", *OPT_IN.get(part, ())]
     began_s = time.monotonic()
     _, load = hunt_until([*flags, f"--seed={seed}"], env, folder, has_found_all)
-    if not (runs := outcomes()):
+    runs = outcomes()
+    if not runs:
         raise InstallError(f"the hunt made no run; see {folder / 'output.log'}")
     judged = [it for it in runs if it.is_judged]
     kinds, workloads = (

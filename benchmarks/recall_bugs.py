@@ -190,7 +190,8 @@ def install(version: str, cache: Path) -> dict[str, str]:
             folder.mkdir(parents=True, exist_ok=True)
             _run(["apt-get", "download", f"{name}-server"], folder)
             _run(["dpkg-deb", "--extract", str(max(folder.glob("*.deb"))), str(folder)])
-    if (found := _version_of(program, path)) != number:
+    found = _version_of(program, path)
+    if found != number:
         raise InstallError(f"{source} has {program} {found}; put version {number} into {folder}/bin")
     return {**os.environ, "PATH": path}
 

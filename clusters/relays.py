@@ -72,7 +72,8 @@ class Relays:
             redirect(relays, self._callers)
 
     def _accept(self, listener: socket.socket, node: str, server: Address) -> None:
-        if (caller := accept(listener)) is None:
+        caller = accept(listener)
+        if caller is None:
             return
         try:
             address = caller.getpeername()[0]

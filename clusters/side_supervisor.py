@@ -133,7 +133,8 @@ class SideSupervisor(Supervisor):
     # Connections.
 
     def _accept(self, listener: socket.socket, node: str) -> None:
-        if (caller := accept(listener)) is None:
+        caller = accept(listener)
+        if caller is None:
             return
         try:
             address = caller.getpeername()[0]

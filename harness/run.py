@@ -227,7 +227,8 @@ def _raise_unless_judged(crash: BaseException, judged: Run, trial: Trial) -> Non
         crash.add_note(findings_of(judged)[1][0].headline)
     if isinstance(crash, ClusterError) and any(logs.glob("*/*.log")):
         crash.add_note(f"the nodes' whole logs: {os.path.relpath(logs)}")
-    if (mistake := system_under_test(trial.plan).mistake(crash)) is not None:
+    mistake = system_under_test(trial.plan).mistake(crash)
+    if mistake is not None:
         hide_in(mistake)
         raise mistake from None
 
@@ -326,7 +327,8 @@ class _Run:
         if self._clock.virtual:
             return
         trial = self.trial
-        if (stage := (progress.phase, trial.schedule, len(trial.facts["exits"]))) != self._stage:
+        stage = (progress.phase, trial.schedule, len(trial.facts["exits"]))
+        if stage != self._stage:
             self._stage = stage
             self.directory.write(FILE, lambda path: write(trial.schedule, path))
             self.directory.write_run(self._meta("running"))

@@ -61,7 +61,8 @@ async def serving(succeeded: Callable[[], int], within_s: float) -> bool:
     first_s = None
     while now() < until_s:
         await asyncio.sleep(POLL_S)
-        if (count := succeeded()) > last:
+        count = succeeded()
+        if count > last:
             last = count
             first_s = first_s or now()
             if count - before >= SERVED or now() - first_s >= SERVED_FOR_S:

@@ -245,7 +245,8 @@ def completions(measured: Measured) -> Iterator[tuple[Numbers, Numbers, Numbers]
     """Yield chunks of all completed operations: when each ended, how long it took, and its position in OUTCOMES."""
     for rows in measured.table.chunks():
         ends_ns = rows["end_ns"]
-        if (done := ends_ns != OPEN).any():
+        done = ends_ns != OPEN
+        if done.any():
             yield ends_ns[done], (ends_ns - rows["start_ns"])[done], measured.table.outcomes(rows)[done]
 
 

@@ -207,7 +207,8 @@ def version_spans(measured: Measured, node: str) -> list[tuple[Span, bool]]:
 
     A version gets a question mark if the node was not proven to run it.
     """
-    if not (said := (measured.history.facts.get("versions") or {}).get(node)):
+    said = (measured.history.facts.get("versions") or {}).get(node)
+    if not said:
         return []
     changes = [(measured.start_ns, str(said["first"]))]
     changes += [

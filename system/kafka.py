@@ -189,7 +189,8 @@ class Transactions(Kafka):
             self.producer.begin_transaction()
 
         def commit(self) -> None:
-            if (positions := self._positions()) and self.is_member:
+            positions = self._positions()
+            if positions and self.is_member:
                 self.producer.send_offsets_to_transaction(
                     positions, self.consumer.consumer_group_metadata(), WAIT_S
                 )

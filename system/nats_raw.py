@@ -37,7 +37,8 @@ class Requests:
                 raise ConnectionError(line.decode().strip())
             elif verb in (b"MSG", b"HMSG"):
                 size = int(words[-1])
-                if len(message := self.file.read(size + 2)) < size + 2:
+                message = self.file.read(size + 2)
+                if len(message) < size + 2:
                     break
                 if message.startswith(b"NATS/1.0 503"):
                     raise Fail("no server handles requests to JetStream")

@@ -29,7 +29,8 @@ from crosswind.system.interface import Fail, Network, Node, System
 # Answers that say that a request never reached the log.
 REFUSED = ("QUEUE_FULL", "MISSING_LEADER")
 # The folder with the library; "" for the installed one.
-LIBRARY = str(Path(folder).absolute()) if (folder := os.environ.get("PYSYNCOBJ_PATH")) else ""
+folder = os.environ.get("PYSYNCOBJ_PATH")
+LIBRARY = str(Path(folder).absolute()) if folder else ""
 
 
 class PySyncObj(System):

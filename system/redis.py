@@ -390,7 +390,8 @@ class Connection:
         return self.socket.makefile("rb")
 
     def _answer_from_file(self) -> Any:
-        if not (line := self.file.readline()).endswith(b"\r\n"):
+        line = self.file.readline()
+        if not line.endswith(b"\r\n"):
             raise ConnectionError("the server closed the connection")
         kind = line[:1]
         rest = line[1:-2].decode()
@@ -407,7 +408,8 @@ class Connection:
 
     def text(self, length: int) -> str:
         """Read a Redis bulk string of `length` bytes from `self.file`. The header must have been read already."""
-        if len(text := self.file.read(length + 2)) < length + 2:
+        text = self.file.read(length + 2)
+        if len(text) < length + 2:
             raise ConnectionError("the server closed the connection")
         return str(text[:-2], "utf-8")
 

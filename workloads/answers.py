@@ -87,7 +87,8 @@ def many(method: str, answer: Any) -> list[Any]:
     if isinstance(answer, _TEXT) or not isinstance(answer, Iterable):
         raise wrong_shape(method, answer, "a list of values")
     values = list(answer)
-    if (numbers := _whole_numbers(values)) is not None:
+    numbers = _whole_numbers(values)
+    if numbers is not None:
         return numbers
     if not all(map(_is_single, values)):
         raise wrong_shape(

@@ -106,7 +106,8 @@ class Watches(Workload):
         return "poll", None
 
     async def _publish(self, client: Any, element: int) -> int:
-        position = number(answer := await client.publish(element))
+        answer = await client.publish(element)
+        position = number(answer)
         if type(position) is not int or position < 0:
             raise wrong_shape("publish", answer, "the event's position, a whole number from 0")
         self._recent.append(position)

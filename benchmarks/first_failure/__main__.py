@@ -81,7 +81,8 @@ def compare(pythons: Sequence[Path], names: Sequence[str], mode: str, until_s: f
 def wait_s(python: Path) -> float:
     """Return the median time from a failed run to the next trial, on a fresh cluster with PostgreSQL."""
     _, said = explore(python, "transfer", "wait", time.monotonic() + 600)
-    if not (waits := re.findall(r"^waited (\S+)", said, re.MULTILINE)):
+    waits = re.findall(r"^waited (\S+)", said, re.MULTILINE)
+    if not waits:
         sys.exit(f"no trial got a fresh cluster with {python}:\n{said[-1500:]}")
     print(f"wait {python}: {', '.join(waits)} s", flush=True)
     return statistics.median(map(float, waits))

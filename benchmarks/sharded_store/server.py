@@ -136,7 +136,8 @@ class Node:
                 )
                 on_error.callback(writer.close)
                 writer.write(json.dumps([method, *arguments]).encode() + b"\n")
-                if not (line := await reader.readline()).endswith(b"\n"):
+                line = await reader.readline()
+                if not line.endswith(b"\n"):
                     raise ConnectionResetError
             on_error.pop_all()
         self.idle[node].append((reader, writer))

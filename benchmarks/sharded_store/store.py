@@ -53,7 +53,8 @@ class ShardedStore(System):
 
         def ask(self, *request: object) -> Any:
             self.socket.sendall(json.dumps(request).encode() + b"\n")
-            if not (line := self.lines.readline()).endswith(b"\n"):
+            line = self.lines.readline()
+            if not line.endswith(b"\n"):
                 raise ConnectionResetError
             status, result = json.loads(line)
             if status != "ok":
@@ -102,7 +103,8 @@ class ShardedStore(System):
                     steps.append(["scan", *(f"p{it:012}" for it in where)])
                 if f in ("delete", "move"):
                     steps.append(["take", f"p{where:012}", None])
-                if (row := where if f == "insert" else new) is not None:
+                row = where if f == "insert" else new
+                if row is not None:
                     steps.append(["w", f"p{row:012}", row])
             scans = (it for it in self.ask("txn", steps) if isinstance(it, list))
             return [[f, where, next(scans) if f == "r" else new] for f, where, new in operations]

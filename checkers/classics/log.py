@@ -383,7 +383,8 @@ def _read_polls(
                 if records and str(key) in from_start.get(process, ()):
                     one.replayed = max(one.replayed, records[-1][0])
     for group, call in of_members:
-        if (outcome := _outcome(call, logs)) != "fail":
+        outcome = _outcome(call, logs)
+        if outcome != "fail":
             groups.polled(group, call, _answered(call), is_certain=outcome == "ok")
 
 
@@ -405,7 +406,8 @@ def _polled(history: History, logs: dict[str, _Log]) -> Iterator[Polled]:
         for poll in polls:
             for key, records in poll:
                 for _, value in records:
-                    if (sender := senders.get((str(key), identity(value)))) is not None:
+                    sender = senders.get((str(key), identity(value)))
+                    if sender is not None:
                         yield Polled(sender, call, key, value)
 
 

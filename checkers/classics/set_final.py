@@ -43,7 +43,8 @@ def set_final(history: History) -> Verdict:
         for key, lost in _lost(asked, read, done):
             anomalies.setdefault(key, lost)
         for value in elements(done):
-            if (key := identity(value)) not in gone:
+            key = identity(value)
+            if key not in gone:
                 shown.add(key)
                 if strange := unexpected(value, asked.get(key), read, done):
                     anomalies.setdefault(key, strange)

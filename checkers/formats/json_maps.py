@@ -62,7 +62,8 @@ def array_op_maps(pieces: Iterable[bytes]) -> Iterator[Columns]:
                 break
         if len(text) > _UNCUT_BYTES:
             raise ValueError("the end of an op map was not found")
-    if not (elements := _elements(text)):
+    elements = _elements(text)
+    if not elements:
         raise ValueError("the end of the array was not found")
     yield _op_maps(elements)
 

@@ -246,7 +246,8 @@ def _decoded(raw: bytes, path: Path) -> str:
             # The part before the error is text, and gives line and column.
             before = raw[: error.start].decode(encoding).removeprefix("\ufeff")
             raise HistoryError(f"{place(path, before, len(before))}: not text in {encoding}") from None
-    if (nul := text.find("\0")) >= 0:
+    nul = text.find("\0")
+    if nul >= 0:
         raise HistoryError(f"{place(path, text, nul)}: not a text file: it holds NUL characters")
     if text.isspace():
         raise HistoryError(f"{path}: the file contains nothing but white space")

@@ -38,7 +38,8 @@ def zones(operations: Sequence[Operation], initial: Hashable = None) -> Decision
         register = Register(operations, initial)
         order = register.order()
     except NoOrder as failure:
-        if (unwritten := _unwritten(operations, initial)) >= 0:
+        unwritten = _unwritten(operations, initial)
+        if unwritten >= 0:
             return Decision(Validity.NO, ALGORITHM, culprits=(unwritten,), kind="never-written")
         if failure.reason is Reason.REPEATED:
             return None
@@ -170,7 +171,8 @@ class Register:
         latest = []
         wrong: dict[Hashable, Reason] = {}
         for root in self._roots:
-            chain = [at] if (at := writer.pop(root)) >= 0 else []
+            at = writer.pop(root)
+            chain = [at] if at >= 0 else []
             chain += reads.pop(root, ())
             value = root
             while value in swap:

@@ -85,13 +85,15 @@ def after_writes(history: History) -> list[str]:
     calls = Calls.of(history.paired)
     table = calls.table
     ends = calls.ends
-    if not (nils := set(nil_rows(History(table), "ok", _READS))):
+    nils = set(nil_rows(History(table), "ok", _READS))
+    if not nils:
         return []
     types, fs, values = table.columns("type", "f", "value")
     reads = array("I")
     others = array("I")
     for row in calls.rows:
-        if (end := ends[row]) != OPEN and types[end] == "ok":
+        end = ends[row]
+        if end != OPEN and types[end] == "ok":
             (reads if fs[row] in _READS else others).append(row)
     keyed = all(is_pair(values[row]) for row in reads)
     written = _first_writes(calls.only(others), keyed)

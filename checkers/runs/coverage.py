@@ -139,7 +139,8 @@ def workload_coverage(history: History) -> Verdict:
 
 
 def _unfilled(history: History) -> Iterator[str]:
-    if (fill := history.facts.get("fill")) and fill["written"] < fill["wanted"]:
+    fill = history.facts.get("fill")
+    if fill and fill["written"] < fill["wanted"]:
         yield (
             f"only {fill['written']:,} of {fill['wanted']:,} keys were written before the faults;"
             " raise --time-limit, or lower --keys"
@@ -174,7 +175,8 @@ def _unanswered(history: History) -> Iterator[str]:
 
 def _too_few(invoked: Counter[str], ok: Counter[str], history: History) -> Iterator[str]:
     of_roll_call = history.facts.get("roll_call", {}).get("ok", 0)
-    if (succeeded := ok.total() - of_roll_call) < OK_OPERATIONS:
+    succeeded = ok.total() - of_roll_call
+    if succeeded < OK_OPERATIONS:
         yield f"only {count(succeeded, 'operation')} succeeded; expected at least {OK_OPERATIONS}"
     for f in sorted(invoked):
         if not ok[f]:

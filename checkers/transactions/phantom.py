@@ -95,7 +95,8 @@ class _Judge:
             if not guessed.found:
                 return guessed
             likeliest = likeliest or guessed
-            if (certain := self._judge(fixed)).unknown:
+            certain = self._judge(fixed)
+            if certain.unknown:
                 return certain
             if not certain.found:
                 suspects = guessed.found[0].ops

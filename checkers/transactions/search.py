@@ -191,7 +191,8 @@ class Search:
         for step in more:
             if step.target == INITIAL:
                 return [Cycle((step,))]
-            if (ends := self.ends(step)) not in linked:
+            ends = self.ends(step)
+            if ends not in linked:
                 linked.add(ends)
                 self.graph.link(*ends, step)
         stuck = self.graph.sort(self.hints)
@@ -290,7 +291,8 @@ class Search:
         if self.rule in ("cursor-stability", "snapshot-isolation", "serializable"):
             # Most keys stay as they are, so the next look begins where the last one ended.
             for _ in range(len(self.keys)):
-                if (clash := self._clash_on(self.keys[0])) is not None:
+                clash = self._clash_on(self.keys[0])
+                if clash is not None:
                     return clash
                 self.keys.rotate(-1)
         return None

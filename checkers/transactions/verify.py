@@ -190,7 +190,8 @@ class _Versions:
         for t in session:
             waiting = list(causes(t))
             while waiting:
-                if (cause := waiting.pop()) not in reached and self.place[cause] >= first:
+                cause = waiting.pop()
+                if cause not in reached and self.place[cause] >= first:
                     reached.add(cause)
                     waiting += causes(cause)
                     for key in map(c.plain.key.__getitem__, c.micro_ops(cause)):

@@ -61,7 +61,8 @@ class Sandbox:
             start_new_session=True,
         )
         assert self._process.stdout
-        if not (line := self._process.stdout.readline()):
+        line = self._process.stdout.readline()
+        if not line:
             raise ClusterError(
                 f"no private view of {projects[0]} can be made ({self.close()}); set TMPDIR to a folder"
                 " with room for a copy of it"

@@ -80,7 +80,8 @@ class Warden:
     def _try(self, ability: str, make: Callable[[], list[int]]) -> list[int]:
         """Return the descriptors that `make` opens in a child process. If it fails, note the ability as lacking."""
         ours, theirs = socket.socketpair()
-        if (child := os.fork()) == 0:
+        child = os.fork()
+        if child == 0:
             try:
                 socket.send_fds(theirs, [b"."], make())
             except OSError as error:
@@ -131,7 +132,8 @@ class Warden:
         policy = Policy(**json.loads(request["policy"]))
         is_copy = "overlay" in self.lacks
         if "command" in request:
-            if (pid := os.fork()) == 0:
+            pid = os.fork()
+            if pid == 0:
                 self._execute(request, handles)
             self._commands[pid] = peer
             for handle in handles:
@@ -230,7 +232,8 @@ def _probe() -> list[int]:
     if enter.CONNECT < 0 or [int(it) for it in os.uname().release.split(".")[:2] if it.isdigit()] < [5, 9]:
         raise OSError(errno.ENOSYS, "it needs Linux 5.9 on x86-64 or ARM64")
     sockets.tcp(sockets.LISTENING)
-    if (child := os.fork()) == 0:
+    child = os.fork()
+    if child == 0:
         signal.pause()
     try:
         Path(f"/proc/{child}/mem").open("rb").close()

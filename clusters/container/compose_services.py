@@ -185,7 +185,8 @@ def stack_of(
     copies = private_copies.replace_mounts(file, data)
     for name, given in private_copies.replace_contents(file).items():
         copies[name] += given
-    if (refusals := list(ways_out(file))) and not is_dry:
+    refusals = list(ways_out(file))
+    if refusals and not is_dry:
         raise ClusterError(refusals[0])
     secrets = {f"{it.name}.{key}": value for it in settings for key, value in it.of_file.items()}
     secrets |= {f"{name}.login_password": it.login.password for name, it in services.items() if it.login}

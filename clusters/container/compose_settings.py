@@ -127,7 +127,8 @@ def image_of(service: Facts) -> Facts:
     For a service that has a `build` section, the result is derived from the Dockerfile. It describes the target
     stage, or the last stage if the service names no target.
     """
-    if not (build := service.get("build")):
+    build = service.get("build")
+    if not build:
         return {**_inspected(service.get("image", "")), "Name": service.get("image", "")}
     text = build.get("dockerfile_inline") or read(
         Path(build["context"], build.get("dockerfile", "Dockerfile"))

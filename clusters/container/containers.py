@@ -130,7 +130,8 @@ class Containers:
         except ClusterError:
             return "another process removed its container"
         trouble = self.disks.blame(site, logs, code) if self.disks else host.reason(logs, code)
-        if not (trouble := trouble or host.told_to_end(code)):
+        trouble = trouble or host.told_to_end(code)
+        if not trouble:
             time_ns = condition.ended_ns - time.time_ns() + time.monotonic_ns()
             self.exits.append({"node": site, "time_ns": time_ns, "code": code, "why": host.last_line(logs)})
         return trouble

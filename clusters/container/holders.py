@@ -100,7 +100,8 @@ def with_holders(stack: Stack, image: str) -> Facts:
         it |= {"healthcheck": {"disable": True}, "logging": {"driver": "none"}}
         if name != first[service.name]:
             _use_built_image(it)
-        if (mode := it.get("network_mode", "")).startswith("service:"):
+        mode = it.get("network_mode", "")
+        if mode.startswith("service:"):
             it["network_mode"] = f"service:{_HOLDER}{first[mode.removeprefix('service:')]}"
             continue
         holder = services[_HOLDER + name] = {key: it.pop(key) for key in _OF_THE_NETWORK if key in it}

@@ -197,7 +197,8 @@ class Disks:
     def expect_all(self) -> None:
         """Raise ClusterError if the process that serves any of the disks has exited."""
         for node, disk in self._disks.items():
-            if (code := disk.exit_code()) is not None:
+            code = disk.exit_code()
+            if code is not None:
                 why = KILLED if code in SIGKILL else f"its process ended with exit code {code}"
                 raise ClusterError(f"the disk of {node} ended: {why}")
 

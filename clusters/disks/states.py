@@ -357,7 +357,8 @@ class Crashed:
         names = []
         links = {node: node.links for node in map(self._owners.__getitem__, outcome.files)}
         for (folder, name), node in entries.items():
-            if (before := folder.entries.get(name)) is not node:
+            before = folder.entries.get(name)
+            if before is not node:
                 names.append((folder.number, name, node.number if node else 0))
                 for changed, by in ((before, -1), (node, 1)):
                     if changed in links:

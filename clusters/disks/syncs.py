@@ -104,7 +104,8 @@ def _install(libc: ctypes.CDLL) -> int:
     if os.geteuid() != 0:  # only root may filter a program that can gain privileges
         libc.prctl(_PR_SET_NO_NEW_PRIVS, *map(ctypes.c_ulong, (1, 0, 0, 0)))
     for flags in (_NEW_LISTENER | _WAIT_KILLABLE, _NEW_LISTENER):
-        if (calls := libc.syscall(*map(ctypes.c_long, (seccomp, _SET_FILTER, flags)), program)) >= 0:
+        calls = libc.syscall(*map(ctypes.c_long, (seccomp, _SET_FILTER, flags)), program)
+        if calls >= 0:
             return int(calls)
     return -1
 
@@ -172,7 +173,8 @@ def _sync(libc: ctypes.CDLL, directory: str) -> int:
 def main(directory: str, *words: str) -> None:
     libc = ctypes.CDLL(None)
     ours, theirs = socket.socketpair()
-    if (child := os.fork()) == 0:
+    child = os.fork()
+    if child == 0:
         try:
             if os.fork() == 0:  # so that the command has no child that it does not know
                 os.chdir("/")
@@ -183,7 +185,8 @@ def main(directory: str, *words: str) -> None:
         finally:
             os._exit(0)
     os.waitpid(child, 0)
-    if (calls := _install(libc)) >= 0:
+    calls = _install(libc)
+    if calls >= 0:
         socket.send_fds(ours, [b"."], [calls])
         with contextlib.suppress(OSError):
             os.setxattr(directory, LISTENING, b"")

@@ -89,7 +89,8 @@ class Keeper:
 
     def text(self, digest: str) -> tuple[str | None, int]:
         """Return a content if it is a text, and its size."""
-        if (size := self._contents.size(digest)) <= _MOST_TEXT_BYTES:
+        size = self._contents.size(digest)
+        if size <= _MOST_TEXT_BYTES:
             with contextlib.suppress(UnicodeError):
                 # A program that has kept its offset over a reset leaves a hole.
                 text = re.sub(r"(?m)^\0+(?=[^\0])", "", self._contents.read(digest).decode())

@@ -145,7 +145,8 @@ def _fork_below_reaper(supervisor: int, keep_fds: Sequence[int], host: Host | No
     os.write(supervisor, _outer_pid().to_bytes(_PID_BYTES, "big"))
     _prctl(_PR_SET_CHILD_SUBREAPER, 1)
     mask = signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals() - {signal.SIGCHLD})
-    if (pid := os.fork()) == 0:
+    pid = os.fork()
+    if pid == 0:
         os.write(supervisor, _outer_pid().to_bytes(_PID_BYTES, "big"))
         if host:
             _logged(host.finish)

@@ -77,7 +77,8 @@ class Throttles:
             stopped_s = await self._stop(name)
             ran_s = stopped_s - began_s
             await asyncio.sleep(min(ran_s * (1 - slow.share) / slow.share, LONGEST_STOP_S))
-            if not (tree := self._tree(name)):
+            tree = self._tree(name)
+            if not tree:
                 continue
             stood_s = time.monotonic() - stopped_s
             # Another fault may have continued it, and a process of another user takes no signal.

@@ -80,7 +80,8 @@ class Gate:
         self._stirred = asyncio.Event()
         self.pushes = Pushes()
         for tap in taps.open:
-            if (asked := tap.asked) and not asked.outcome and may_block(asked):
+            asked = tap.asked
+            if asked and not asked.outcome and may_block(asked):
                 self._requests[asked] = _Request(tap, asked, False, "sent")
 
     # What taps call.
@@ -125,7 +126,8 @@ class Gate:
         return exchange.outcome == "pushed" and not (exchange.routine or self._awaits_reply(tap))
 
     def _awaits_reply(self, tap: Tap) -> bool:
-        if not (asked := tap.asked) or asked.outcome or asked.one_way or tap.is_withdrawn:
+        asked = tap.asked
+        if not asked or asked.outcome or asked.one_way or tap.is_withdrawn:
             return False
         return asked not in self._requests or self._requests[asked].state != "held"
 

@@ -97,7 +97,8 @@ class LockWaits:
                 for login in (it for it in opening if it.name in ("AUTH", "HELLO")):
                     await self._ask(login.request)
                 clients = await self._ask(b"*2\r\n$6\r\nCLIENT\r\n$4\r\nLIST\r\n")
-                if not (number := blocked_client(clients, address)):
+                number = blocked_client(clients, address)
+                if not number:
                     return False
                 command = b"*3\r\n$6\r\nCLIENT\r\n$7\r\nUNBLOCK\r\n$%d\r\n%b\r\n" % (len(number), number)
                 return (await self._ask(command)).startswith(b":")
@@ -125,7 +126,8 @@ class LockWaits:
 
         Other blockers do not count, since autovacuum takes locks too, and releases them by itself.
         """
-        if not (pid := _backend(opening)):
+        pid = _backend(opening)
+        if not pid:
             raise CannotAsk
         if await self._connect():
             # Not in the application's database, which a test may want to drop.
@@ -137,7 +139,8 @@ class LockWaits:
             pid,
         )
         reply = await self._ask(b"Q" + (len(query) + 4).to_bytes(4) + query)
-        if not (found := re.search(rb"pids\{([\d,]*)\}", reply)):
+        found = re.search(rb"pids\{([\d,]*)\}", reply)
+        if not found:
             raise EOFError
         return bool(set(map(_backend, peers)) & set(map(int, re.findall(rb"\d+", found[1]))))
 

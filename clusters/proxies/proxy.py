@@ -153,7 +153,8 @@ class Connection:
 
     def resume(self, side: Side, data: bytes, fate: Fate | None) -> None:
         """Resume a direction that the tap has held, and forward these bytes first."""
-        if (flow := self._forward if side == "request" else self._backward) and not self._closed:
+        flow = self._forward if side == "request" else self._backward
+        if flow and not self._closed:
             flow.resume()
             self._go_on(flow, data, fate)
 

@@ -147,7 +147,8 @@ class Trap:
         if not (self._is_at(piece) and piece.matches(self.at, exact=self.exact)):
             return False
         # An exact name counts its exchanges in the same way for every fault.
-        if (is_able := self._is_able(piece)) or self.exact:
+        is_able = self._is_able(piece)
+        if is_able or self.exact:
             self._matched.add(piece.exchange.number)
         return is_able and len(self._matched) == self.nth
 
@@ -403,7 +404,8 @@ class Tap:
         begins = self._asked != (side == "request")
         self._asked = side == "request"
         for fate in _IN_PLACE_OF[side] if begins and self._taps.losing else ():
-            if (losing := self._taps.losing.get((*self._link, fate))) and losing.loses():
+            losing = self._taps.losing.get((*self._link, fate))
+            if losing and losing.loses():
                 self._is_hit = True
                 return b"", fate
         if self._watcher is None:

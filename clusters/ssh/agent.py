@@ -111,7 +111,8 @@ class Agent(ProcessVerbs):
             if ability == "links":
                 await self._open_shaper()
             elif ability == "disks":
-                (probe := self._work / "disk.probe").mkdir()
+                probe = self._work / "disk.probe"
+                probe.mkdir()
                 await asyncio.to_thread(lambda: Disk(probe, private=True).unmount())
             elif ability == "clocks":
                 wall_clocks.check()

@@ -207,7 +207,8 @@ class Connection:
         now_ns = time.monotonic_ns()
         self._trips.append((now_ns - sent_ns, news["now_ns"] - (sent_ns + now_ns) // 2))
         quickest_ns, ahead_ns = min(self._trips)
-        if (late_ns := now_ns - sent_ns - quickest_ns) > STALL_NS:
+        late_ns = now_ns - sent_ns - quickest_ns
+        if late_ns > STALL_NS:
             self._note_lag(now_ns, late_ns)
         for name, text in news["files"].items():
             if name == host.LAG:

@@ -134,7 +134,8 @@ class Fleet:
             senders: dict[str, str] = {}
             for peer, addresses in self.addresses(node).items():
                 for address in addresses:
-                    if (other := senders.setdefault(address, peer)) != peer:
+                    other = senders.setdefault(address, peer)
+                    if other != peer:
                         both = f"both {names[other]} and {names[peer]} reach {names[node]} from {address}"
                         return f"network faults need an address for each machine, but {both}"
         return ""

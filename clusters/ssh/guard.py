@@ -70,7 +70,8 @@ def main(token: str, folder: str, path: str, connection: str) -> None:
         command = [sys.executable, "-m", "crosswind.clusters.ssh.agent", token, path, connection]
         agent = stack.enter_context(subprocess.Popen(command, env=env, cwd=work / "code"))
         stack.callback(agent.kill)
-        if (code := agent.wait()) == -signal.SIGALRM:
+        code = agent.wait()
+        if code == -signal.SIGALRM:
             raise ClusterError(
                 "the machine got no heartbeat from the harness in time, so it has ended all faults and nodes"
             )

@@ -23,7 +23,8 @@ def machines(text: str) -> list[Machine]:
     """Read a list such as "n1,root@n2,n3=10.0.0.3". Raises ClusterError."""
     found: list[Machine] = []
     for word in map(str.strip, text.split(",")):
-        if not (parts := re.fullmatch(r"(\w[\w.@:/%+\[\]-]*)(?:=(\w[\w.-]*))?", word, re.ASCII)):
+        parts = re.fullmatch(r"(\w[\w.@:/%+\[\]-]*)(?:=(\w[\w.-]*))?", word, re.ASCII)
+        if not parts:
             raise ClusterError(
                 f"{word!r} is not a valid machine; expected NAME or NAME=ADDRESS, with commas between them"
             )

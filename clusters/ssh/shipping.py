@@ -125,7 +125,8 @@ def _paths_in(text: str) -> Iterator[str]:
     """Yield the substrings that may be absolute paths. A path may contain spaces, so every possible end is tried."""
     for begin in re.finditer(f"{_BEGIN}/", text):
         for end in re.compile(_END).finditer(text, begin.end()):
-            folder, _, name = (path := text[begin.start() : end.start()]).rpartition("/")
+            path = text[begin.start() : end.start()]
+            folder, _, name = path.rpartition("/")
             if len(name) > _LONGEST_NAME or not os.path.isdir(folder or "/"):  # noqa: PTH112
                 break
             yield path

@@ -31,7 +31,8 @@ def actions_of(system: Any) -> dict[str, tuple[Callable[..., Any], list[str]]]:
         names = sorted(names, key=str)
     actions = {}
     for name in names if isinstance(names, (tuple, list)) else [names]:
-        if (method := system.method(name)) is None:
+        method = system.method(name)
+        if method is None:
             raise ClusterError(
                 f"maintenance has {name!r:.60}; expected the name of a method of the class, as in {EXAMPLE}"
             )

@@ -278,7 +278,8 @@ class Described(ABC):
 
         Return "" on success, or a message after the timeout.
         """
-        if (settled := self.description.settled) is None:
+        settled = self.description.settled
+        if settled is None:
             return ""
         within_s = 4 * self.options.catch_up_s
         last = ""
@@ -428,9 +429,8 @@ class Described(ABC):
             except (ClusterError, *MISTAKES):
                 raise
             except Exception as error:
-                if (said := f"; last: {describe(error)}") != last and (
-                    time.monotonic() < deadline_s or not last
-                ):
+                said = f"; last: {describe(error)}"
+                if said != last and (time.monotonic() < deadline_s or not last):
                     last = said
                     since_s = time.monotonic()
                 # Every SQL driver has a class of this name (PEP 249).

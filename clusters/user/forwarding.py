@@ -71,7 +71,8 @@ class Forwarding:
 
     async def address(self, node: str, port: int, *, direct: bool) -> Address:
         """Return a local address that forwards to a node's port. With `direct`, it bypasses the client's link."""
-        if (key := (node, port, direct)) not in self._addresses:
+        key = (node, port, direct)
+        if key not in self._addresses:
             listener = socket.create_server(("127.0.0.1", 0))
             self._addresses[key] = Address(f"127.0.0.1:{listener.getsockname()[1]}")
             await self._serve(listener, node, port, direct=direct)

@@ -65,7 +65,8 @@ class Roles(Described, Supervised):
         self.logs.start()
         for role, names in self._by_role(self.nodes).items():
             await (self._reach(role) if role in self.external else self.start_nodes(names))
-            if (part := self.description.parts.get(role)) and part.prepare:
+            part = self.description.parts.get(role)
+            if part and part.prepare:
                 failed = f"`prepare` of role {role} does not succeed"
                 await self._until(
                     partial(self._prepare_role, role, part.prepare),

@@ -45,7 +45,8 @@ def check_versions(system: Description) -> None:
         raise ClusterError(
             "upgrade is not supported, since only a system with a `start` method can start another version"
         )
-    if not (roles := upgradable(system)):
+    roles = upgradable(system)
+    if not roles:
         for name, how in (it for part in (system, *system.parts.values()) for it in _missing(part).items()):
             raise ClusterError(f"upgrade needs {name}, which is not installed; to install: {how}")
         said = next(filter(None, (it.versions for it in (system, *system.parts.values()))), None)
@@ -54,7 +55,8 @@ def check_versions(system: Description) -> None:
             f"upgrade is not supported, since {why}; expected two names or more, as in {EXAMPLE}"
         )
     for role in roles:
-        if (said := system.for_role(role).can_downgrade) not in (None, *DOWNGRADES):
+        said = system.for_role(role).can_downgrade
+        if said not in (None, *DOWNGRADES):
             raise ClusterError(f'can_downgrade is {said!r:.60}; expected True, False or "while-mixed"')
 
 

@@ -125,7 +125,8 @@ def pump(path: Path, source: int, sink: int) -> None:
                     inputs.remove(source)
                     connection.shutdown(socket.SHUT_WR)
             if connection.fileno() in readable:
-                if not (answers := connection.recv(_CHUNK_BYTES)):
+                answers = connection.recv(_CHUNK_BYTES)
+                if not answers:
                     return
                 os.write(sink, answers)
 

@@ -118,10 +118,12 @@ class Subject(System[Described]):
             self.options = Options.of(self.description)
         self.backend = backend_of(self.description)
         self.has_networks = self.description.is_local
-        if not isinstance(most := self.description.max_value_bytes, int):
+        most = self.description.max_value_bytes
+        if not isinstance(most, int):
             raise PlanError(f"--system={word}: Client.max_value_bytes is {most!r}; expected a whole number")
         self.max_value_bytes = most
-        if isinstance(replicas := self.description.has_replicas, str):
+        replicas = self.description.has_replicas
+        if isinstance(replicas, str):
             raise PlanError(f"--system={word}: has_replicas is {replicas!r}; expected True or False")
         self.has_replicas = bool(replicas)
         self.has_sql = self.description.has_sql
@@ -260,7 +262,8 @@ class Subject(System[Described]):
                 " pass a class from the top level of a file"
             )
         for flag, only in (("cluster", "local"), ("mutant", None), ("attach", False)):
-            if (value := getattr(plan, flag)) != only:
+            value = getattr(plan, flag)
+            if value != only:
                 raise PlanError(
                     f"--{flag}={value} --system={self.word}: only the orchestrator has this option"
                 )

@@ -189,7 +189,8 @@ def run(flags: argparse.Namespace) -> int:
 
 
 def _time_s(text: str) -> float:
-    if not (seconds := duration_s(text)):
+    seconds = duration_s(text)
+    if not seconds:
         raise argparse.ArgumentTypeError(f"{text!r}; expected a time above 0, such as 90s or 5m")
     return seconds
 

@@ -237,7 +237,8 @@ def _word(word: str) -> str:
 
 
 def _words(given: str) -> list[str]:
-    if not all(names := [word.strip() for word in given.split(",")]):
+    names = [word.strip() for word in given.split(",")]
+    if not all(names):
         raise argparse.ArgumentTypeError(f"{given!r}; expected comma-separated names")
     return list(map(_word, names))
 

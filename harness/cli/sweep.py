@@ -110,7 +110,8 @@ def run_sweep(options: argparse.Namespace) -> int:
                 _tell_failures(campaign, shown.latest, ())
             raise
         except ExecutorError as error:
-            if not (tally := shown.latest).found:
+            tally = shown.latest
+            if not tally.found:
                 raise
             print(f"crosswind: {error}", file=sys.stderr)
         shown.status.clear()

@@ -51,7 +51,8 @@ class ClientProcesses:
     async def start(self) -> None:
         self._processes.extend(self._spawn() for _ in range(self._count))
         for number, (_, control) in enumerate(self._processes):
-            if not (said := await asyncio.to_thread(control.recv, 64)):
+            said = await asyncio.to_thread(control.recv, 64)
+            if not said:
                 raise ClusterError(_ENDED)
             self.cpu_s[number] = float(said)
 

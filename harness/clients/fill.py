@@ -19,7 +19,8 @@ FEW_KEYS = 100
 async def fill(load: Load, workload: Keyed, new_caller: Callable[[], Caller], within_s: float) -> RunFacts:
     """Write at full speed, and return how many keys were wanted and written in time."""
     waiting = deque(workload.keys.live)
-    if (wanted := len(waiting)) <= FEW_KEYS:
+    wanted = len(waiting)
+    if wanted <= FEW_KEYS:
         return {}
     rng = Random(f"{load.plan.seed}/fill")
     deadline_s = time.monotonic() + within_s

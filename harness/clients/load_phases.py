@@ -63,7 +63,8 @@ class AroundLoad:
         if self._cluster.description.has_sql:
             await reset_tables(next(iter(self._calls)), nodes, deadline_s)
         for load in self._calls:
-            if isinstance(workload := load.workload, Deleting):
+            workload = load.workload
+            if isinstance(workload, Deleting):
                 deletes = await decide_deletes(load, workload, methods, nodes, deadline_s)
                 self._facts.setdefault("deletes", {})[workload.name] = deletes
         for load in self._calls:
@@ -85,7 +86,8 @@ class AroundLoad:
         del self._facts["rehearsing"]
 
     async def _prepare_keys(self, load: Load, call: RollCall) -> None:
-        if isinstance(workload := load.workload, Keyed):
+        workload = load.workload
+        if isinstance(workload, Keyed):
             facts = self._of_each[load] if self._is_shared else self._facts
             facts |= await fill(load, workload, call.caller, self._plan.time_limit_s)
             rereads = Rereads(load, workload, call, self._cluster)

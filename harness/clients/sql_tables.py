@@ -34,7 +34,8 @@ async def reset_tables(load: Load, nodes: Sequence[str], deadline_s: float) -> N
     until_s = now_s() + _REPLICATES_WITHIN_S
     for node in nodes:  # the accounts are written last
         while now_s() < until_s:
-            if (result := await _call(load, node, "balances")) and not isinstance(result, Exception):
+            result = await _call(load, node, "balances")
+            if result and not isinstance(result, Exception):
                 break
             await asyncio.sleep(PAUSE_S)
 

@@ -461,7 +461,8 @@ class Chooser:
         is_due = self._begun("pairs") % IN_DOUBT_EVERY == 0 and not self._pair_chooser.has_asked_due
         if not (space.is_sharded and is_due and pair in pairs):
             return None
-        if not (workload := self._with_transactions([], [Kill.name], nodes)):
+        workload = self._with_transactions([], [Kill.name], nodes)
+        if not workload:
             return None
         length_s = self._length_of_turns_s(room_s, min(room_s, IN_DOUBT_TURNS * self._turn_s(nodes)))
         keys = SPREAD_KEYS if has_keys(workload) else None

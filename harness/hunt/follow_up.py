@@ -89,7 +89,8 @@ def follow_up(
         passed = [_conditions(it.attempt) for it in shrinks if it.ending == "yes"]
         for smaller in _smaller(plan, mix, faults, case, others, options.include):
             with contextlib.suppress(PlanError):  # the system may have a crash point's harm only at points
-                conditions = _conditions(candidate := attempt("shrink", *smaller))
+                candidate = attempt("shrink", *smaller)
+                conditions = _conditions(candidate)
                 if conditions not in tried and not any(conditions <= it for it in passed):
                     return candidate
     return attempt("repeat", mix, faults) if len(done) - len(shrinks) < REPEATS else None

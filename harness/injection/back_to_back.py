@@ -232,7 +232,8 @@ class BackToBack(Injector):
 
     def _draw(self, turns: Turns, word: str, *, long: bool) -> list[Turn]:
         """Return the next fault of a kind, or the two faults of a pair. A pair cycles through its variants."""
-        if (pair := Pair.parse(word)) is None:
+        pair = Pair.parse(word)
+        if pair is None:
             halves = [turns.next(word, long=long or self._is_own(word))]
         else:
             places = ways(pair, self._known, self._cluster.roles)

@@ -132,7 +132,8 @@ def _of_parts(run: Run, options: dict[str, Any]) -> list[Verdict]:
 
 
 def _taken(run: Run, options: dict[str, Any]) -> dict[str, Any]:
-    if not (model := model_of(run)):
+    model = model_of(run)
+    if not model:
         return {}
     return {
         name: it for name, it in options.items() if name in judge_of(model).options or name not in OPTIONS
@@ -179,7 +180,8 @@ def _no_failover(history: History) -> str:
 
 def model_verdicts(run: Run, **options: Any) -> list[Verdict]:
     """Return the verdict of the workload's model, if it has one. Takes and raises the same as `judge`."""
-    if not (model := model_of(run)):
+    model = model_of(run)
+    if not model:
         if options:
             raise RecordError(
                 f"{run.path}: this run's workload does not accept {', '.join(options)}; omit these options"

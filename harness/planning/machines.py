@@ -50,7 +50,8 @@ def check_plan(ssh: str, system: Description, nodes: int) -> None:
             f"--ssh={ssh}: role {role} is External, and faults would not reach it;"
             " make it a role that Crosswind starts"
         )
-    if (count := len(named(ssh))) < nodes:
+    count = len(named(ssh))
+    if count < nodes:
         fewer = f", or give --nodes={count}" * (not system.parts and system.nodes is None)
         raise PlanError(f"--ssh={ssh}: {nodes} nodes need {nodes} machines; name {nodes - count} more{fewer}")
 

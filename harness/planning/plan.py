@@ -107,7 +107,8 @@ class Plan:
     def __post_init__(self) -> None:
         self._fill_in()
         for name in ("seed", "time_limit_s", "rate", "concurrency", "nodes", "client_processes", "stretch"):
-            if not isinstance(value := getattr(self, name), Real) and (name, value) != ("rate", AUTO_RATE):
+            value = getattr(self, name)
+            if not isinstance(value, Real) and (name, value) != ("rate", AUTO_RATE):
                 raise PlanError(f"{name}={value!r}: expected a number")
         object.__setattr__(self, "cluster", full_name(self.cluster))
         if self.schedule is not None:
@@ -174,7 +175,8 @@ class Plan:
     def _check_pairs(self, roles: Mapping[str, str]) -> None:
         faults = self.faults() if self.turns else {}
         for word, turn in zip(self.turns, self.turn_words, strict=False):
-            if (pair := Pair.parse(turn)) and not ways(pair, faults, roles):
+            pair = Pair.parse(turn)
+            if pair and not ways(pair, faults, roles):
                 is_placed = len(roles) > 1 and is_aimed(faults[Aimed.parse(pair.second).name])
                 nearest = pair._replace(on=pair.on or (OTHERS if is_placed else ""))
                 raise PlanError(f"--nemesis={word}: {why_not(nearest, faults, roles)}")
@@ -258,7 +260,8 @@ class Plan:
             ("value_bytes", int, LEAST_BYTES, 2**30),
             ("quiet_s", Real, 0, 86_400),
         ):
-            if (value := getattr(self, name)) == self.__dataclass_fields__[name].default:
+            value = getattr(self, name)
+            if value == self.__dataclass_fields__[name].default:
                 continue
             given = f"--{_option(name)}={_text(value)}"
             if not (isinstance(value, kind) and least <= cast(float, value) <= most):
@@ -272,7 +275,8 @@ class Plan:
                 raise PlanError(
                     f"{given} --workload={self.workload}: only these workloads have this option: {able}"
                 )
-        if (count := len(self.workloads)) > 1:
+        count = len(self.workloads)
+        if count > 1:
             if self.system == ORCHESTRATOR:
                 raise PlanError(
                     f"--workload={self.workload}: the orchestrator takes only one workload per run;"

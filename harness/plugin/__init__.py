@@ -65,7 +65,8 @@ def pytest_cmdline_main(config: pytest.Config) -> Generator[None, object, object
 
 def pytest_configure(config: pytest.Config) -> None:
     for option in OPTIONS:  # so that config.getoption("--seed") finds a flag that was given
-        if (value := config.getoption(option.dest, None)) is not None:
+        value = config.getoption(option.dest, None)
+        if value is not None:
             setattr(config.option, option.flag, value)
     if not _wants_runs(config):
         return

@@ -224,7 +224,8 @@ class App:
     def address(self, name: str, port: str | None = None, *, direct: bool = False) -> Address:
         """Return the address at which the test reaches a node. port: the port's name; by default the first port"""
         book = self.node(name, direct=direct).address
-        if (port := port or next(iter(book), "")) not in book:
+        port = port or next(iter(book), "")
+        if port not in book:
             raise PlanError(
                 f"{name} has no port {port}".strip()
                 + f"; its role has these ports: {', '.join(book) or 'none'}"
@@ -421,7 +422,8 @@ def start_early(
     """
     if type(app._session.cluster) is not SystemCluster or app._session.decryption or app._disks:
         return None
-    if not (roles := choose(app._given, app.system)):
+    roles = choose(app._given, app.system)
+    if not roles:
         return None
     successor = make_next()
     early = successor._early = Session(successor.system, successor.seed)
@@ -435,7 +437,8 @@ def without_delay(make_app: Callable[[], App]) -> App:
     make = app._make
 
     def made(directory: Path) -> Any:
-        if isinstance(cluster := make(directory), SystemCluster):
+        cluster = make(directory)
+        if isinstance(cluster, SystemCluster):
             cluster.delay_s = 0.0
         return cluster
 

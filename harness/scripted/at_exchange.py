@@ -164,7 +164,8 @@ class AtExchange(Block):
         """Wait for the fault to hit and for its consequences. Return why its effect is not proven, or "" if it is."""
         session = self._session
         kind = self._aim.kind
-        if not (hit := await self._traps.hit(self._number)):
+        hit = await self._traps.hit(self._number)
+        if not hit:
             session.tell(f"{self._name} hit nothing")
             return await self._missed()
         self.hit = hit["label"]

@@ -44,7 +44,8 @@ def system_of(given: Any, roles: Mapping[str, Any]) -> Any:
         system = instance(load(str(given)) if isinstance(given, (str, Path)) else given)
     except LoadError as error:
         raise PlanError(str(error)) from None
-    if (said := Description.of(system)).way is None:
+    said = Description.of(system)
+    if said.way is None:
         raise PlanError(
             f"{type(system).__name__} is not a system: expected a class with one of {', '.join(WAYS)},"
             f" or roles, as in start(db=crosswind.Redis()){said.hint()}"

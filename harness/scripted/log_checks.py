@@ -24,7 +24,8 @@ class LogChecks:
 
     async def doubt(self) -> str:
         """Return why the logs could not be searched, or "" if they could. Emit warnings for smaller problems."""
-        if (verdict := await self._verdict(ended=True)) is None:
+        verdict = await self._verdict(ended=True)
+        if verdict is None:
             return ""
         warn(verdict.warnings)
         return verdict.summary if verdict.valid in (Validity.UNKNOWN, Validity.VACUOUS) else ""

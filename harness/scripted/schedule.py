@@ -503,7 +503,8 @@ class Schedule:
         """Run each worker until it blocks waiting for a job, or is about to poll again."""
         self._rest()
         for _ in range(50):
-            if not (held := [number for number, it in self._open.items() if it.state == "held"]):
+            held = [number for number, it in self._open.items() if it.state == "held"]
+            if not held:
                 break
             self._note_job_poll(self._open[held[0]])
             self._rest(held[:1])
@@ -729,7 +730,8 @@ class Schedule:
         facts = request.facts
         if facts["doubt"]:
             self._doubt(f"{self._label(request)} of {request.actor} is a guess: {facts['doubt']}")
-        if not (step := request.step):
+        step = request.step
+        if not step:
             return
         step.waited |= request.state == "waits"
         if request in waiting and request.state in ("answered", "done") and not facts["one_way"]:

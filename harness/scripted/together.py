@@ -93,7 +93,8 @@ class Together:
                     order.steer,
                 )
                 order.follow(stage)
-            wait(started := list(map(start, range(len(functions)))))
+            started = list(map(start, range(len(functions))))
+            wait(started)
         finally:
             self._busy.release()
         if order and order.trace.deadlock:

@@ -137,7 +137,8 @@ class Waiting:
     def _passed_s(self) -> float:
         """Return the seconds from the start to the latest check, minus the time for restarts and delayed replies."""
         __tracebackhide__ = True
-        if (session := self._session) and (session.loop.do(session.starting()) or self._is_delayed(session)):
+        session = self._session
+        if session and (session.loop.do(session.starting()) or self._is_delayed(session)):
             self._excused_s = min(session.start_s, self._excused_s + time.monotonic() - self._looked_s)
         self._looked_s = time.monotonic()
         return self._asked_s - self._began_s - self._excused_s

@@ -107,7 +107,8 @@ def probe(
         with contextlib.suppress(HaltedError):
             simulation.run_in_simulator(trial, cluster, None)
     except Exception as error:
-        if (finding := _without_end(error)) is None:
+        finding = _without_end(error)
+        if finding is None:
             raise
         trial.abandoned = True
         findings.append(finding)

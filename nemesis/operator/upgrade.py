@@ -106,7 +106,8 @@ class Upgrade(BaseNemesis):
     async def inject(self, cluster: CanUpgrade, step: Step) -> Evidence:
         way = 1 if step.options["to"] == NEXT else -1
         due = _due(cluster, step.aim, way)
-        if not (nodes := await free(cluster, due) if due else []):
+        nodes = await free(cluster, due) if due else []
+        if not nodes:
             why = "other faults never left the next node alone" if due else _why_none(way)
             return conclude((), {}, [why], "")
         leader = await cluster.leader() if step.target != "one" else None
@@ -134,7 +135,8 @@ class Upgrade(BaseNemesis):
 
     async def heal(self, cluster: CanUpgrade, step: Step) -> Evidence:
         force = in_force(cluster)
-        if (note := force.injected.get(step.number)) is None:
+        note = force.injected.get(step.number)
+        if note is None:
             return never_injected()
         begun, before = (note, None) if isinstance(note, Evidence) else note  # the stop may have failed
         (node,) = begun.nodes

@@ -70,7 +70,8 @@ class SlowNode(BaseNemesis):
 
 def _evidence(chosen: Chosen, facts: Mapping[str, Facts]) -> Evidence:
     (node,) = chosen.nodes
-    if (said := facts.get(node)) is None:
+    said = facts.get(node)
+    if said is None:
         return incomplete(chosen.nodes)
     total_ms = said["ran_ms"] + said["stood_ms"]
     share = said["ran_ms"] / total_ms if total_ms else 1.0

@@ -50,7 +50,8 @@ def _first_round(result: Exploration) -> str:
         return f"{TRIAL_VARIABLE} is set"
     if result.first_round_done:
         return "first round done"
-    if not (seconds := result.first_round_s) or result.stopped == AT_FAILURE or not result.finished:
+    seconds = result.first_round_s
+    if not seconds or result.stopped == AT_FAILURE or not result.finished:
         return "first round not done"
     needed = f"{math.ceil(seconds / 60)}m" if seconds > 90 else f"{math.ceil(seconds / 5) * 5}s"
     return f"first round not done, it needs a time limit of about {needed}"

@@ -63,7 +63,8 @@ def statements_of(trial: Trial) -> list[Statement]:
             is_retry |= name in calls and not actors and any(each.fault for each in found)
             calls.add(name)
         is_idle = it.routine or (it.exchange not in actors if actors else it.is_repeat)
-        if not (hit := faults.get(it.exchange)) and (is_call or is_idle):
+        hit = faults.get(it.exchange)
+        if not hit and (is_call or is_idle):
             continue
         if it.protocol in _SQL:
             writes = bool(_CHANGES.search(name))

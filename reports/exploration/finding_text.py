@@ -105,7 +105,8 @@ def statement_lines(trial: Trial) -> list[str]:
     lines = [f"{row:{width}}   {it.where}".rstrip() for row, it in zip(rows, excerpt, strict=True)]
     if retry := next((at for at, it in enumerate(excerpt) if it.in_retry), 0):
         lines.insert(retry, "(the client sends its request again)")
-    if (folded := len(statements_of(trial)) - len(excerpt)) > 0:
+    folded = len(statements_of(trial)) - len(excerpt)
+    if folded > 0:
         lines.append(f"({count(folded, 'other exchange')} in the report)")
     notes: dict[str, None] = {}
     for it in excerpt:

@@ -96,7 +96,8 @@ class Judgement(Exploration):
         """Add a trial. Return its finding if the trial shows a new defect, and None otherwise."""
         self.trials.append(trial)
         self.note(*trial.excused)
-        if not (found := trial.finding):
+        found = trial.finding
+        if not found:
             return None
         found.is_known = self._is_accepted(found, known)
         if trial.outcome is not Outcome.FAIL:

@@ -134,7 +134,8 @@ class Point:
             is_pair = first and second and not (second.then or second.first_run or second.later)
             return replace(first, then=second) if first and is_pair else None
         where = rf"(.+?)(?: #([1-9]\d{{0,5}}))?({DISTINCT}|{CHANGED})?({FIRST_RUN}|{LATER_RUN})?"
-        if not (found := re.fullmatch(rf"([\w-]+) +([\w.-]+) -> ([\w.-]+): {where}", text.strip())):
+        found = re.fullmatch(rf"([\w-]+) +([\w.-]+) -> ([\w.-]+): {where}", text.strip())
+        if not found:
             return None
         fault, source, target, label, nth, distinct, run = found.groups()
         point = Point(

@@ -384,7 +384,8 @@ def text(summary: Summary) -> str:
         if run.reached == "start":
             remedy = "if the system cannot run so, leave that node count or fault out with --without"
             lines += _field("  start", f"it failed while it started for {run.attempt.mix}; {remedy}")
-        if (name := finding.name).place and name.faults != (NO_FAULT,):
+        name = finding.name
+        if name.place and name.faults != (NO_FAULT,):
             lines.append(
                 f"  exclude:  by its name, or at any crash point with --known={Name(name.symptom, name.faults)}"
             )

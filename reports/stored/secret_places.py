@@ -35,7 +35,8 @@ def find(run: Path) -> list[Place]:
             mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as content,
         ):
             for value in sorted(missing):
-                if (offset := content.find(value)) >= 0:
+                offset = content.find(value)
+                if offset >= 0:
                     places.append((path.relative_to(run).as_posix(), offset, len(value)))
                     missing.remove(value)
     return places

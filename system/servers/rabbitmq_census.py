@@ -71,6 +71,7 @@ def ask(address: tuple[str, int], timeout_s: float, *, adds_user: bool = False) 
     """Return the queues of all virtual hosts. Raises OSError."""
     with socket.create_connection(address, timeout_s) as node, node.makefile("rb") as reply:
         node.sendall(bytes([adds_user]))
-        if not (line := reply.readline()):
+        line = reply.readline()
+        if not line:
             raise ConnectionError("it does not list its queues")
     return [Queue(*it) for it in json.loads(line)]

@@ -63,7 +63,8 @@ class _Handler(SimpleHTTPRequestHandler):
             self.wfile.write(body)
 
     def do_POST(self) -> None:
-        if (data := self._body()) is None:
+        data = self._body()
+        if data is None:
             self.close_connection = True
             return
         text = data.decode(errors="backslashreplace")
@@ -87,7 +88,8 @@ class _Handler(SimpleHTTPRequestHandler):
         """Return the request's body, or None if it was cut off."""
         if "chunked" not in self.headers.get("Transfer-Encoding", "").lower():
             size = int(self.headers.get("Content-Length") or 0)
-            return data if len(data := self.rfile.read(size)) == size else None
+            data = self.rfile.read(size)
+            return data if len(data) == size else None
         data = b""
         while line := self.rfile.readline():
             size = int(line.partition(b";")[0], 16)

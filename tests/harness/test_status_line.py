@@ -5,7 +5,8 @@ from crosswind.harness.status_line import CLEAR, StatusLine
 
 def test_a_text_is_cut_to_the_width_and_cleared_once(monkeypatch):
     monkeypatch.setenv("COLUMNS", "6")
-    line = StatusLine(stream := StringIO(), is_on=True)
+    stream = StringIO()
+    line = StatusLine(stream, is_on=True)
     line.show("0123456789")
     assert line.clear()
     assert not line.clear()
@@ -13,13 +14,15 @@ def test_a_text_is_cut_to_the_width_and_cleared_once(monkeypatch):
 
 
 def test_nothing_is_written_while_it_is_off():
-    line = StatusLine(stream := StringIO(), is_on=False)
+    stream = StringIO()
+    line = StatusLine(stream, is_on=False)
     line.show("text")
     assert not line.clear()
     assert stream.getvalue() == ""
 
 
 def test_after_the_cursor_the_line_s_beginning_stays():
-    StatusLine(stream := StringIO(), is_on=True, after_cursor=True).show("text")
+    stream = StringIO()
+    StatusLine(stream, is_on=True, after_cursor=True).show("text")
     assert "text" in stream.getvalue()
     assert "\r" not in stream.getvalue()

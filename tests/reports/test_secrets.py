@@ -230,7 +230,8 @@ def test_judge_hides_secrets_on_the_terminal_and_in_the_page(tmp_path, capsys):
     url = "redis://app:swordfish@db"
     steps = [("invoke", "write", 1), ("ok", "write", 1), ("invoke", "read", None), ("ok", "read", url)]
     lines = [json.dumps({"process": 0, "type": kind, "f": f, "value": value}) for kind, f, value in steps]
-    (file := tmp_path / "history.jsonl").write_text("\n".join(lines))
+    file = tmp_path / "history.jsonl"
+    file.write_text("\n".join(lines))
     assert main(["judge", str(file), "--model=register", "--explain", f"--html={tmp_path / 'page'}"]) == 1
     for text in (capsys.readouterr().out, texts_of((tmp_path / "page").read_text())):
         assert "app:***@db" in text

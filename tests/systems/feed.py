@@ -67,7 +67,8 @@ class Feed:
             self.ask("watch", position)
 
         def poll(self):
-            if isinstance(answer := self.ask("poll"), int):
+            answer = self.ask("poll")
+            if isinstance(answer, int):
                 raise crosswind.Compacted(answer)
             return answer
 

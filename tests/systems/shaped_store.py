@@ -39,7 +39,8 @@ class Sound:
         def ask(self, *request):
             self.file.write(json.dumps(request).encode() + b"\n")
             self.file.flush()
-            if not (line := self.file.readline()):
+            line = self.file.readline()
+            if not line:
                 raise ConnectionError("closed")
             return json.loads(line)
 

@@ -40,7 +40,8 @@ def serving(protocol, reply):
 
 def speak_http(file, send, reply, address):
     while file.readline():
-        if (answer := reply(file.read(int(parse_headers(file).get("Content-Length", 0))))) is None:
+        answer = reply(file.read(int(parse_headers(file).get("Content-Length", 0))))
+        if answer is None:
             return
         status, body = answer
         send(f"HTTP/1.1 {status} X\r\nContent-Length: {len(body)}\r\n\r\n{body}".encode())
@@ -54,7 +55,8 @@ def speak_redis(file, send, reply, address):
     }
     while line := file.readline():
         words = [file.readline().strip() for _ in range(2 * int(line[1:]))][1::2]
-        if (answer := setup.get(words[0]) or reply(words)) is None:
+        answer = setup.get(words[0]) or reply(words)
+        if answer is None:
             return
         send(answer + b"\r\n")
 
@@ -70,7 +72,8 @@ def speak_nats(file, send, reply, address):
         elif verb == b"SUB":
             subscription = words[-1]
         elif verb in (b"PUB", b"HPUB"):
-            if (answer := reply(file.read(int(words[-1]) + 2).strip())) is None:
+            answer = reply(file.read(int(words[-1]) + 2).strip())
+            if answer is None:
                 return
             body = json.dumps(answer).encode()
             message = b"MSG %s %s %d\r\n%s\r\n" % (words[1], subscription, len(body), body)
@@ -79,14 +82,16 @@ def speak_nats(file, send, reply, address):
 
 
 def speak_zookeeper(file, send, reply, address):
-    if (head := file.read(4)) == b"srvr":
+    head = file.read(4)
+    if head == b"srvr":
         send(b"Mode: leader\n")
         return
     file.read(int.from_bytes(head))
     send(zookeeper.text(pack(">iiqi16s?", 0, 30_000, 1, 16, b"", False)))
     while request := file.read(int.from_bytes(file.read(4))):
         number, kind = unpack_from(">ii", request)
-        if (answer := (0, b"") if abs(kind) == 11 else reply(request[4:])) is None:  # ping and close
+        answer = (0, b"") if abs(kind) == 11 else reply(request[4:])
+        if answer is None:  # ping and close
             return
         send(zookeeper.text(pack(">iqi", number, 1, answer[0]) + answer[1]))
 

@@ -92,7 +92,8 @@ class _Replay:
         self._answers = iter(answers)
 
     def send(self, request):
-        if (answer := next(self._answers, None)) is None:
+        answer = next(self._answers, None)
+        if answer is None:
             raise _Unanswered(request)
         return answer
 
@@ -248,7 +249,8 @@ class Interpreter:
 
     def _kind(self, state, place, request):
         """Return "work", "routine", or "optional" for a routine request that need not get a fault."""
-        if not (name := self._routine_name(state, place, request)):
+        name = self._routine_name(state, place, request)
+        if not name:
             return "work"
         is_first = name not in state.routine and state.faults_left == self._program.depth
         return "routine" if is_first and self._names != ("later",) else "optional"
@@ -345,7 +347,8 @@ class Interpreter:
 
     def _insert(self, state, place):
         """Take one of the two steps of INSERT … WHERE NOT EXISTS, which sees only the rows from before its start."""
-        if (snapshot := state.actors[place].snapshot) is None:
+        snapshot = state.actors[place].snapshot
+        if snapshot is None:
             return state.with_actor(place, snapshot=state.cell("rows")), None
         added = int(not snapshot)
         return state.with_actor(place, snapshot=None).with_cells({"rows": state.cell("rows") + added}), added

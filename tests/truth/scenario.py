@@ -135,7 +135,8 @@ class Process:
             if answer in ("reset", "closed"):
                 wire.close()
                 wire.connect()
-            if not (left := left - 1):
+            left = left - 1
+            if not left:
                 self._direct.send(Request("set", "flag", 1))
         return 1
 
@@ -155,7 +156,8 @@ class Process:
                     self._clients[name].open()
         calls = [functools.partial(self._call, it) for it in actors]
         if program.trigger == "push":
-            (subscriber := threading.Thread(target=self._subscriber, daemon=True)).start()
+            subscriber = threading.Thread(target=self._subscriber, daemon=True)
+            subscriber.start()
         logs = dict(
             zip(actors, app.together(*calls) if program.switches else [it() for it in calls], strict=True)
         )

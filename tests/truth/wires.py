@@ -62,7 +62,8 @@ class Wire:
             while self._is_withheld and not select.select([self._socket], [], [], 2 * PAUSE_S)[0]:
                 if self._is_withheld():
                     raise _Failed("timeout")
-            if not (data := self._socket.recv(65536)):
+            data = self._socket.recv(65536)
+            if not data:
                 raise _Failed("closed")
             self._buffer += data
         data = self._buffer[:size]

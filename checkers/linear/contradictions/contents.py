@@ -131,7 +131,8 @@ def sets(scene: Scene) -> Iterator[Told]:
     touched = dict.fromkeys(op.argument for op in scene.core if op.f in ("add", "remove"))
     for look in looks:
         for element in dict.fromkeys([*touched, *look.named()]):
-            if (has := look.has(element)) is not None:
+            has = look.has(element)
+            if has is not None:
                 tell = _there if has else _missing
                 yield from tell(look.op, element, adds.get(element, []), removes.get(element, []))
     for one, two in combinations(looks, 2):

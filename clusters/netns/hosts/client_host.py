@@ -61,7 +61,8 @@ def new_network() -> None:
         ("ipv6/conf/default/disable_ipv6", "1"),  # link-local addresses would lead around the faults
         ("bridge/bridge-nf-call-iptables", "0"),
     ):
-        if (setting := Path("/proc/sys/net", name)).exists():
+        setting = Path("/proc/sys/net", name)
+        if setting.exists():
             setting.write_text(value)
 
 
@@ -90,7 +91,8 @@ def _enter() -> None:
     new_network()
     files = {HOSTS: _hosts({}), Path("/etc/resolv.conf"): "nameserver 127.0.0.1\n"}
     # The machine's resolvers listen on Unix sockets, which a network namespace does not hide.
-    if (switch := Path("/etc/nsswitch.conf")).exists():
+    switch = Path("/etc/nsswitch.conf")
+    if switch.exists():
         files[switch] = re.sub(r"(?m)^hosts:.*", "hosts: files", switch.read_text())
     overlay(files)
     if Path("/run/nscd").is_dir():

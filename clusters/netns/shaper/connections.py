@@ -45,7 +45,8 @@ class Connections:
         for found in list(self._sockets(diag.SS_ESTABLISHED)):
             if (found["idiag_sport"], found["idiag_dport"]) in spared:
                 continue
-            if (peer := found["idiag_dst"].removeprefix("::ffff:")) in peers and self._destroy(found):
+            peer = found["idiag_dst"].removeprefix("::ffff:")
+            if peer in peers and self._destroy(found):
                 yield peer, found.get_attr("INET_DIAG_INFO")["tcpi_last_data_recv"]
 
     def close(self) -> None:

@@ -138,7 +138,8 @@ class Shaper:
         addresses = self._ends[b].end.addresses
         # Containers may have addresses in networks that they do not share.
         for trip in asyncio.as_completed([round_trip_ms(source, address, within_s) for address in addresses]):
-            if (trip_ms := await trip) is not None:
+            trip_ms = await trip
+            if trip_ms is not None:
                 return trip_ms
         return None
 

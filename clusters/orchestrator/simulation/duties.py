@@ -122,7 +122,8 @@ class Duties:
         if isinstance(message, (RequestVote, AppendEntries)):
             self._owed.setdefault(src, deque()).append(now_ns)
         if isinstance(message, AppendEntriesReply) and message.term == core.current_term:
-            if (follower := self._followers.get(src)) is None:
+            follower = self._followers.get(src)
+            if follower is None:
                 return
             if now_ns - follower.answered_ns > SECOND_NS:
                 follower.since_ns = now_ns

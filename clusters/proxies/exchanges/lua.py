@@ -59,4 +59,5 @@ def note(sha: bytes) -> str:
 
     Whether the text is sent depends on the server's cache, so the summary is not part of an exchange's name.
     """
-    return f"script: {words}" if (words := _SUMMARIES.get(sha)) else ""
+    words = _SUMMARIES.get(sha)
+    return f"script: {words}" if words else ""

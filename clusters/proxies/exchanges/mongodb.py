@@ -104,7 +104,8 @@ class _Message:
 
     def within(self, name: str, inner: str) -> Any:
         """Return the value of `inner` in the subdocument `name`, or None if there is none."""
-        return value.get(inner) if isinstance(value := self.get(name), dict) else None
+        value = self.get(name)
+        return value.get(inner) if isinstance(value, dict) else None
 
     def steady_text(self) -> bytes:
         return b"".join(raw for name, raw in self.fields.items() if name not in _VOLATILE)

@@ -278,7 +278,8 @@ def _read(stream: Stream, value: _Value, depth: int = 0) -> Parsing[_Value]:
         for _ in range(_size(line) * (2 if kind == b"%" else 1)):
             yield from _read(stream, value, depth + 1)
     elif kind in b"$=!":
-        if (size := _size(line)) >= 0:
+        size = _size(line)
+        if size >= 0:
             value.add((yield from stream.read(size, lua.SOURCE_BYTES if value.is_at_script else 256)))
             if (yield from stream.read(2)) != b"\r\n":
                 raise Unreadable

@@ -120,7 +120,8 @@ class Bypasses:
                 self._note(f"udp:{local[1]}", said)
         self._named = {}
         for each in unix:
-            if (node := holders[each.inode]) and not self._harmless.unix(each.name):
+            node = holders[each.inode]
+            if node and not self._harmless.unix(each.name):
                 self._named[each.name] = node
                 if each.datagrams and not each.callers and not AUTOBOUND.fullmatch(each.name):
                     self._note_unix(each.name, node, f"{node} listens for datagrams")

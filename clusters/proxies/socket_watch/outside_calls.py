@@ -75,7 +75,8 @@ class Strangers:
             if time.monotonic() > listed_s + LOOSELY[0]:
                 listed_s = time.monotonic()
                 self._owners.hidden()
-            if not (held := self._owners.glance()).keys() <= self._judged:
+            held = self._owners.glance()
+            if not held.keys() <= self._judged:
                 with contextlib.suppress(OSError):
                     self._sample(held)
             pause_s, share = self._pace

@@ -307,7 +307,8 @@ class SshCluster(HasNetwork, SystemCluster):
         ask = partial(super()._ready, node)
         if self._links is None or isinstance(self._of_node[node.name].ready, str):
             return await ask()
-        if (ready := await self._links.poll(node.name, ask)) is not None:
+        ready = await self._links.poll(node.name, ask)
+        if ready is not None:
             return ready
         address = self._fleet.listen[node.name]
         ports = list(self.layout.ports[node.name].values())

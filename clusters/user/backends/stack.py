@@ -347,7 +347,8 @@ class StackCluster(SystemCluster):
         return waited_s > BUSY_S or bool((await self._ask("is_idle", name=name))["idle"])
 
     async def _is_healthy(self, name: str) -> bool:
-        if not (command := readiness.healthcheck(self._said(name), self._images[name])):
+        command = readiness.healthcheck(self._said(name), self._images[name])
+        if not command:
             return True
         try:
             code, output = await self._held.engine.execute(self._held.container(name), command)
@@ -367,7 +368,8 @@ class StackCluster(SystemCluster):
     # Containers.
 
     async def _start_container(self, name: str) -> tuple[int, asyncio.Future[int]]:
-        (directory := self._data_dir / name).mkdir(exist_ok=True)
+        directory = self._data_dir / name
+        directory.mkdir(exist_ok=True)
         logs = [directory / log for log in OUTPUT]
         for log in logs:
             log.touch()

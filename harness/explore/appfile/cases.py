@@ -69,7 +69,8 @@ class Chooser:
             return cases
         chosen: dict[str, Case] = {}
         for name in wanted:
-            if not (found := named(cases, [name]) or named(cases, _spellings(name, cases))):
+            found = named(cases, [name]) or named(cases, _spellings(name, cases))
+            if not found:
                 names = ", ".join(dict.fromkeys(it.name for it in cases if len(it.actions) == 1))
                 raise PlanError(f"{name}: no such request was recorded; there are: {names or 'none'}")
             chosen |= {it.title: replace(it, is_named=it.is_likely) for it in found}
@@ -161,9 +162,11 @@ class Chooser:
 
     def _replayable(self, case: Case, example: Example, bench: Bench) -> Case:
         """Return a case if its request still works. The recording may have filled a cache that saves it a write."""
-        if (lacking := _expect_work(example, bench)) and bench.watch_idle(None):
+        lacking = _expect_work(example, bench)
+        if lacking and bench.watch_idle(None):
             lacking = _expect_work(example, bench)
-        if (updated := {it.table for it in lacking if it.key} - self._lost) and not bench.restarted:
+        updated = {it.table for it in lacking if it.key} - self._lost
+        if updated and not bench.restarted:
             bench.recovery.take(case, Step.RESTART)
             lacking = _expect_work(example, bench)
             self._lost |= {it.table for it in lacking}
@@ -308,9 +311,8 @@ def _expect_work(example: Example, bench: Bench) -> list[Fact]:
         raise LeftOut(f"it cannot be replayed: it got no answer within timeout_s={bench.rules.timeout_s:g}")
     if run.reply.status != recorded.status:
         raise LeftOut(f"it cannot be replayed: it {answered(run.reply)} in place of {recorded.status}")
-    if (tables := {it.table for it in run.changes}).isdisjoint(
-        it.table for it in example.facts or recorded.changes
-    ):
+    tables = {it.table for it in run.changes}
+    if tables.isdisjoint(it.table for it in example.facts or recorded.changes):
         raise LeftOut("it cannot be replayed: it no longer changes the stores")
     facts = without(View(example.facts), bench.noise)
     lacking = [it for it in facts if it.table not in tables and it.kind != "touch"]

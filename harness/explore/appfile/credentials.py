@@ -57,7 +57,8 @@ class Keyring:
         return replay(_with(self._current.values, recorded.request), recorded.status, self._timeout_s, app)
 
     def expire(self) -> None:
-        if (age_s := time.monotonic() - self._current.at_s) > _LEAST_LIFETIME_S:
+        age_s = time.monotonic() - self._current.at_s
+        if age_s > _LEAST_LIFETIME_S:
             self._lifetime_s = min(self._lifetime_s, age_s)
         self._has_expired = True
         self._logins.clear()
@@ -104,7 +105,8 @@ class Keyring:
         cookies = dict[tuple[Recorded, str], str]()
         at_s = time.monotonic()
         for it in self._recording.requests:
-            if not (places := [place for place in it.tokens if (it, place) in supplied]):
+            places = [place for place in it.tokens if (it, place) in supplied]
+            if not places:
                 continue
             if self._only_passes_on(it, places):
                 tokens = {need[1]: cookies[need] for need in self._needs(it) if need in cookies}

@@ -130,13 +130,15 @@ def _is_of_service(app: App, client: socket.socket, *, if_closed: bool) -> bool:
     pids = [pid for name in app.names if (pid := app.node(name).pid)]
     if not pids or client.family != socket.AF_INET:
         return False
-    if not (inode := sockets.inode_of(client.getpeername(), client.getsockname())):
+    inode = sockets.inode_of(client.getpeername(), client.getsockname())
+    if not inode:
         return if_closed
     return bool(owners.Owners(lambda: dict.fromkeys(process_tree.family(pids), "")).find([inode]))
 
 
 def _line(reader: BufferedReader) -> str:
-    if not (line := reader.readline(_MOST_LINE_BYTES)).endswith(b"\n"):
+    line = reader.readline(_MOST_LINE_BYTES)
+    if not line.endswith(b"\n"):
         raise _Refusal(400, "a line of the request is cut off or too long")
     return line.rstrip(b"\r\n").decode(errors="surrogateescape")
 

@@ -96,7 +96,8 @@ def settled(stores: Stores, since: Snapshot, quiet_s: float) -> State:
     last = stores.read(since=since)
     while True:
         time.sleep(quiet_s)
-        if work(now := stores.read(since=since)) == work(last) or time.monotonic() > until_s:
+        now = stores.read(since=since)
+        if work(now) == work(last) or time.monotonic() > until_s:
             return now
         last = now
 

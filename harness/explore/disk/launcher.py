@@ -51,7 +51,8 @@ class Launcher:
             poll = select.poll()
             poll.register(self._codes, select.POLLIN)
             if poll.poll(timeout_s * 1000):
-                if not (said := self._codes.read(16)):
+                said = self._codes.read(16)
+                if not said:
                     raise ClusterError("the launcher process, which starts the program, ended unexpectedly")
                 self._code = int(said)
         return self._code
@@ -60,7 +61,8 @@ class Launcher:
         """Kill what still runs, and return the exit code. Raises ClusterError."""
         if self._code is None:
             self._send(parent.KILL)
-        if (code := self.wait(_ENDS_WITHIN_S)) is None:
+        code = self.wait(_ENDS_WITHIN_S)
+        if code is None:
             raise ClusterError(
                 "a process is still running after SIGKILL; run the program as the same user as Crosswind"
             )

@@ -26,7 +26,8 @@ class Notes:
         self._members: dict[int, tuple[object, list[object]]] = {}
         waiting = [function]
         while waiting and len(self._members) <= _MOST:
-            if id(holder := waiting.pop()) not in self._members and (members := _members(holder)) is not None:
+            holder = waiting.pop()
+            if id(holder) not in self._members and (members := _members(holder)) is not None:
                 self._members[id(holder)] = holder, members
                 waiting += members
 

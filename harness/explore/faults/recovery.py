@@ -45,7 +45,8 @@ def after_the_fault(run: Sequence[Message]) -> Iterator[tuple[Message, int]]:
 def reaction(run: Sequence[Message], timers: Collection[Name]) -> str:
     """Return the label of the caller's first request after a run's fault, or RETRY if it sends the same again."""
     struck = next((it.exchange for it in run if it.fault), None)
-    if not (asked := next((it for it in run if it.exchange == struck), None)):
+    asked = next((it for it in run if it.exchange == struck), None)
+    if not asked:
         return ""
     for it, _ in after_the_fault(run):
         if (it.source, it.side) == (asked.source, "request") and not (it.routine or name_of(it) in timers):

@@ -54,11 +54,13 @@ class Places:
         stacks = {}
         reasons = {}
         for message in (it for it in trial.messages if it.stack):
-            if isinstance(rows := json.loads(message.stack), str):
+            rows = json.loads(message.stack)
+            if isinstance(rows, str):
                 reasons[message.exchange] = rows
                 continue
             stack = stacks[message.exchange] = tuple(self._frame(*it) for it in rows)
-            for at, caller in enumerate(own := () if message.routine else _own(stack)):
+            own = () if message.routine else _own(stack)
+            for at, caller in enumerate(own):
                 self._sent[own[:at]][caller].add(message.statement or message.label)
         return [
             replace(it, stack=stacks.get(it.exchange, ()), remark=reasons.get(it.exchange, ""))

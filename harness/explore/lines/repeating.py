@@ -42,7 +42,8 @@ def locate(
     running: returns the cluster of the runners. It is ended afterwards, since its roles have hooks
     folder:  the user's project. of_test: whether the client is the user's code, in this process
     """
-    if not (trials := [it for it in trials if excerpt_of(it)]):
+    trials = [it for it in trials if excerpt_of(it)]
+    if not trials:
         return
     places = Places(folder or Path.cwd())
     until_s = time.monotonic() + within_s

@@ -209,7 +209,8 @@ class RaceSource:
             self._gap(f"{actor} made no request through the proxies; connect to app.address(role)")
 
     def attempt(self, plan: Plan, made: Attempt | None) -> Attempt:
-        if not (taken := self._taken or self._assumed.get(plan)):
+        taken = self._taken or self._assumed.get(plan)
+        if not taken:
             return self._repeat(plan)
         made = self._follow(plan, taken[1].is_followed_by, FEW_SAMPLES if plan.assumption else SAMPLES)
         if made.trial.outcome is Outcome.FAIL and _was_held_too_long(made.trace):

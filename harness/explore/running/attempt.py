@@ -76,7 +76,8 @@ class Attempt:
     @property
     def needs_another(self) -> bool:
         """Tell whether the trial failed, or hit nothing and an earlier fault or a parallel cluster may be why."""
-        if (point := self.trial.point) and self.trial.outcome is Outcome.NOT_HIT:
+        point = self.trial.point
+        if point and self.trial.outcome is Outcome.NOT_HIT:
             return (point.regular or point.later) and (self.was_hit or self.is_crowded)
         return self.trial.outcome is Outcome.FAIL
 
@@ -147,7 +148,8 @@ def _stalls() -> Iterator[list[float]]:
                 stalls.append(now_s - last_s)
             last_s = now_s
 
-    (thread := threading.Thread(target=beat, name="stalls", daemon=True)).start()
+    thread = threading.Thread(target=beat, name="stalls", daemon=True)
+    thread.start()
     try:
         yield stalls
     finally:

@@ -57,7 +57,8 @@ class LastRound:
         budget = self._budget
         waiting = self._waiting
         budget.end_trial()
-        if not (kinds := [it for it in waiting if budget.allows(it) or self._options.assumed == "all"]):
+        kinds = [it for it in waiting if budget.allows(it) or self._options.assumed == "all"]
+        if not kinds:
             waiting.clear()
             return None
         kind = min(kinds, key=lambda it: (waiting[it][0][0] > 0, budget.taken[it], waiting[it][0][1]))

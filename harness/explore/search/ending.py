@@ -71,6 +71,7 @@ def reporting(result: Exploration, summary: Callable[[], str]) -> Iterator[None]
         if has_failed and result.failures:  # a late error must not hide what was found
             print(summary(), flush=True)
         if result.stopped == AT_CTRL_C:
-            print(said := summary(), flush=True)
+            said = summary()
+            print(said, flush=True)
             if "test" in SESSION:
                 SESSION["interrupted"] = said

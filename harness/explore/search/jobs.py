@@ -132,7 +132,8 @@ class Jobs:
                 pipe.send(None)
         while self._idle:
             with contextlib.suppress(EOFError, OSError):
-                if isinstance(answer := self._idle.pop().recv(), str):
+                answer = self._idle.pop().recv()
+                if isinstance(answer, str):
                     self.problems.append(answer)
                 elif isinstance(answer, Crashed):
                     raise answer

@@ -60,7 +60,8 @@ class Search:
 
     def _begin(self, source: Source) -> None:
         with source.working():
-            if (plan := source.next()) and plan.is_for_jobs and self._jobs.has_room:
+            plan = source.next()
+            if plan and plan.is_for_jobs and self._jobs.has_room:
                 self._progress.doing(plan.name)
                 self._at_jobs[plan] = source
                 self._jobs.begin(plan)
@@ -102,7 +103,8 @@ class Search:
     def _keep_unconfirmed(self) -> None:
         """Record the failures that the search had no time to confirm."""
         for source, plan in self._unsettled:
-            if (made := self._made.get(plan)) and made.trial.outcome is Outcome.FAIL and not made.doubt:
+            made = self._made.get(plan)
+            if made and made.trial.outcome is Outcome.FAIL and not made.doubt:
                 made.trial.outcome = Outcome.FLAKY
                 made.trial.notes.append(UNCONFIRMED)
                 source.learn(plan, made)

@@ -55,7 +55,8 @@ class Progress:
     def _break_silences(self) -> None:
         with contextlib.suppress(OSError, ValueError):  # the search reports a closed pipe
             while not self._closed.wait(self._printed_s + SILENT_S - time.monotonic()):
-                if (now_s := time.monotonic()) >= self._printed_s + SILENT_S:
+                now_s = time.monotonic()
+                if now_s >= self._printed_s + SILENT_S:
                     trials = count(len(self._result.trials), "trial")
                     self.say(f"[{now_s - self._began_s:.0f} s, {trials}] {self._doing}")
 

@@ -95,7 +95,8 @@ class Queue:
         return None
 
     def _key(self, place: int) -> tuple[int, int, float, int] | None:
-        if (number := self._sources[place].due()) is None:
+        number = self._sources[place].due()
+        if number is None:
             return None
         if number == Round.FIRST:
             return number, 0, 0.0, place

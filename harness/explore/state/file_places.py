@@ -101,7 +101,8 @@ class InContainers:
             if self._starts.get(node) == (starts := self._cluster.starts.get(node, 0)):
                 continue
             facts = self._app._session.loop.do(self._cluster.inspect(node))
-            if not (pid := facts["State"]["Pid"]):
+            pid = facts["State"]["Pid"]
+            if not pid:
                 continue
             self._starts[node] = starts
             mounts = [it for it in facts["Mounts"] if it["Type"] == "volume" and it["RW"]]

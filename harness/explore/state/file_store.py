@@ -60,7 +60,8 @@ class Files:
         assert self._keeper.stdout
         assert self._keeper.stderr
         print(json.dumps(request), file=self._keeper.stdin, flush=True)
-        if not (line := self._keeper.stdout.readline()):
+        line = self._keeper.stdout.readline()
+        if not line:
             raise StoreError(
                 self._keeper.stderr.read().strip().rpartition("\n")[2] or "their process has ended"
             )
@@ -181,12 +182,14 @@ class Files:
             self._remarks.note(f"{heading}: {', '.join(names[:5])}{more}")
 
     def is_muted(self, change: Change) -> bool:
-        if (row := (change.table, change.key)) in self._muted or change.table in self._muted_tables:
+        row = (change.table, change.key)
+        if row in self._muted or change.table in self._muted_tables:
             return True
         return row in self._muted_parts and set() < file_rows.parts_of(change) <= self._muted_parts[row]
 
     def _is_left_alone(self, file: _File) -> bool:
-        return (row := self._row_of(file)) in self._muted or row[0] in self._muted_tables
+        row = self._row_of(file)
+        return row in self._muted or row[0] in self._muted_tables
 
     def _name(self, tree: str, path: str) -> str:
         return os.fsencode(self._places.name(tree, path)).decode(errors="backslashreplace")

@@ -281,7 +281,8 @@ def written(change: Change) -> tuple[dict[str, Leaf], dict[str, Leaf]]:
 
 def seconds_of(leaf: Leaf) -> float | None:
     """Return the seconds since 1970 if a value is a time."""
-    return _seconds(found) if (found := TIME.fullmatch(leaf or "")) else None
+    found = TIME.fullmatch(leaf or "")
+    return _seconds(found) if found else None
 
 
 def id_in(text: str) -> str:

@@ -206,7 +206,8 @@ class Documents:
                 if (
                     self._present.get(name, {}).get("info") != was["info"]
                 ):  # it was dropped, and its indexes with it
-                    (collection := self._collection(name)).drop()
+                    collection = self._collection(name)
+                    collection.drop()
                     collection.database.command("create", collection.name, **was["options"])
                     collection.database.command("createIndexes", collection.name, indexes=indexes)
                     needed = by_table(minus(wanted, self.delta()))
@@ -251,7 +252,8 @@ class Documents:
         try:
             self._collection(name).bulk_write(steps, bypass_document_validation=True)
         except self._driver.errors.BulkWriteError as error:
-            if (codes := [it["code"] for it in error.details["writeErrors"]]) != [_DUPLICATE_KEY]:
+            codes = [it["code"] for it in error.details["writeErrors"]]
+            if codes != [_DUPLICATE_KEY]:
                 # The error's text has the document.
                 raise StoreError(
                     f"`{self._label(name)}` refuses its earlier documents, with the codes {codes}"

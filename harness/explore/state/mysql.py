@@ -301,7 +301,8 @@ class Server:
             where concat(delete_rule, update_rule) regexp 'CASCADE|SET' and k.referenced_table_name is not null"""
         ):
             self._children[_name(*of_parent)].add(_name(schema, table))
-            if (parent := self._tables.get(_name(*of_parent))) and column not in parent.referenced:
+            parent = self._tables.get(_name(*of_parent))
+            if parent and column not in parent.referenced:
                 parent.referenced = [*parent.referenced, column]
                 parent.log = ""
 
@@ -457,7 +458,8 @@ class Server:
     def restore(self, wanted: Delta) -> None:
         for attempt in range(_ATTEMPTS):
             self._patiently(lambda: self._restore(wanted))
-            if not (left := by_table(minus(wanted, self._delta()))):
+            left = by_table(minus(wanted, self._delta()))
+            if not left:
                 self._required |= self._tables.keys()
                 return
             # At first, a late write may have reached a table whose triggers were still there.

@@ -295,7 +295,8 @@ class Database:
 
     def _current(self) -> Delta:
         """Return the delta. It is read only if a transaction has ended since the last time."""
-        if (commits := self._sql("select txid_current_snapshot()")) != self._commits:
+        commits = self._sql("select txid_current_snapshot()")
+        if commits != self._commits:
             self._delta = self._read()
             self._commits = commits
         return self._delta
@@ -312,7 +313,8 @@ class Database:
         found = self._sql(f"""select name, spelled, sum(copies) from ({" union all ".join(parts)}) entries
             group by 1, 2 having sum(copies) <> 0 order by max(at), 2""")
         rows = {(name, row): int(count) for name, row, count in found}
-        if (ddl := rows.pop(("", ""), 0)) != self._ddl:
+        ddl = rows.pop(("", ""), 0)
+        if ddl != self._ddl:
             self._survey()
             self._ddl = ddl
             return self._read()

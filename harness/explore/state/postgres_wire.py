@@ -84,6 +84,7 @@ class Connection:
         self._socket.sendall(kind + (len(body) + 4).to_bytes(4) + body)
 
     def _receive(self) -> tuple[bytes, bytes]:
-        if len(head := self._reader.read(5)) < 5:
+        head = self._reader.read(5)
+        if len(head) < 5:
             raise ConnectionError("the server closed the connection")
         return head[:1], self._reader.read(int.from_bytes(head[1:]) - 4)

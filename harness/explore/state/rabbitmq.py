@@ -122,7 +122,8 @@ class Queues:
         for table in changed:
             rows = Counter(targets[table])
             counted = rows.pop(None, 0)
-            if not (queue := queues.get(table)):
+            queue = queues.get(table)
+            if not queue:
                 if rows:
                     self._remarks.gap(f"the queue `{table}` was deleted, which no reset undoes")
                 continue

@@ -164,7 +164,8 @@ class Keys:
             changed = (
                 {place for place, _ in before.items() ^ self._now.items()} - self._streams - self._unreported
             )
-            if (reported := self._refresh()) is not None:
+            reported = self._refresh()
+            if reported is not None:
                 wrong.update(it for it in changed if it[1] not in reported)
 
         self._retrying(compare)
@@ -272,7 +273,8 @@ class Keys:
                 self._streams.discard(place)
                 add(self._delta, [(("", old), -1)] if old else [])
                 if new:
-                    if (left_s := new.life_s) < math.inf:
+                    left_s = new.life_s
+                    if left_s < math.inf:
                         new = self._first.setdefault(new, new)
                         self._deadlines[place] = time.monotonic() + left_s - min(_RENEW_S, 0.9 * new.life_s)
                     self._now[place] = new

@@ -128,7 +128,8 @@ class Objects:
         headers = {it: reply[it] for it in _HEADERS if reply.get(it)}
         if reply.get("TagCount"):
             headers["Tagging"] = self._tags(bucket, key)
-        if (digest := hashlib.sha256(content).hexdigest()) not in self._contents:
+        digest = hashlib.sha256(content).hexdigest()
+        if digest not in self._contents:
             self._contents[digest] = len(content), self._file.tell()
             self._file.write(content)
             self._file.flush()

@@ -146,7 +146,8 @@ def _of_compose(app: App, skip: Collection[str]) -> tuple[list[Store], dict[str,
     """Return the stores of a Compose file, and {role: why it is not read} for the others."""
     stores = []
     unread = {}
-    for name, service in stack.services.items() if (stack := _stack(app)) else ():
+    stack = _stack(app)
+    for name, service in stack.services.items() if stack else ():
         if service.gap and name not in skip:
             unread[holders.role_of(name)] = service.gap
         if service.kind == "stub":

@@ -66,7 +66,8 @@ class Chooser:
     def saw(self, phase: str, node: str, counts: Mapping[str, int]) -> None:
         """Add a node's new disk calls to the counts of a phase. counts: {point: the node's total calls so far}"""
         for point, count in counts.items():
-            if (more := count - self._counts[node, point]) > 0:
+            more = count - self._counts[node, point]
+            if more > 0:
                 self._counts[node, point] = count
                 self.nodes[phase, point].add(node)
                 self._expected.setdefault(phase, set()).add(point)

@@ -55,7 +55,8 @@ class Running:
         async def wait() -> T:
             async with asyncio.timeout(max(timeout_s, DEADLINE_S)):
                 for _ in range(round(timeout_s / 0.05)):  # a busy machine makes no more polls
-                    if good(answer := await ask()):
+                    answer = await ask()
+                    if good(answer):
                         return answer
                     await asyncio.sleep(0.05)
             raise TimeoutError(f"not within {timeout_s} s: {answer}")

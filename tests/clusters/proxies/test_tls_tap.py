@@ -62,7 +62,8 @@ class Connection:
         self.unread[side] += self.ends[side].encrypt(text, close=close)
         while True:
             self.unread = {side: self.unread[side] + end.encrypt() for side, end in self.ends.items()}
-            if not (sides := [side for side, data in self.unread.items() if data]):
+            sides = [side for side, data in self.unread.items() if data]
+            if not sides:
                 return self
             side = self.rng.choice(sides)
             size = self.rng.choice([1, 3, 40, 900, 70_000])

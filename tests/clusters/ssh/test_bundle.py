@@ -45,7 +45,8 @@ def newer(tree):
 
 
 def test_the_agent_needs_only_its_archive_and_python_3_9(tmp_path):
-    if not (prefix := oldest_python()):
+    prefix = oldest_python()
+    if not prefix:
         lacking("ssh", "Python 3.9", "it is not installed; name one in CROSSWIND_OLDEST_PYTHON")
     (tmp_path / "code.zip").write_bytes(bundle.code())
     code = f"import sys; sys.path.insert(0, 'code.zip')\n{IMPORT_ALL}"

@@ -191,7 +191,8 @@ def test_the_nodes_must_still_agree_at_the_end(tmp_path: Path) -> None:
         catch_up_s = 0.1
 
         def members(self, node: Node) -> set[str]:
-            if (listed := later.get(node.name, self.voters)) is None:
+            listed = later.get(node.name, self.voters)
+            if listed is None:
                 raise OSError("no configuration")
             return set(listed)
 

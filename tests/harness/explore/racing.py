@@ -48,7 +48,8 @@ if listen:
 print("ready", flush=True)
 for count in itertools.count():
     if kind == "watches":
-        if (post := kv.hgetall("post")).get(b"state") == b"ready":
+        post = kv.hgetall("post")
+        if post.get(b"state") == b"ready":
             kv.hset("post", mapping={"state": "sent", "sent": post[b"text"]})
         time.sleep(0.02)
         continue

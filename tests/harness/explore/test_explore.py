@@ -324,7 +324,8 @@ def test_an_error_of_grpc_is_a_client_error_with_its_status():
         )
         with channel, pytest.raises(grpc.RpcError) as raised:
             channel.unary_unary("/Echo/Say")(b"", timeout=30)
-    describe(trial := Trial(None), Outcome.FAIL, raised.value, str)
+    trial = Trial(None)
+    describe(trial, Outcome.FAIL, raised.value, str)
     assert is_connection_error(raised.value, or_timeout=False)
     assert "StatusCode.UNAVAILABLE" in trial.error
 

@@ -215,7 +215,8 @@ def test_any_sync_between_the_writes_is_enough(barrier):
 @pytest.mark.parametrize(("sync", "outcome"), [("true", "FAIL"), ("sync new", "ok")])
 def test_the_right_length_shows_a_whole_file_only_after_its_sync(sync, outcome):
     def check(app, key, finished):
-        if (entry := app.directory / "entry").exists() and entry.stat().st_size == 9000:
+        entry = app.directory / "entry"
+        if entry.exists() and entry.stat().st_size == 9000:
             assert entry.read_bytes().strip(b"\0")
 
     program = crosswind.Program(["sh", "-c", f"printf %9000s x > new && {sync} && mv new entry"])

@@ -168,7 +168,8 @@ def test_a_failure_does_not_hide_that_the_trial_before_has_ended_an_exchange():
 
     def scenario(app, key):
         with connect(app) as db:
-            if not (stopped := app.directory / "stopped").exists() and retried(db, "DEL", "old"):
+            stopped = app.directory / "stopped"
+            if not stopped.exists() and retried(db, "DEL", "old"):
                 stopped.touch()
             assert not retried(db, "INCR", key)
 

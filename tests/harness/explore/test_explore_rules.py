@@ -147,7 +147,8 @@ def test_a_fault_after_the_checks_is_counted_apart_until_the_scenario_waits():
 
     def scenario(app, key, waits=False):
         retried(app, "SET", key + "state", 1)
-        (later := threading.Timer(0.2, count, (app, key))).start()
+        later = threading.Timer(0.2, count, (app, key))
+        later.start()
         if waits:
             later.join()
             assert ask(app, "GET", key, direct=True) == b"1"

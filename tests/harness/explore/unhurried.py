@@ -38,7 +38,8 @@ def poll(seconds):
     until_s = time.monotonic() + seconds
     before = None
     while time.monotonic() < until_s:
-        if (draft := db.get("draft")) and draft == before:
+        draft = db.get("draft")
+        if draft and draft == before:
             db.set("alarm", 1)
         before = draft
         time.sleep(0.05)
@@ -62,7 +63,8 @@ if __name__ == "__main__":
     hasty = connect(1)
     is_correct = version == "correct"
     if kind == "subscriber":
-        (news := db.pubsub()).subscribe("news")
+        news = db.pubsub()
+        news.subscribe("news")
         news.get_message(timeout=10)
     if kind != "votes":
         threading.Thread(target=count_stock).start()

@@ -41,7 +41,8 @@ sys.exit(cli.main(["hunt", *sys.argv[1:]]))
 
 @pytest.fixture(autouse=True)
 def project(tmp_path, monkeypatch):
-    (folder := tmp_path / "project").mkdir()
+    folder = tmp_path / "project"
+    folder.mkdir()
     monkeypatch.chdir(folder)
     for file in (described.__file__, described.SERVER):
         shutil.copy(file, folder)

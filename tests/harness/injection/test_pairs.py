@@ -199,6 +199,7 @@ if __name__ == "__main__":
 def test_a_store_that_drops_entries_of_the_future_fails_only_under_the_pair(
     store, faults, validity, tmp_path
 ):
-    (file := tmp_path / "journal.py").write_text(JOURNAL)
+    file = tmp_path / "journal.py"
+    file.write_text(JOURNAL)
     plan = Plan("set", faults, 1, system=f"{file}:{store}", nodes=1, time_limit_s=3, back_to_back=True)
     assert run_plan(plan, tmp_path).validity == validity

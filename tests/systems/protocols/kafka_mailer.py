@@ -22,7 +22,8 @@ def with_confluent(broker):
             consumer.commit(asynchronous=False)
 
     while True:
-        if (order := consumer.poll(1)) is None:
+        order = consumer.poll(1)
+        if order is None:
             continue
         if not order.error():
             yield order.value(), commit

@@ -20,7 +20,8 @@ if __name__ == "__main__":
     client.admin.command("ping")
     print("working", flush=True)
     while True:
-        if not (order := client.shop.orders.find_one({"paid": False})):
+        order = client.shop.orders.find_one({"paid": False})
+        if not order:
             time.sleep(0.05)
         elif how == "apart":
             charge(client.shop, order)

@@ -150,7 +150,8 @@ class Durable:
         def ask(self, *request):
             self.file.write(json.dumps(request).encode() + b"\n")
             self.file.flush()
-            if not (line := self.file.readline()):
+            line = self.file.readline()
+            if not line:
                 raise ConnectionError("the broker closed the connection")
             return json.loads(line)
 

@@ -121,7 +121,8 @@ class Node:
         )
         answers = [await getattr(self, method)(*arguments)]
         while 2 * len(answers) <= 1 + len(self.peers):
-            if (answer := next(asking, None)) is None:
+            answer = next(asking, None)
+            if answer is None:
                 raise TimeoutError
             answers += await answer
         return answers

@@ -84,7 +84,8 @@ def _awaits(step: Any) -> list[FrameType]:
     if type(step).__name__ in ("coroutine_wrapper", "async_generator_asend", "async_generator_athrow"):
         step = gc.get_referents(step)[0]
     for kind, awaited in (("cr", "cr_await"), ("ag", "ag_await"), ("gi", "gi_yieldfrom")):
-        if (inner := getattr(step, awaited, None)) is not None:
+        inner = getattr(step, awaited, None)
+        if inner is not None:
             frame = getattr(step, f"{kind}_frame")
             return [*_awaits(inner), frame] if frame and frame.f_lasti > 0 else _awaits(inner)
     return []

@@ -77,7 +77,8 @@ def test_report_opens_the_newest_of_any_kind(tmp_path, monkeypatch, capsys):
         return Path(capsys.readouterr().out.strip()).parent
 
     for age, name in enumerate(["explorations/z/exploration.json", "runs/a/run.json", "hunts/b/hunt.jsonl"]):
-        (file := Path("reports", name)).parent.mkdir(parents=True)
+        file = Path("reports", name)
+        file.parent.mkdir(parents=True)
         for each in (file.name, "results.json", "report.html"):
             file.with_name(each).touch()
         os.utime(file, (age, age))
