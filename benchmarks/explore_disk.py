@@ -32,7 +32,7 @@ def measure(journal: str, faults: str) -> dict[str, float]:
 
     def check(app: Any, key: str, finished: bool) -> None:
         checks.append(key)
-        assert app.run(READ).split() in [["ok", "new"], *[["ok", "old"]] * (not finished)]
+        assert app.run(READ).split() in [["ok", "new"], *([["ok", "old"]] if not finished else [])]
 
     sqlite = crosswind.Program(
         "sqlite3 -bail db", setup=["sqlite3", "db", f"pragma journal_mode={journal}; {TABLES}"]

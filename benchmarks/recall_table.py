@@ -58,9 +58,13 @@ def table(searches: Sequence[Search], seeds: Sequence[int], baseline: str, offer
         ["---"] * 3,
         ["**three minutes on etcd 3.4.23**", "", ""],
         row("faults with proof", BREADTH, lambda it: str(it.faults)),
-        row(f"kinds of fault{f', of {offered[0]}' * bool(offered[0])}", BREADTH, lambda it: str(it.kinds)),
+        row(
+            f"kinds of fault{(f', of {offered[0]}' if offered[0] else '')}", BREADTH, lambda it: str(it.kinds)
+        ),
         row("ordered pairs of faults", BREADTH, lambda it: str(it.pairs)),
-        row(f"workloads{f', of {offered[1]}' * bool(offered[1])}", BREADTH, lambda it: str(it.workloads)),
+        row(
+            f"workloads{(f', of {offered[1]}' if offered[1] else '')}", BREADTH, lambda it: str(it.workloads)
+        ),
         row("operations that succeed", BREADTH, lambda it: f"{it.operations:,}"),
         ["**seconds to a find**", "", ""],
         *(row(f"{bug.name} ({bug.version})", bug.version, time_to(bug)) for bug in BUGS),

@@ -46,7 +46,9 @@ def _restarts(fault: FaultWindow) -> bool:
 def describe(fault: FaultWindow) -> str:
     """Name a crash, such as: a kill at "after rename dump.tmp" during recovery."""
     harm, point, phase = (str(fault.evidence.get(name)) for name in ("harm", "point", "phase"))
-    return words.visible(f'{_HARMS.get(harm, harm)} at "{point}"' + f" during {phase}" * (phase != LOAD))
+    return words.visible(
+        f'{_HARMS.get(harm, harm)} at "{point}"' + (f" during {phase}" if phase != LOAD else "")
+    )
 
 
 def section(history: History) -> Markup:
@@ -66,9 +68,9 @@ def table(rows: Iterable[Row]) -> Markup:
     tried = sum(bool(row["tried"]) for row in rows)
     note = f"{count(len(rows), 'point')} seen, {tried:,} tried."
     first = sum(row["phase"] == FIRST_START for row in rows)
-    note += f" The {first:,} of the first start come before any data, and are never tried." * bool(first)
-    note += " A longer run, or a hunt, tries more." * (tried + first < len(rows))
-    note += f" These are the first {_MOST_ROWS}; run.json has all." * (len(rows) > _MOST_ROWS)
+    note += f" The {first:,} of the first start come before any data, and are never tried." if first else ""
+    note += " A longer run, or a hunt, tries more." if tried + first < len(rows) else ""
+    note += f" These are the first {_MOST_ROWS}; run.json has all." if len(rows) > _MOST_ROWS else ""
     heads = Markup().join(Markup('<th class="figure">{}</th>').format(name) for name in ("seen", *_HARMS))
     return Markup(
         '<p class="note">{}</p><div class="scroll"><table><thead><tr><th>point</th><th>during</th>{}</tr></thead>'

@@ -212,7 +212,7 @@ def version_spans(measured: Measured, node: str) -> list[tuple[Span, bool]]:
         return []
     changes = [(measured.start_ns, str(said["first"]))]
     changes += [
-        (it.time_ns, it.version + "?" * (not it.is_proven))
+        (it.time_ns, it.version + ("?" if not it.is_proven else ""))
         for it in moves(measured.faults)
         if it.node == node
     ]

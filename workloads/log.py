@@ -114,7 +114,7 @@ class Logs(Workload):
         kinds = {step[0] for step in steps}
         if self._has >= {"begin", "abort"} and "send" in kinds:
             self._transactions += 1
-            steps += [_ABORT] * (self._transactions % ABORT_EVERY == 0)
+            steps += [_ABORT] if self._transactions % ABORT_EVERY == 0 else []
         return "txn" if len(kinds) > 1 else kinds.pop(), steps
 
     def _send(self, key: int) -> list[Any]:

@@ -187,7 +187,7 @@ class Groups:
             f"a group never got as far as {count(self._behind, 'record')} that other polls returned, so a skip"
             " would not show; let the group poll to the end"
         )
-        return [said] * bool(self._excused) + [tail] * bool(self._behind)
+        return ([said] if self._excused else []) + ([tail] if self._behind else [])
 
 
 def _reordered(who: str, got: dict[int, list[Call]], maybe: set[int]) -> Iterator[Anomaly]:

@@ -90,8 +90,9 @@ def watch(history: History) -> Verdict:
         anomalies=sorted(anomalies, key=lambda anomaly: anomaly.time_ns or 0),
         unknown=unknown,
         vacuous=[f"{count(len(delivered), 'event')} delivered; at least two are needed"]
-        * (len(delivered) < 2),
-        warnings=[f"no watcher got {unseen} of {len(log.events)} events"] * (unseen > len(delivered)),
+        if len(delivered) < 2
+        else [],
+        warnings=[f"no watcher got {unseen} of {len(log.events)} events"] if unseen > len(delivered) else [],
         evidence={
             "events": len(log.events),
             "deliveries": deliveries,

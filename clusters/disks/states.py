@@ -264,7 +264,7 @@ class Crashed:
         if not outcome.missing:
             return "all that was written had reached the disk" if changes else ""
         if not outcome.arrived:
-            more = f" and {len(changes) - 1:,} more" * (len(changes) > 1)
+            more = f" and {len(changes) - 1:,} more" if len(changes) > 1 else ""
             return f"all that was not synced was lost: `{changes[0]}`{more}"
         if state.tear and state.end - 1 in outcome.missing and state.end - 1 in outcome.arrived:
             torn = changes[state.end - 1]
@@ -341,7 +341,7 @@ class Crashed:
                     elif not arrives and change.sectors and file.size_bytes > had_bytes:  # Write.size_follows
                         outcome.zeroed.append(at)
             outcome.arrived += [at] * arrives
-            outcome.missing += [at] * (not is_whole)
+            outcome.missing += [at] if not is_whole else []
         return outcome
 
     def _digest(self, state: State) -> bytes:

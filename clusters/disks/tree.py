@@ -45,9 +45,11 @@ class Lost:
     def __str__(self) -> str:
         if not self.files and not self.entries:
             return "everything was synced, so nothing was lost"
-        taken = [f"{_count(self.bytes, 'unsynced byte')} of {_count(self.files, 'file')}"] * bool(self.files)
+        taken = (
+            [f"{_count(self.bytes, 'unsynced byte')} of {_count(self.files, 'file')}"] if self.files else []
+        )
         if self.entries:
-            names = ", ".join([*self.names[:_NAMED], *["…"] * (len(self.names) > _NAMED)])
+            names = ", ".join([*self.names[:_NAMED], *(["…"] if len(self.names) > _NAMED else [])])
             taken.append(f"{_count(self.entries, 'unsynced change')} of directories ({names})")
         return f"lost {' and '.join(taken)}"
 

@@ -171,4 +171,4 @@ def _around(found: re.Match[str]) -> str:
     is not masked if its beginning or its name is missing.
     """
     start = found.start() if found.start() > EARLY_CHARACTERS else 0
-    return "…" * (start > 0) + found.string[start : start + LINE_CHARACTERS].strip()
+    return ("…" if start > 0 else "") + found.string[start : start + LINE_CHARACTERS].strip()

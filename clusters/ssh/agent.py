@@ -154,7 +154,7 @@ class Agent(ProcessVerbs):
             try:
                 self._greeters.append(await asyncio.start_server(greet, address, port))
             except OSError as error:
-                remedy = "; stop the server that runs there" * (error.errno == errno.EADDRINUSE)
+                remedy = "; stop the server that runs there" if error.errno == errno.EADDRINUSE else ""
                 raise ClusterError(f"cannot listen at {address}:{port}: {_why(error)}{remedy}") from None
         return [greeter.sockets[0].getsockname()[1] for greeter in self._greeters]
 

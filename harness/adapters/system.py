@@ -201,7 +201,7 @@ class Subject(System[Described]):
         roles = self.layout(plan.nodes).roles
         least = max(nemesis.min_nodes for nemesis in plan.faults().values())
         if self.description.nodes is not None or self.description.parts:
-            has = f"the system has {len(roles)} node{'s' * (len(roles) > 1)}: {', '.join(roles)}"
+            has = f"the system has {len(roles)} node{('s' if len(roles) > 1 else '')}: {', '.join(roles)}"
             if "nodes" not in plan.not_given and plan.nodes != len(roles):
                 raise PlanError(f"--nodes={plan.nodes} --system={self.word}: {has}; leave out --nodes")
             if len(roles) < least:
@@ -249,7 +249,7 @@ class Subject(System[Described]):
         able = self._nemeses_on(plan.network)
         for name in plan.faults():
             if name in NEMESES and name not in able:
-                how = " without --network=hosts" * (name in self._nemeses_on(HOSTS))
+                how = " without --network=hosts" if name in self._nemeses_on(HOSTS) else ""
                 if "elections" in NEMESES[name].needs and not self.description.has_leaders:
                     how = " without the method `leads`"
                 raise PlanError(

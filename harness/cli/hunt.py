@@ -176,7 +176,7 @@ def _hunt(flags: argparse.Namespace, publish: Callable[[SearchResult], None]) ->
     publish(for_ci(summary))
     if complete or (summary.findings and not hunt.interrupted):
         return EXIT_CODES[summary.conclusion[0]]
-    where = [f"--dask={flags.dask}"] if flags.dask else [f"--jobs={flags.jobs}"] * bool(flags.jobs)
+    where = [f"--dask={flags.dask}"] if flags.dask else ([f"--jobs={flags.jobs}"] if flags.jobs else [])
     command = ["crosswind", "hunt", f"--resume={os.path.relpath(journal.directory)}", *where]
     print(f"resume:     {pasteable(shlex.join(command))}")
     return INTERRUPTED

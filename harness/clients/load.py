@@ -186,8 +186,7 @@ class Load:
                 raise RehearsalError(
                     f"before any fault, no {f or 'operation'} succeeded within {deadline_s:g} s;"
                     f" the last attempt: {last.type}, {last.error}"
-                    + f"; {CONNECT_FASTER}"
-                    * bool(self.slow_connects)
+                    + (f"; {CONNECT_FASTER}" if self.slow_connects else "")
                 )
 
     async def final_reads(self, deadline_s: float) -> tuple[int, int]:

@@ -73,7 +73,7 @@ def has_keys(workload: str) -> bool:
 def fitted(mix: Mix) -> Mix:
     """Return the mix without the load options, such as large values, that do not apply to its workloads or faults."""
     unfit = [shape for shape, field in SHAPE_FIELDS.items() if not applies(field, mix.workloads)]
-    return mix.without(*unfit, *[LONG_FAULTS] * (mix.nemeses == CALM))
+    return mix.without(*unfit, *([LONG_FAULTS] if mix.nemeses == CALM else []))
 
 
 class Space:

@@ -266,7 +266,7 @@ class Plan:
             given = f"--{_option(name)}={_text(value)}"
             if not (isinstance(value, kind) and least <= cast(float, value) <= most):
                 raise PlanError(
-                    f"{given}: expected a {'whole ' * (kind is int)}number from {least} to {most}"
+                    f"{given}: expected a {('whole ' if kind is int else '')}number from {least} to {most}"
                 )
             if self.system == ORCHESTRATOR:
                 raise PlanError(f"{given}: only a --system with a Client has this option")
@@ -456,7 +456,7 @@ class Plan:
             if is_usual or not option.compare or (name == "network" and self.ssh):
                 continue
             if option.default is False:
-                words += [flag(name)] * bool(value)
+                words += [flag(name)] if value else []
             elif value != option.default:
                 words.append(f"{flag(name)}={'max' if (name, value) == ('rate', MAX_RATE) else _text(value)}")
         return shlex.join(words)

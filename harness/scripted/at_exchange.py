@@ -171,7 +171,7 @@ class AtExchange(Block):
         self.hit = hit["label"]
         self.error = hit["error"]
         self._struck.set()
-        gives = f" gives {self.error}" * bool(self.error)
+        gives = f" gives {self.error}" if self.error else ""
         session.tell(f"{kind} {hit['source']} -> {hit['target']}: {self.hit}{gives}")
         if kind in KILLS:
             return await self._revive((hit["source"], hit["target"])[KILLS[kind]])
@@ -248,7 +248,7 @@ class AtExchange(Block):
         ours = [each for each in log if (each.source, each.target) in aim.links]
         last = {each.number: each for each in ours or log}  # a reply's label has its request's
         lines = Counter(f"{each.source} -> {each.target}: {each.label}" for each in last.values())
-        listed = [f"  {line}" + f" ({times} times)" * (times > 1) for line, times in lines.items()]
+        listed = [f"  {line}" + (f" ({times} times)" if times > 1 else "") for line, times in lines.items()]
         if len(listed) > MOST_LISTED:
             listed[MOST_LISTED:] = [f"  and {len(listed) - MOST_LISTED} more"]
         side = "request" if aim.before else SIDES[aim.kind]
@@ -268,4 +268,6 @@ class AtExchange(Block):
             why = (
                 f"no {side} matched `at`" if aim.nth == 1 else f"fewer than {aim.nth} exchanges matched `at`"
             )
-        return "\n".join([why + ". Seen:" * bool(listed), *listed, *await self._session.cluster.bypasses()])
+        return "\n".join(
+            [why + (". Seen:" if listed else ""), *listed, *await self._session.cluster.bypasses()]
+        )

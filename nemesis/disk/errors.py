@@ -144,7 +144,7 @@ def _was_refused(step: Step, begun: Evidence, killed: Facts, mended: Facts, star
     refused = mended.get(node, {}).get("refused", 0)
     complaints = [] if refused else [f"{node} wrote nothing while its disk {REFUSING[step.target]}"]
     facts = {"killed": killed, "mended": mended, "started": started}
-    how = f"it refused {refused:,} request{'s' * (refused != 1)}; {node} started again"
+    how = f"it refused {refused:,} request{('s' if refused != 1 else '')}; {node} started again"
     return ended(begun, facts, [*complaints, *not_replaced(killed, started, [node])], how)
 
 

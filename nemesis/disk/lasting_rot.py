@@ -102,7 +102,7 @@ async def inject(cluster: CanDamage, step: Step) -> Evidence:
     force.hear(fault.begun, "down")
     fault.evidence = conclude(
         [node],
-        {"damaged": {node: done}, "excused": [node] * bool(done), "also_down": fault.down},
+        {"damaged": {node: done}, "excused": ([node] if done else []), "also_down": fault.down},
         complaints or ([] if done else [f"{node} had no data to change"]),
         _describe(node, done) if done else "",
         f"started it with only {', '.join(fault.begun)}, which had fallen behind" if fault.begun else "",

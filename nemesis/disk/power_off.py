@@ -77,6 +77,6 @@ def tell_lost(facts: Facts) -> str:
     )
     if not files and not entries:
         return "everything was synced, so nothing was lost"
-    lost = [f"{lost_bytes:,} unsynced bytes of {files:,} file{'s' * (files != 1)}"] if files else []
-    lost += [f"{entries:,} unsynced change{'s' * (entries != 1)} of directories"] if entries else []
+    lost = [f"{lost_bytes:,} unsynced bytes of {files:,} file{('s' if files != 1 else '')}"] if files else []
+    lost += [f"{entries:,} unsynced change{('s' if entries != 1 else '')} of directories"] if entries else []
     return f"lost {' and '.join(lost)}"

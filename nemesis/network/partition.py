@@ -121,7 +121,7 @@ class Partition(BaseNemesis):
 
     def ignored(self, target: str) -> list[str]:
         names_its_nodes = target in ("isolate-leader", "isolate-random", "all-isolated", "cut-one-link")
-        return ["of"] * names_its_nodes + ["cannot"] * (not target.startswith("one-way-"))
+        return ["of"] * names_its_nodes + (["cannot"] if not target.startswith("one-way-") else [])
 
     async def inject(self, cluster: CanCut, step: Step) -> Evidence:
         cut = await _select_in_use(cluster, step)

@@ -75,7 +75,7 @@ def _evidence(chosen: Chosen, facts: Mapping[str, Facts]) -> Evidence:
         return incomplete(chosen.nodes)
     total_ms = said["ran_ms"] + said["stood_ms"]
     share = said["ran_ms"] / total_ms if total_ms else 1.0
-    slices = f"{said['slices']} slice{'s' * (said['slices'] != 1)}"
+    slices = f"{said['slices']} slice{('s' if said['slices'] != 1 else '')}"
     proof = f"{node} could run for {share:.0%} of {total_ms / 1e3:.1f} s, in {slices}"
     if not total_ms:
         complaints = [f"{node} was paused or down all the time"]

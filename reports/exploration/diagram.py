@@ -60,7 +60,7 @@ def diagram(messages: Sequence[Message], unit: str = "exchange", roles: Sequence
                 rows.append(_arrow(message, lanes, _TOP + len(rows) * _ROW, message.exchange in asked))
         elif folded := {it.exchange for it in group if it.side == "request" or it.exchange not in asked}:
             text = (
-                f"{len(folded):,} idle poll{'s' * (len(folded) > 1)}"
+                f"{len(folded):,} idle poll{('s' if len(folded) > 1 else '')}"
                 if folded <= idle
                 else f"{len(folded):,} more"
             )

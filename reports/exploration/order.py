@@ -59,7 +59,7 @@ class Step:
     is_push: bool = False
 
     def __str__(self) -> str:
-        outcome = f" -> {self.outcome}" * bool(self.outcome)
+        outcome = f" -> {self.outcome}" if self.outcome else ""
         outcome += {SLOW_PUSH: " (what it pushes is slow)", QUEUED: " (its job stays queued)"}.get(
             self.delays, ""
         )

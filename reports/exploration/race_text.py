@@ -11,7 +11,7 @@ _NEAR = 6
 
 
 def switches(count: int) -> str:
-    return f"{count} forced switch{'es' * (count != 1)}"
+    return f"{count} forced switch{('es' if count != 1 else '')}"
 
 
 def headline(result: Exploration) -> str:
@@ -50,7 +50,7 @@ def _survival(result: Exploration) -> str:
         return f"nothing was shown: {result.stopped} before the actors overlapped ({orders} tried)"
     if not result.overlapped:
         return f"nothing was shown: the actors did not overlap in any order ({orders.tried:,} tried)"
-    within = f" and {faults} within them" * bool(faults.known)
+    within = f" and {faults} within them" if faults.known else ""
     if result.bound == result.switches:
         survived = f"all {orders.tried:,} orders of up to {switches(result.bound)}{within}"
     else:
@@ -58,14 +58,19 @@ def _survival(result: Exploration) -> str:
         survived = (
             f"{orders.tried:,} orders ({bound}; at least {orders.missed:,} more were not tried){within}"
         )
-    return f"the scenario survived {survived}" + ", but the exploration is incomplete" * (not result.complete)
+    return f"the scenario survived {survived}" + (
+        ", but the exploration is incomplete" if not result.complete else ""
+    )
 
 
 def details(result: Exploration) -> list[str]:
     """Return lines that list the steps of the first failure. If nothing failed, return notes and advice instead."""
-    failed = [*result.having(Outcome.FAIL, Outcome.FLAKY), *[result.baseline] * bool(result.baseline.error)]
+    failed = [
+        *result.having(Outcome.FAIL, Outcome.FLAKY),
+        *([result.baseline] if result.baseline.error else []),
+    ]
     if failed:
-        where = [f"        {failed[0].where}"] * bool(failed[0].where and failed[0] is not result.baseline)
+        where = [f"        {failed[0].where}"] if failed[0].where and failed[0] is not result.baseline else []
         return [*where, "", *step_lines(failed[0]), *remarks(failed[0])] if failed[0].steps else where
     lines = [
         f"Note: {it.reason}." for it in result.account if (it.unit, it.effect) == (BLIND_SPOTS, Effect.NONE)

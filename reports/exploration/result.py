@@ -223,7 +223,7 @@ class Trial:
     def name(self) -> str:
         """Return the value of CROSSWIND_TRIAL that repeats this trial."""
         return WITH.join(
-            [*[f"{RACE} {self.order}"] * bool(self.order), *[str(self.point)] * bool(self.point)]
+            [*([f"{RACE} {self.order}"] if self.order else []), *([str(self.point)] if self.point else [])]
         )
 
 

@@ -43,10 +43,10 @@ def _of_faults(result: Exploration) -> str:
     if result.failures:
         missed = faults.missed + pairs.missed
         in_pairs = sum(bool(it.point and it.point.then) for it in result.failures)
-        untried = f"; {missed:,} more could not be checked or were left out" * bool(missed)
+        untried = f"; {missed:,} more could not be checked or were left out" if missed else ""
         if any(TRIAL_VARIABLE in it.reason for it in result.account):
             untried = f"; no other was tried, since {TRIAL_VARIABLE} is set"
-        both = f" and {in_pairs} of {pairs.tried} {PAIRS}" * bool(pairs.tried)
+        both = f" and {in_pairs} of {pairs.tried} {PAIRS}" if pairs.tried else ""
         return f"{len(result.failures) - in_pairs} of {faults.tried} faults{both} broke the scenario{untried}"
     if result.baseline.error:
         return "the scenario fails without any fault"
@@ -113,7 +113,7 @@ def scripted_test(result: Exploration, trial: Trial) -> str:
     point = trial.point
     async_, await_ = ("async ", "await ") if result.is_async else ("", "")
     run = f"{await_}{result.scenario}(app, crosswind.new_key())"
-    body = [f"{run}  # warm up"] * (not (point and point.first_run))
+    body = [f"{run}  # warm up"] if not (point and point.first_run) else []
     faulted = [run] * (point.runs if point else 1)
     if trial.saw_fault:
         faulted = [
@@ -132,7 +132,7 @@ def scripted_test(result: Exploration, trial: Trial) -> str:
         faulted = [f"with {_call(result, point.then, ', after=first')}:", *(f"    {it}" for it in faulted)]
     if point:
         faulted = [
-            f"with {_call(result, point)}{' as first' * bool(point.then)}:",
+            f"with {_call(result, point)}{(' as first' if point.then else '')}:",
             *(f"    {it}" for it in faulted),
         ]
     if point and point.later:
@@ -156,7 +156,7 @@ def scripted_test(result: Exploration, trial: Trial) -> str:
             f"calls = lambda: [{seen} for it in app.exchanges(since)]",
             f"app.eventually(lambda: ({source}, {target}, {label}) in calls(), within_s={result.recover_s:g})",
         ]
-    decrypt = f", decrypt={json.dumps(result.decrypted)}" * bool(result.decrypted)
+    decrypt = f", decrypt={json.dumps(result.decrypted)}" if result.decrypted else ""
     network = f', network="{result.network}"' if result.network else ""
     lines = [
         f"{async_}def test_{point.fault.replace('-', '_') if point else 'race'}():",
@@ -168,10 +168,10 @@ def scripted_test(result: Exploration, trial: Trial) -> str:
 
 def _call(result: Exploration, point: Point, more: str = "") -> str:
     fault, source, target, at = map(_quoted, (point.fault, point.source, point.target, point.label))
-    options = f", nth={point.nth}" * (point.nth > 1)
+    options = f", nth={point.nth}" if point.nth > 1 else ""
     options += f", distinct={point.distinct!r}" if point.distinct else ""
     options += ", before=True" * point.before + ", wait_s=0.1" * point.later
-    options += f", late_s={result.late_s:g}" * (point.fault == "late-reply")
+    options += f", late_s={result.late_s:g}" if point.fault == "late-reply" else ""
     return f"app.fault({fault}, {source}, {target}, at={at}, exact=True{options}{more})"
 
 

@@ -80,7 +80,7 @@ class Mix(Struct, frozen=True):
     background_maintenance: bool = False
 
     def __str__(self) -> str:
-        nodes = f"{self.nodes} node{'s' * (self.nodes > 1)}"
+        nodes = f"{self.nodes} node{('s' if self.nodes > 1 else '')}"
         faults = (
             f"{len(self.turns)} pairs of faults" if self.turns[1:] else "+".join(self.turns or self.nemeses)
         )

@@ -109,7 +109,7 @@ class Summary:
             return validity, f"No run passed under faults: {said}"
         if validity is Validity.UNKNOWN:
             return validity, f"Not all that was asked for was tried; nothing found in {extent}"
-        return validity, f"Nothing {'new ' * bool(self.excluded)}found in {extent}"
+        return validity, f"Nothing {('new ' if self.excluded else '')}found in {extent}"
 
     @property
     def overrun(self) -> str:

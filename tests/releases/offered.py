@@ -28,7 +28,7 @@ def names_in(tree):
 def _defined(body, prefix):
     for node in body:
         if isinstance(node, (ast.Assign, ast.AnnAssign)) and not prefix:
-            targets = node.targets if isinstance(node, ast.Assign) else [node.target] * bool(node.value)
+            targets = node.targets if isinstance(node, ast.Assign) else ([node.target] if node.value else [])
             found = [it.id for target in targets for it in _assigned(target)]
             yield from (name for name in found if not name.startswith("_"))
         elif isinstance(node, ast.ClassDef) and not node.name.startswith("_"):

@@ -29,7 +29,7 @@ class Handler(socketserver.StreamRequestHandler):
         if sys.argv[3:]:
             return ask(sys.argv[3], f"{verb} {key}")
         with Path("counts").open("a") as counts:
-            counts.write(f"{key}\n" * (verb == "add"))
+            counts.write(f"{key}\n" if verb == "add" else "")
         return Path("counts").read_text().split().count(key)
 
 

@@ -83,7 +83,9 @@ def test_a_replica_never_sees_that_redis_trusts_only_localhost():
         count = 2
 
         def start(self, node, nodes):
-            return super().start(node, nodes) + ["--replicaof", nodes[0].host, 6379] * (node != nodes[0])
+            return super().start(node, nodes) + (
+                ["--replicaof", nodes[0].host, 6379] if node != nodes[0] else []
+            )
 
     with start("redis", db=Pair("--protected-mode", "yes", "--repl-diskless-sync-delay", 0)) as app:
         redis.Redis(app.address("db-1").host).set("a", 1)

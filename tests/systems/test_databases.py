@@ -56,7 +56,7 @@ LONG = [
 @pytest.mark.parametrize(
     ("system", "workload", "nemesis", "options", "anomaly"),
     [
-        pytest.param(*row, id="-".join(row[:3]), marks=[pytest.mark.long] * (row in LONG))
+        pytest.param(*row, id="-".join(row[:3]), marks=[pytest.mark.long] if row in LONG else [])
         for row in QUICK + LONG
     ],
 )

@@ -144,7 +144,7 @@ def test_warnings_fit_the_outcome():
         verdicts = [
             Verdict("coverage", Validity.YES, ""),
             model,
-            conclude("exits", "", anomalies=[Anomaly("exit", "gone")] * (valid is Validity.NO)),
+            conclude("exits", "", anomalies=[Anomaly("exit", "gone")] if valid is Validity.NO else []),
         ]
         judged = judge._with_warnings(verdicts, run(leaders=leaders, served_s=()))
         return [warning.partition(",")[0] for verdict in judged for warning in verdict.warnings]

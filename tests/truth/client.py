@@ -43,7 +43,12 @@ def outcome(kept, logs, cells, keeps):
     data = " ".join(f"{cell}={value}" for cell, value in sorted(cells.items()) if value)
     parts = [f"{name}: {log or 'no report'}" for name, log in logs.items()]
     return " | ".join(
-        [*[f"kept {kept}"] * bool(kept), *parts, data or "no data", *[f"keeps {keeps}"] * bool(keeps)]
+        [
+            *([f"kept {kept}"] if kept else []),
+            *parts,
+            data or "no data",
+            *([f"keeps {keeps}"] if keeps else []),
+        ]
     )
 
 

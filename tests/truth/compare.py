@@ -51,10 +51,10 @@ class Comparison:
         """Return {kind of disagreement: its examples}. Only a program with an excuse may be incomplete."""
         is_excused = bool(self.gaps and self.program.excuse)
         problems = {
-            "false alarm": [self.alarm] * bool(self.alarm),
+            "false alarm": ([self.alarm] if self.alarm else []),
             "impossible outcomes": sorted(self.impossible),
             "missed outcomes": [] if is_excused else sorted(self.required - self.reached, key=len),
-            "not reported as a failure": [self.unreported] * bool(self.unreported),
+            "not reported as a failure": ([self.unreported] if self.unreported else []),
             "incomplete without need": [] if is_excused else self.gaps,
         }
         return {kind: examples for kind, examples in problems.items() if examples}
@@ -72,7 +72,7 @@ class Comparison:
 
 def explored(program, servers, bug=None, **options):
     """Return the result of `explore`, the text of its error, and the outcomes of all its runs."""
-    faults = ["race"] * bool(program.switches) + list(program.faults)
+    faults = (["race"] if program.switches else []) + list(program.faults)
     options |= {"switches": program.switches} if program.switches else {"depth": program.depth}
     options["assumed"] = program.assumed
     # The first runs must see a worker go back to its polls.

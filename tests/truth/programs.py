@@ -48,7 +48,7 @@ class Program:
     def parts(self):
         """Return the groups of functions that have one outcome together."""
         names = tuple(it for it in functions(self.source) if it != "later")
-        return [names, *[("later",)] * bool(self.period)]
+        return [names, *([("later",)] if self.period else [])]
 
     def __str__(self):
         settings = (f"{name}={value!r}" for name, value in vars(self).items() if value and name != "source")
@@ -124,7 +124,7 @@ class Writer:
         errors = ["Broken", *(HANDLED.get(it, "Closed") for it in self.faults)]
         caught = self.rng.choice(errors)
         mark = [f"db.keep({next(self._values)})"] * self.marks
-        how = self.rng.choice(["retry", "handle", "handle", "ignore", *["raise"] * (not self.marks)])
+        how = self.rng.choice(["retry", "handle", "handle", "ignore", *(["raise"] if not self.marks else [])])
         if how == "raise":
             return body
         if how == "retry":

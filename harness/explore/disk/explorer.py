@@ -308,7 +308,7 @@ class DiskExplorer:
             shown = {call: self.hide(f"before {call}") for call in set(made)}
             self._calls |= {label: f"before {call}" for call, label in shown.items()}
             steps = [("call", shown[call]) for call in made]
-            steps += [("end", THE_END)] * bool(made and not (crash and crash.points))
+            steps += [("end", THE_END)] if made and not (crash and crash.points) else []
             for side, label in steps:
                 messages.append(Message(0.0, node, DISK, side, label, len(messages) + 1, DISK, False, None))
         if crash and crash.hit and messages:

@@ -68,8 +68,10 @@ class Search:
                     STATES, f"{point}, the rest", "another state has failed", effect, size - tried
                 )
         else:
-            reasons = [f"crash_states={self._most} limits them, and the seed drew these"] * bool(self._others)
-            reasons += [_VARIES] * (self._tried < self._chosen)
+            reasons = (
+                [f"crash_states={self._most} limits them, and the seed drew these"] if self._others else []
+            )
+            reasons += [_VARIES] if self._tried < self._chosen else []
             account.sampled(STATES, point, self._tried, size, ", and ".join(reasons))
         if self._equal:
             account.leave_out(

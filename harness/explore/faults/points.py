@@ -86,10 +86,10 @@ class Selection:
         self._faults = list(
             dict.fromkeys(it for word in self._named for it in (self._sides if word == ALL else [word]))
         )
-        for fault in self._faults or [""] * (not in_orders):
+        for fault in self._faults or ([""] if not in_orders else []):
             if fault not in self._sides:
                 where = "at a disk call (`check` selects disk calls)" if on_disk else "on one exchange"
-                hint = ". To try it at each disk call, pass check=" * (fault in AT_DISK)
+                hint = ". To try it at each disk call, pass check=" if fault in AT_DISK else ""
                 hint += '. To try the orders of concurrent requests, write "race"' * fault.lower().startswith(
                     "rac"
                 )
@@ -271,7 +271,7 @@ class Selection:
             return f"left out, since {TRIAL_VARIABLE} is set"
         if not self._wants(point):
             return "left out by `only` or `skip`"
-        return f"repeats={self._repeats} limits the trials of one name" * (taken >= self._repeats)
+        return f"repeats={self._repeats} limits the trials of one name" if taken >= self._repeats else ""
 
     def _why_unfit(self, fault: str, has_work: bool) -> str:
         if has_work:
@@ -552,7 +552,7 @@ def _why_unnamed(message: Message) -> str:
     said = (
         f"{link}: the traffic {_UNNAMED[message.protocol]}, so it has no names and was explored only by turns"
     )
-    return said + f"; {remedy}" * bool(remedy)
+    return said + (f"; {remedy}" if remedy else "")
 
 
 def unnamed(messages: Sequence[Message]) -> list[str]:

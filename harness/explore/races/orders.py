@@ -97,7 +97,9 @@ class Order:
 
     @property
     def beginning(self) -> str:
-        return spell_order([*(actor for actor, _ in self.seen[: self.at]), *[self.actor] * bool(self.actor)])
+        return spell_order(
+            [*(actor for actor, _ in self.seen[: self.at]), *([self.actor] if self.actor else [])]
+        )
 
     def __str__(self) -> str:
         return self.beginning or FIRST

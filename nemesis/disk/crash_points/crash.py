@@ -96,7 +96,7 @@ class Crash:
     def _miss(self) -> str:
         wanted = "a point that was due" if self._point in ("", NOWHERE) else f'"{self._point}"'
         said = f"no node came to {wanted} during {self._phase}"
-        said += f"; only restarted: {', '.join(self._hit)}" * bool(self._hit)
+        said += f"; only restarted: {', '.join(self._hit)}" if self._hit else ""
         return (
             said
             if self._chooser.run.seen

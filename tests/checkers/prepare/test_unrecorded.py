@@ -70,7 +70,8 @@ def test_a_field_that_may_hold_the_values_is_named(read, form, timed):
     lines = {
         "json": map(json.dumps, maps),
         "edn": (
-            "{" + ", ".join(f":{k} {':' * (type(v) is str)}{v}" for k, v in one.items()) + "}" for one in maps
+            "{" + ", ".join(f":{k} {(':' if type(v) is str else '')}{v}" for k, v in one.items()) + "}"
+            for one in maps
         ),
         "csv": (",".join(map(str, row)) for row in [maps[0], *(one.values() for one in maps)]),
     }

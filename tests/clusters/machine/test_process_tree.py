@@ -78,7 +78,7 @@ def test_all_descendants_pause_and_end(tmp_path, end):
             elif end != "clean-up":
                 assert (await getattr(processes, end)(["n"]))["n"]["gone"]
                 assert not states(pids)
-            assert [facts["code"] for facts in exits] == [-signal.SIGUSR1] * (end == "crash")
+            assert [facts["code"] for facts in exits] == ([-signal.SIGUSR1] if end == "crash" else [])
             assert states([other])
         assert not states([*pids, other])
 

@@ -260,7 +260,7 @@ def test_the_check_sees_the_truth_in_every_state(habit, tmp_path):
         if not finished:
             seen.append((key, *state))
             note = noted.pop(key, None) if habit == "pops its notes" else noted[key]
-            wrong.extend([note] * (note != (state[1] if habit == "scenario looks" else "noted")))
+            wrong.extend([note] if note != (state[1] if habit == "scenario looks" else "noted") else [])
         assert app.output() == "ran\n"
         app.run()
 
@@ -301,7 +301,7 @@ def test_an_unnamed_file_with_an_attribute_needs_its_sync(sync, passes):
     def check(app, key, finished):
         file = app.directory / "file"
         found = file.read_text(), [os.getxattr(file, name) for name in os.listxattr(file)]
-        assert found in [("new\n", [b"new"]), *[("old\n", [])] * (not finished)]
+        assert found in [("new\n", [b"new"]), *([("old\n", [])] if not finished else [])]
 
     result = explored(python(REPLACES % sync, "echo old > file"), run, "power-off", check=check)
     assert result.complete

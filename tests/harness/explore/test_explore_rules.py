@@ -87,7 +87,7 @@ def test_the_end_of_a_later_transaction_joins_the_plan():
     runs = itertools.count(1)
 
     def scenario(app, key):
-        commands = ["DECR", *["INCR"] * (next(runs) % 6 == 0)]
+        commands = ["DECR", *(["INCR"] if next(runs) % 6 == 0 else [])]
         with contextlib.suppress(redis.ConnectionError), connect(app.address("db")) as db:
             transaction = db.pipeline()
             for command in commands:
@@ -135,7 +135,7 @@ def test_a_second_fault_hits_an_exchange_with_a_usual_name(correct):
 
     result = explored(Store, two_copies, "lose-request", depth=2)
     line = "lose-request client -> db: SADD; then lose-request client -> db: LPUSH"
-    assert failed(result) == [line] * (not correct)
+    assert failed(result) == ([line] if not correct else [])
     assert result.complete
 
 

@@ -226,7 +226,7 @@ def test_a_deadline_that_a_stall_has_broken_is_no_failure(monkeypatch, stalls, o
 
     @contextlib.contextmanager
     def stalling():
-        yield [2.0] * bool(left)
+        yield ([2.0] if left else [])
 
     def scenario(app, key):
         if retried(app, "SET", key, 1) and left:

@@ -223,7 +223,9 @@ def test_a_pass_without_faults_is_not_green(ending):
 def test_what_cannot_run_is_dropped_once_and_told(part, reached):
     def model(attempt, schedule):
         fails = part in (*attempt.mix.workloads, f"nodes={attempt.mix.nodes}")
-        return fails and Outcome(attempt, "dropped", "no way", reached, culprits=(part,) * (part == "queue"))
+        return fails and Outcome(
+            attempt, "dropped", "no way", reached, culprits=(part,) if part == "queue" else ()
+        )
 
     summary = hunted(model, time_s=400)
     assert summary.conclusion[0] == "yes"

@@ -96,7 +96,7 @@ def test_a_failure_in_a_stall_counts_only_if_it_comes_back_alone(again, verdict)
     beside = []
 
     def model(attempt, _):
-        beside.extend([len(machine.running)] * bool(attempt.rechecks))
+        beside.extend([len(machine.running)] if attempt.rechecks else [])
         fails = attempt.number == 3 or (again and attempt.rechecks)
         return fails and Outcome(attempt, "no", failure=STUCK, stall_s=5, doubted=True)
 

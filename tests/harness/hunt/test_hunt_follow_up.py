@@ -28,7 +28,7 @@ def followed(fails, blamed, **given):
         if attempt.number > 1 and not fails(kinds, attempt.mix):
             return Outcome(attempt, "yes")
         name = Name(
-            "lost-write", harms(kinds) or ("none",), "after-write-log" * ("crash-point-power" in kinds)
+            "lost-write", harms(kinds) or ("none",), "after-write-log" if "crash-point-power" in kinds else ""
         )
         return Outcome(attempt, "no", failure=Failure(name, "", "", "", steps, blamed, "set"))
 

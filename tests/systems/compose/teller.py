@@ -65,7 +65,8 @@ class Api(BaseHTTPRequestHandler):
     def add(self, store, name, lock):
         with transaction(store) as sql:
             balance = sql(
-                f"SELECT balance FROM accounts WHERE name = %s {'FOR UPDATE' * (lock == 'lock')}", name
+                f"SELECT balance FROM accounts WHERE name = %s {('FOR UPDATE' if lock == 'lock' else '')}",
+                name,
             )
             sql("UPDATE accounts SET balance = %s WHERE name = %s", balance + 1, name)
         return balance + 1

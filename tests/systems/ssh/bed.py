@@ -104,7 +104,7 @@ class Bed:
         names = [f"n{number}" for number in range(first, first + count)]
         for name in (it for it in names if it not in self._servers):
             spaces = ["--net", "--mount", "--uts", "--ipc", "--pid", "--fork", "--mount-proc", "--kill-child"]
-            clock = ["--time", f"--monotonic={name[1:]}0000"] * (name >= "n6")
+            clock = ["--time", f"--monotonic={name[1:]}0000"] if name >= "n6" else []
             boot = ["sh", "-c", BOOT, "sh", str(self._directory), str(REPOSITORY), name, oldest_python()]
             server = self._servers[name] = _started(["unshare", *spaces, *clock, *boot])
             self.at_harness(

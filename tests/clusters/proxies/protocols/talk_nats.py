@@ -2,7 +2,7 @@
 
 
 def message(line, body="swordfish", head=""):
-    sizes = f"{len(head)} " * bool(head) + str(len(head + body))
+    sizes = (f"{len(head)} " if head else "") + str(len(head + body))
     return f"{line} {sizes}\r\n{head}{body}\r\n".encode()
 
 
