@@ -43,7 +43,7 @@ def trials_per_s(*, is_confined: bool) -> float:
         result = explore_cases(
             system, cases, rules, FAULTS, title="shop", command=str, seed=1, watch=confinement.watch
         )
-    trials = sum(it.trials for it in result.cases)
+    trials = sum(case.trials for case in result.cases)
     took_s = time.monotonic() - began_s
     print(f"{'confined' if is_confined else 'plain':8}  {trials} trials in {took_s:.1f} s", flush=True)
     return trials / took_s

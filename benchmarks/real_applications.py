@@ -97,7 +97,7 @@ def explore(crosswind: Path, folder: Path, log: Path, flags: argparse.Namespace)
 
 def cost_of(cases: list[dict[str, Any]]) -> str:
     """Return the time of the trials, with controls and repetitions, as a multiple of their allowance."""
-    timed = [it for it in cases if it.get("work_s") and it["trials"]]
+    timed = [case for case in cases if case.get("work_s") and case["trials"]]
     allowed_s = sum(it["trials"] * (2 * it["work_s"] + OVERHEAD_S) for it in timed)
     return f"{sum(it['spent_s'] for it in timed) / allowed_s:.2f}" if timed else "-"
 
@@ -107,7 +107,7 @@ def show(name: str, side: str, run: Measured) -> bool:
     first_s = min(
         (at_s for it, at_s in run.races.items() if re.search(TRUE_RACES.get(name, ""), it)), default=None
     )
-    has_patch = any(re.match(LOST_PATCH, it["name"]) for it in run.result["findings"])
+    has_patch = any(re.match(LOST_PATCH, finding["name"]) for finding in run.result["findings"])
     figures = {
         "first true race" if name in TRUE_RACES else "first race": "none"
         if first_s is None
@@ -116,8 +116,8 @@ def show(name: str, side: str, run: Measured) -> bool:
         "first round done": run.result.get("first_round_done", "-"),
         "its time": f"{run.result.get('first_round_s') or 0:.0f} s",
         "cost of a trial": cost_of(run.result["cases"]),
-        "cost under faults": cost_of([it for it in run.result["cases"] if len(it["actions"]) == 1]),
-        "cases without a verdict": sum(bool(it["problem"]) for it in run.result["cases"]),
+        "cost under faults": cost_of([case for case in run.result["cases"] if len(case["actions"]) == 1]),
+        "cases without a verdict": sum(bool(case["problem"]) for case in run.result["cases"]),
         **({"lost PATCH": has_patch} if name == "kinto" else {}),
     }
     print(f"{name:<10} {side}  {', '.join(f'{what}: {it}' for what, it in figures.items())}", flush=True)

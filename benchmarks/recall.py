@@ -113,7 +113,7 @@ def search(part: str, side: str, seed: int, env: Mapping[str, str], folder: Path
     runs = outcomes()
     if not runs:
         raise InstallError(f"the hunt made no run; see {folder / 'output.log'}")
-    judged = [it for it in runs if it.is_judged]
+    judged = [run for run in runs if run.is_judged]
     kinds, workloads = (
         len({case for it in judged for case in units.cases_tried(it)[unit]})
         for unit in (units.FAULTS, units.WORKLOADS)

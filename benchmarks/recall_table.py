@@ -44,7 +44,7 @@ def table(searches: Sequence[Search], seeds: Sequence[int], baseline: str, offer
 
     offered: how many kinds of fault and workloads a hunt of etcd draws from
     """
-    saved = {(it.part, it.side, it.seed): it for it in searches}
+    saved = {(search.part, search.side, search.seed): search for search in searches}
 
     def row(label: str, part: str, figure: Callable[[Search], str]) -> list[str]:
         cells = ([saved.get((part, side, seed)) for seed in seeds] for side in (BEFORE, NOW))
@@ -91,14 +91,14 @@ def table(searches: Sequence[Search], seeds: Sequence[int], baseline: str, offer
     notes = {
         "Found only by the earlier hunt": [bug.name for bug in BUGS if bug in findable - kept],
         "Alarms that fit a bug in its fixed version": [
-            f"{bug.name} in {it.part} ({it.side}, {it.seed})"
+            f"{bug.name} in {search.part} ({search.side}, {search.seed})"
             for bug in BUGS
-            for it in searches
-            if it.part == bug.fixed and it.found_s(bug) < math.inf
+            for search in searches
+            if search.part == bug.fixed and search.found_s(bug) < math.inf
         ],
         "Other alarms": _others(searches),
         "Load average": [f"{min(loads):.1f} to {max(loads):.1f}"]
-        if (loads := [it.load for it in searches])
+        if (loads := [search.load for search in searches])
         else [],
         "Not measured": missing,
     }
@@ -111,7 +111,9 @@ def _others(searches: Sequence[Search]) -> list[str]:
     others = Counter[tuple[str, str]]()
     for search in searches:
         bugs = [bug for bug in BUGS if bug.version == search.part]
-        explained = {it.at_s for it in search.alarms if any(bug.fits(it) for bug in bugs)}
-        cases = {(it.failure.name.symptom, it.at_s) for it in search.alarms if it.at_s not in explained}
+        explained = {alarm.at_s for alarm in search.alarms if any(bug.fits(alarm) for bug in bugs)}
+        cases = {
+            (alarm.failure.name.symptom, alarm.at_s) for alarm in search.alarms if alarm.at_s not in explained
+        }
         others.update((search.part, symptom) for symptom, _ in cases)
     return [f"`{symptom}` in {part} ({runs})" for (part, symptom), runs in sorted(others.items())]

@@ -141,9 +141,9 @@ class Account:
 
     def count(self, unit: str) -> Count:
         entries = [it for it in self if it.unit == unit]
-        known = sum(it.size for it in entries)
-        tried = sum(it.tried for it in entries)
-        missed = sum(it.size - it.tried for it in entries if it.is_gap)
+        known = sum(entry.size for entry in entries)
+        tried = sum(entry.tried for entry in entries)
+        missed = sum(entry.size - entry.tried for entry in entries if entry.is_gap)
         return Count(unit, known, tried, known - tried - missed, missed)
 
     @property
@@ -176,8 +176,10 @@ class Account:
 
 def _names(entries: list[Entry], most: int) -> str:
     names = [
-        f"{it.case} ({it.tried:,} of {it.size:,} {it.unit} tried)" if it.size > 1 else it.case
-        for it in entries[:most]
+        f"{entry.case} ({entry.tried:,} of {entry.size:,} {entry.unit} tried)"
+        if entry.size > 1
+        else entry.case
+        for entry in entries[:most]
     ]
     more = f" and {len(entries) - most:,} more" if len(entries) > most else ""
     return ("; " if any(": " in name or ", " in name for name in names) else ", ").join(names) + more

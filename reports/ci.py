@@ -63,7 +63,11 @@ class SearchResult:
     @property
     def causes(self) -> list[Listed]:
         """Return the first finding of each cause that is not known."""
-        return [it for it in self.findings if it.cause == it.name and it.status != "known"]
+        return [
+            finding
+            for finding in self.findings
+            if finding.cause == finding.name and finding.status != "known"
+        ]
 
 
 def as_json(result: SearchResult) -> str:
@@ -88,8 +92,13 @@ def as_junit(result: SearchResult) -> bytes:
         if kind:
             SubElement(case, kind, message=visible(message)).text = _joined(lines)
 
-    for it in result.findings:
-        add(it.name, "failure" if it.status == "new" else "skipped", f"{it.status}: {it.message}", it.text)
+    for finding in result.findings:
+        add(
+            finding.name,
+            "failure" if finding.status == "new" else "skipped",
+            f"{finding.status}: {finding.message}",
+            finding.text,
+        )
     is_undecided = result.validity in (Validity.UNKNOWN, Validity.VACUOUS)
     kind = "error" if is_undecided else "" if result.complete else "skipped"
     add("the search is complete", kind, result.headline, result.gaps)
@@ -133,7 +142,9 @@ def _location(finding: Listed, workspace: Path) -> dict[str, str]:
 def _outline(result: SearchResult, causes: Sequence[Listed]) -> list[str]:
     """Return the names and the differences of all findings that have one of these causes."""
     wanted = {(cause.name, cause.status) for cause in causes}
-    return _names_and_differences(it for it in result.findings if (it.cause, it.status) in wanted)
+    return _names_and_differences(
+        finding for finding in result.findings if (finding.cause, finding.status) in wanted
+    )
 
 
 def _names_and_differences(findings: Iterable[Listed]) -> list[str]:
@@ -151,10 +162,10 @@ def step_summary(result: SearchResult) -> str:
         return f"<{tag}>{html.escape(_joined(lines), quote=False)}</{tag}>\n\n"
 
     blocks = [block("h2", f"{result.verdict}: {result.title}"), block("p", result.headline)]
-    for it in result.causes:
-        title = it.name if it.status == "new" else f"To review: {it.name}"
-        blocks.append(block("h3", title) + block("pre", *it.text))
-    known = _names_and_differences(it for it in result.findings if it.status == "known")
+    for cause in result.causes:
+        title = cause.name if cause.status == "new" else f"To review: {cause.name}"
+        blocks.append(block("h3", title) + block("pre", *cause.text))
+    known = _names_and_differences(finding for finding in result.findings if finding.status == "known")
     lists = {"Known": known, "Not covered": result.gaps}
     blocks += [block("h3", title) + block("pre", *lines) for title, lines in lists.items() if lines]
     size = 0

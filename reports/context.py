@@ -170,7 +170,11 @@ def _when(measured: Measured, fault: FaultWindow, since_ns: int) -> str:
 
 
 def _overlapping(measured: Measured, start_ns: int, end_ns: int) -> list[FaultWindow]:
-    return [it for it in measured.faults if it.inject_ns <= end_ns and start_ns <= fault_end_ns(measured, it)]
+    return [
+        fault
+        for fault in measured.faults
+        if fault.inject_ns <= end_ns and start_ns <= fault_end_ns(measured, fault)
+    ]
 
 
 def _none(measured: Measured, ns: int) -> str:

@@ -37,7 +37,9 @@ def what_holds(history: History, verdict: Verdict) -> str:
         columns = to_columns(history, kind, verdict.evidence.get("initial"))
     except HistoryError:
         return ""
-    models, complete = strongest(columns, (it.kind for it in verdict.anomalies), Limits.of(_BUDGET_S))
+    models, complete = strongest(
+        columns, (anomaly.kind for anomaly in verdict.anomalies), Limits.of(_BUDGET_S)
+    )
     if not models:
         return ""
     if not complete:

@@ -32,7 +32,10 @@ def listed_calls(ops: StoredOps, verdicts: Sequence[Verdict]) -> list[Call]:
     for anomaly in (anomaly for verdict in verdicts for anomaly in verdict.anomalies):
         named.update(anomaly.ops, map(int, re.findall(r"#(\d{1,15})\b", anomaly.message)))
     central = [
-        index for it in verdicts for anomaly in it.anomalies[:_ANOMALIES] for index in anomaly.ops[-_OPS:]
+        index
+        for verdict in verdicts
+        for anomaly in verdict.anomalies[:_ANOMALIES]
+        for index in anomaly.ops[-_OPS:]
     ]
     parts = [table.part(0, AT_ENDS), table.part(max(0, len(table) - AT_ENDS), AT_ENDS)]
     if named:

@@ -89,7 +89,7 @@ def draw(name: str) -> None:
             times_s.append(time_s)
         frames.append(drawn(screen))
     box = 0, 0, frames[-1].width, screen.cursor.y * HEIGHT + 2 * MARGIN
-    frames = [it.crop(box) for it in frames]
+    frames = [frame.crop(box) for frame in frames]
     if name.endswith(".gif"):
         pauses_ms = [1000 * min(b - a, 1) for a, b in itertools.pairwise(times_s)]
         frames[0].save(

@@ -91,8 +91,8 @@ def first_failure(
         result = f"`{failed.failure.name}`"
     else:
         result = "nothing" if code == 0 else f"nothing, exit code {code}"
-    seconds = max((it.at_s for it in runs), default=0)
-    row = [result, f"{seconds:.0f} s", sum(it.faults for it in runs), f"{busy:.1f}"]
+    seconds = max((run.at_s for run in runs), default=0)
+    row = [result, f"{seconds:.0f} s", sum(run.faults for run in runs), f"{busy:.1f}"]
     return (failed is not None if has_bug else code == 0), row
 
 

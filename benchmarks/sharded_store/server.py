@@ -214,7 +214,9 @@ class Node:
         shard = self.shard
         if self.bug == "phantoms":
             old = [key for key in shard.within(part["spans"]) if shard.versions[key][0][0] <= start]
-            part["spans"] = [it for it in part["spans"] if it[0] == it[1]] + [[key, key] for key in old]
+            part["spans"] = [span for span in part["spans"] if span[0] == span[1]] + [
+                [key, key] for key in old
+            ]
         is_stale = any(shard.versions[key][-1][0] > start for key in shard.within(part["spans"]))
         if is_stale or shard.is_locked(part["spans"], part["writes"]):
             raise RefusedError("conflict")

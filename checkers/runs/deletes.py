@@ -28,8 +28,9 @@ def about_deletes(history: History, verdicts: Sequence[Verdict]) -> Iterator[str
 
 def _failed_before_faults(history: History, verdicts: Sequence[Verdict], workload: str) -> bool:
     return any(
-        it.kind in _SYMPTOMS and all((it.time_ns or 0) < fault.inject_ns for fault in history.faults())
+        anomaly.kind in _SYMPTOMS
+        and all((anomaly.time_ns or 0) < fault.inject_ns for fault in history.faults())
         for verdict in verdicts
         if verdict.workload in ("", workload)
-        for it in verdict.anomalies
+        for anomaly in verdict.anomalies
     )

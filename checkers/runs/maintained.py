@@ -34,7 +34,9 @@ def background_actions(history: History) -> int:
 def background_spans(history: History) -> list[tuple[int, int | None]]:
     """Return when each action in the background began and ended. Without a record, it may have run all the time."""
     actions = history.facts.get("background", {}).values()
-    return [(start_ns, end_ns) for it in actions for start_ns, end_ns in it.get("spans_ns", [(0, None)])]
+    return [
+        (start_ns, end_ns) for action in actions for start_ns, end_ns in action.get("spans_ns", [(0, None)])
+    ]
 
 
 def untested_in_background(history: History) -> list[str]:

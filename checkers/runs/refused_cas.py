@@ -138,11 +138,11 @@ def _show(register: _Register, call: Call, done: Op) -> Iterator[_Refusal]:
     if done.f == "delete":
         register.deletes[call.invoke.index] = done.time_ns
     if register.refusals and done.f in ("read", "cas") and found == register.value:
-        for it in register.refusals:
-            if it.done.time_ns < began_ns and not (
-                found is None and register.may_be_deleted_since(it.before)
+        for refusal in register.refusals:
+            if refusal.done.time_ns < began_ns and not (
+                found is None and register.may_be_deleted_since(refusal.before)
             ):
-                yield it._replace(after=call)
+                yield refusal._replace(after=call)
         register.refusals = [it for it in register.refusals if it.done.time_ns >= began_ns]
     if done.f != "read" and register.doubt_ns is not None and register.doubt_ns < began_ns:
         register.doubt_ns = None

@@ -35,9 +35,9 @@ def unconfirmed(history: History, faults: Sequence[FaultWindow]) -> Iterator[str
     facts = history.facts
     if "system" not in facts or "silences" not in facts:  # earlier releases have stored no spans
         return
-    words = {it.step: it.word for it in faults if it.took_effect}
+    words = {fault.step: fault.word for fault in faults if fault.took_effect}
     silencing = {words[span["step"]] for span in facts["silences"] if span["step"] in words}
-    undeclared = {it.word for it in faults if it.took_effect and "unknown" in it.does.harms}
+    undeclared = {fault.word for fault in faults if fault.took_effect and "unknown" in fault.does.harms}
     for word in sorted(undeclared.intersection(facts.get("own_faults", ())) - silencing):
         yield (
             f"only its own proof shows that {word} had an effect; declare its `does`, with outage=True if it"
@@ -53,14 +53,14 @@ def unconfirmed(history: History, faults: Sequence[FaultWindow]) -> Iterator[str
 
 def _released_spans(faults: Sequence[FaultWindow]) -> Iterator[Mapping[str, Any]]:
     """Yield the periods in which faults had paused or stopped nodes, for older runs that did not record them."""
-    for it in faults:
-        if state := SILENCING.get(it.nemesis):
+    for fault in faults:
+        if state := SILENCING.get(fault.nemesis):
             yield {
-                "step": it.step,
-                "nodes": it.nodes,
+                "step": fault.step,
+                "nodes": fault.nodes,
                 "state": state,
-                "from_ns": it.injected_ns,
-                "until_ns": it.heal_ns,
+                "from_ns": fault.injected_ns,
+                "until_ns": fault.heal_ns,
             }
 
 

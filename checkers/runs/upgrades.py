@@ -36,9 +36,14 @@ class Move:
 def moves(faults: Sequence[FaultWindow]) -> list[Move]:
     """Return the changes of versions, in order of time."""
     found = [
-        Move(it.heal_ns, it.nodes[0], str(it.evidence["to"]), it.took_effect and it.healed_ns is not None)
-        for it in faults
-        if it.nemesis == UPGRADE and "to" in it.evidence and it.heal_ns is not None
+        Move(
+            fault.heal_ns,
+            fault.nodes[0],
+            str(fault.evidence["to"]),
+            fault.took_effect and fault.healed_ns is not None,
+        )
+        for fault in faults
+        if fault.nemesis == UPGRADE and "to" in fault.evidence and fault.heal_ns is not None
     ]
     return sorted(found, key=lambda move: move.time_ns)
 
@@ -49,7 +54,9 @@ def unproven_upgrades(history: History, faults: Sequence[FaultWindow], calls: Ca
     One reason is that a node still ran its old program after an upgrade, even if other nodes were upgraded.
     The other is that no operation succeeded while the versions were mixed.
     """
-    yield from [it.summary for it in faults if it.nemesis == UPGRADE and it.evidence.get("refuted")][:1]
+    yield from [
+        fault.summary for fault in faults if fault.nemesis == UPGRADE and fault.evidence.get("refuted")
+    ][:1]
     mixed = list(_mixed(history, moves(faults)))
     if mixed and not any(calls.served(*window) for window in mixed):
         yield "no operation succeeded while the versions were mixed; if they can work together, raise --time-limit"
@@ -108,8 +115,12 @@ class _Successes(NamedTuple):
 
         Redirected calls are ignored, since a redirect is neither a success nor a failure.
         """
-        kinds = [it for it in calls if f in (None, it[0]) and node in (None, it[2]) and it[1] != "redirected"]
-        return cls(sum(calls[it] for it in kinds if it[1] == "ok"), sum(calls[it] for it in kinds))
+        kinds = [
+            call
+            for call in calls
+            if f in (None, call[0]) and node in (None, call[2]) and call[1] != "redirected"
+        ]
+        return cls(sum(calls[kind] for kind in kinds if kind[1] == "ok"), sum(calls[it] for it in kinds))
 
     def lost(self, usual: _Successes) -> float:
         """Return how many more operations would have succeeded at the success rate of `usual`."""
@@ -148,7 +159,7 @@ def _calm(history: History, faults: Iterable[FaultWindow]) -> Iterator[tuple[int
         return
     since_ns = phases["load"]
     end_ns = phases["heal"]
-    busy = sorted((it.inject_ns, it.healed_ns or end_ns) for it in faults)
+    busy = sorted((fault.inject_ns, fault.healed_ns or end_ns) for fault in faults)
     for from_ns, to_ns in [*busy, (end_ns, end_ns)]:
         if since_ns < (until_ns := min(from_ns, end_ns)):
             yield since_ns, until_ns

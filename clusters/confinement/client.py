@@ -71,7 +71,9 @@ class Sandbox:
         self._read_bytes = 0
         self.lacks: dict[str, str]
         self._directory, root, self.users, self.lacks = json.loads(line)
-        self.view = View(Path(self._directory, TREE), Path(root), [str(it) for it in projects if it.name])
+        self.view = View(
+            Path(self._directory, TREE), Path(root), [str(project) for project in projects if project.name]
+        )
 
     def unprotected(self) -> list[str]:
         """Return a phrase for each thing that this machine cannot confine."""

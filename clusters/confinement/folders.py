@@ -74,7 +74,7 @@ def real(path: str | Path) -> Path:
 
 
 def is_within(path: Path, folders: Iterable[Path]) -> bool:
-    return any(path.parts[: len(it.parts)] == it.parts for it in folders)
+    return any(path.parts[: len(folder.parts)] == folder.parts for folder in folders)
 
 
 def outermost(paths: Iterable[Path]) -> list[Path]:

@@ -115,7 +115,7 @@ class _Overlays:
         self._tree = tree
         self._mounts = Mounts()
         self._kept_sockets = kept_sockets | self._mounts.points
-        self._above_mounts = {above for it in self._mounts.points for above in it.parents}
+        self._above_mounts = {above for point in self._mounts.points for above in point.parents}
         self._is_root = Path("/proc/self/uid_map").read_text().split() == ["0", "0", str(2**32 - 1)]
         self._expect_attributes()
         if not self._is_root:
@@ -241,7 +241,9 @@ class _Overlays:
             ):  # the kernel makes them without permissions, and nothing could remove them
                 Path(entry).chmod(0o700)
         except OSError:
-            if any(it.is_relative_to(folder) or folder.is_relative_to(it) for it in self._projects):
+            if any(
+                project.is_relative_to(folder) or folder.is_relative_to(project) for project in self._projects
+            ):
                 raise
             _show(folder, upper)
         finally:

@@ -180,7 +180,9 @@ def stack_of(
     notes = [f"{folder} holds a store's data, and is empty in the copy" for folder in sorted(data)]
     notes += _own_volumes(file)
     notes += [
-        f"{it.name} has `pre_stop`, which the copy does not run" for it in settings if it.said.get("pre_stop")
+        f"{setting.name} has `pre_stop`, which the copy does not run"
+        for setting in settings
+        if setting.said.get("pre_stop")
     ]
     copies = private_copies.replace_mounts(file, data)
     for name, given in private_copies.replace_contents(file).items():
@@ -188,7 +190,9 @@ def stack_of(
     refusals = list(ways_out(file))
     if refusals and not is_dry:
         raise ClusterError(refusals[0])
-    secrets = {f"{it.name}.{key}": value for it in settings for key, value in it.of_file.items()}
+    secrets = {
+        f"{setting.name}.{key}": value for setting in settings for key, value in setting.of_file.items()
+    }
     secrets |= {f"{name}.login_password": it.login.password for name, it in services.items() if it.login}
     services = {name: replace(it, copies=copies[name]) for name, it in services.items()}
     return Stack(file, services, list(dict.fromkeys(gaps)), notes, secrets, refusals)
@@ -298,7 +302,9 @@ def _data_folders(store: Settings) -> Iterator[Path]:
 def _own_volumes(file: Facts) -> Iterator[str]:
     """Replace the user's existing volumes by empty ones. Yield a note for each, and for each external network."""
     mounts = [mount for service in file["services"].values() for mount in service.get("volumes", ())]
-    written = {it.get("source") for it in mounts if it["type"] == "volume" and not it.get("read_only")}
+    written = {
+        mount.get("source") for mount in mounts if mount["type"] == "volume" and not mount.get("read_only")
+    }
     for name, volume in file.get("volumes", {}).items():
         device = volume.get("driver_opts", {}).get("device", "tmpfs")
         if name in written and (volume.get("external") or device != "tmpfs"):

@@ -16,14 +16,18 @@ def needs(stack: Stack, name: str) -> set[str]:
     Stores come first even if the Compose file does not say so. Otherwise timing would decide whether a start succeeds.
     """
     said = stack.file["services"]
-    stores = [it.name for it in stack.services.values() if it.login and not said[it.name].get("depends_on")]
+    stores = [
+        service.name
+        for service in stack.services.values()
+        if service.login and not said[service.name].get("depends_on")
+    ]
     return {*said[name].get("depends_on", ()), *([] if name in stores else stores)}
 
 
 def conditions(stack: Stack, name: str) -> set[str]:
     """Return the `depends_on` conditions with which other services wait for the named service."""
-    waits = (it.get("depends_on", {}) for it in stack.file["services"].values())
-    return {it[name]["condition"] for it in waits if name in it}
+    waits = (service.get("depends_on", {}) for service in stack.file["services"].values())
+    return {wait[name]["condition"] for wait in waits if name in wait}
 
 
 def restarts(service: Facts, code: int) -> bool:

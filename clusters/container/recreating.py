@@ -34,7 +34,7 @@ def recreate(api: APIClient, container: str, copies: Sequence[Copy], folder: Pat
         api,
         container,
         [
-            *(it for it in copies if it.content is not None or it.source.is_file()),
+            *(copy for copy in copies if copy.content is not None or copy.source.is_file()),
             Copy(folder, _TARGET, at_target=True),
         ],
     )

@@ -187,7 +187,7 @@ class Crashed:
         with_zeros.sort(key=lambda it: it > first)
 
         found: dict[bytes, list[int]] = {}
-        work = count + sum(len(it.sectors) for it in self.changes if isinstance(it, Write))
+        work = count + sum(len(change.sectors) for change in self.changes if isinstance(change, Write))
         turns = itertools.count()
 
         def draw(positions: list[int], places: int) -> int:

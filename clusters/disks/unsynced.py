@@ -91,7 +91,11 @@ class Unsynced:
 
     def synced(self, content: Content) -> None:
         """Remove a file's writes and size changes from the log, because the file has been synced."""
-        self.changes = [it for it in self.changes if isinstance(it, Journaled) or it.content is not content]
+        self.changes = [
+            change
+            for change in self.changes
+            if isinstance(change, Journaled) or change.content is not content
+        ]
 
     def journal_written(self) -> None:
         """Forget the changes that the journal has made durable.

@@ -76,7 +76,11 @@ class Keeper:
         for name, tree in self._trees.items():
             tree.look(thoroughly=thoroughly)
             versions = ((path, tree.original(path), now) for path, now in tree.changed.items())
-            changed += [(name, *it) for it in versions if it[1] != it[2] and it[0] not in tree.unreadable]
+            changed += [
+                (name, *version)
+                for version in versions
+                if version[1] != version[2] and version[0] not in tree.unreadable
+            ]
             changed += [(name, *folder) for folder in tree.changed_folders()]
             gaps += [(name, *it) for it in tree.unreadable.items()]
         return changed, gaps

@@ -257,7 +257,7 @@ class Tree:
         return is_free
 
     def _make(self, file: Path, version: Version) -> None:
-        made = [it for it in file.parents if not it.exists()]
+        made = [parent for parent in file.parents if not parent.exists()]
         file.parent.mkdir(parents=True, exist_ok=True)
         if version.kind == "link":
             file.symlink_to(os.fsdecode(self._contents.read(version.digest)))

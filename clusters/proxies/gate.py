@@ -170,7 +170,11 @@ class Gate:
         """
         self.pushes.catches = action == "catch"
         if action == "withdraw":
-            for it in [it for it in self._requests.values() if it.state == "waits" and not it.is_step]:
+            for it in [
+                request
+                for request in self._requests.values()
+                if request.state == "waits" and not request.is_step
+            ]:
                 if it.tap.link[1] == node:
                     await self.pushes.withdraw(it.tap, it.exchange, self._servers[node])
         elif action == "deliver":
@@ -213,7 +217,9 @@ class Gate:
 
         An idle worker's wait for a job is such a blocked request. A finished request is reported only once.
         """
-        requests = [it for it in self._requests.values() if it.is_step or it.state == "waits"]
+        requests = [
+            request for request in self._requests.values() if request.is_step or request.state == "waits"
+        ]
         self._requests = {key: it for key, it in self._requests.items() if it.state != "done"}
         return list(map(_facts, requests))
 

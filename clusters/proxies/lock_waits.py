@@ -192,7 +192,7 @@ class LockWaits:
         while data := await reader.read(2**16):
             reply += data
             pieces = self._watcher.replied(data)
-            is_named |= any(it.names for it in pieces)
+            is_named |= any(piece.names for piece in pieces)
             is_whole = pieces[-1].exchange.protocol != "postgres" or reply[-6:-1] == b"Z\0\0\0\5"
             if (is_named and is_whole) or re.search(until, reply):
                 return reply

@@ -209,7 +209,7 @@ class Described(ABC):
         """Call the system's `close` method, if it exists and the system has run. No user code is called after this."""
         await self.logs.stop()
         parts = (self.description, *self.description.parts.values()) if has_run else ()
-        for close in filter(None, (it.close for it in parts)):
+        for close in filter(None, (part.close for part in parts)):
             with contextlib.suppress(Exception):
                 await self._calls.call(close)
         self._calls.close()

@@ -89,7 +89,9 @@ UNLED = {
     "strobe-leader": "strobe-one",
 }
 CLIENT_METHODS = sorted(
-    {"close", "peek"}.union(*(it.methods | it.optional for it in WORKLOADS.values() if not it.needs))
+    {"close", "peek"}.union(
+        *(workload.methods | workload.optional for workload in WORKLOADS.values() if not workload.needs)
+    )
 )
 
 

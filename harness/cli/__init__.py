@@ -212,7 +212,7 @@ def _log_shown(verbosity: int) -> AbstractContextManager[None]:
 def _options(words: list[str]) -> argparse.Namespace:
     asked = words[0] if words else ""
     parser = _parser(asked)
-    if not any(it.ends_with_command for it in COMMANDS if it.name == asked):
+    if not any(command.ends_with_command for command in COMMANDS if command.name == asked):
         return parser.parse_args(words)
     end = words.index("--") if "--" in words else len(words)
     options, rest = parser.parse_known_args(words[:end])

@@ -59,9 +59,9 @@ def _newest(folder: Path) -> Path | None:
         files = [it for name in ("run.json", *_OF_SEARCHES) for it in folder.glob(depth + name)]
         # Judging a run again changes its files, so the link decides among runs.
         files = [
-            it
-            for it in files
-            if it.parent.name == LATEST or not (depth and (it.parent.parent / LATEST).exists())
+            file
+            for file in files
+            if file.parent.name == LATEST or not (depth and (file.parent.parent / LATEST).exists())
         ]
         if files:
             return max(files, key=lambda it: it.stat().st_mtime).parent

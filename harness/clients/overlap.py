@@ -89,7 +89,7 @@ async def _changes(writer: Load, reader: _Reader, deadline_s: float) -> bool:
 
 
 def _refusal(writers: Sequence[Load], reader: Load, why: str) -> SharedDataError:
-    names = (*(it.workload.name for it in writers), reader.workload.name)
+    names = (*(writer.workload.name for writer in writers), reader.workload.name)
     why = why.format(writer=names[0], reader=names[-1])
     reader.facts["shared_data"] = list(names)
     return SharedDataError(

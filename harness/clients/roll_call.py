@@ -103,11 +103,11 @@ class RollCall:
         )
         ops = sorted(index for index in answers if index is not None)
         drains = await self._drains(serving, clock)
-        unfinished = [it.unfinished for it in drains if it.unfinished]
+        unfinished = [drain.unfinished for drain in drains if drain.unfinished]
         return {
             "wanted": len(answers) + len(drains),
             "answered": len(ops) + len(drains) - len(unfinished),
-            "ops": sorted([*ops, *(index for it in drains for index in it.ops)]),
+            "ops": sorted([*ops, *(index for drain in drains for index in drain.ops)]),
             **({"unfinished": unfinished} if unfinished else {}),
             **({"lost": self._lost} if self._lost else {}),
         }

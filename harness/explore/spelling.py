@@ -38,7 +38,12 @@ def _call(caller: FrameType) -> ast.Call | None:
         return None
     calls = (node for node in ast.walk(tree) if isinstance(node, ast.Call))
     return next(
-        (it for it in calls if (it.lineno, it.end_lineno, it.col_offset, it.end_col_offset) == position), None
+        (
+            call
+            for call in calls
+            if (call.lineno, call.end_lineno, call.col_offset, call.end_col_offset) == position
+        ),
+        None,
     )
 
 

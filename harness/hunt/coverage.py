@@ -68,7 +68,7 @@ def _enter_choices(
     for case in known:
         if case in tried:
             continue
-        endings = {it.ending for it in outcomes if case in cases_drawn(it)[unit]} - {"cut"}
+        endings = {outcome.ending for outcome in outcomes if case in cases_drawn(outcome)[unit]} - {"cut"}
         if not endings:
             reason = NOT_DRAWN if all(case not in cases_drawn(it)[unit] for it in outcomes) else "cut short"
         elif "excluded" in endings:
@@ -76,7 +76,7 @@ def _enter_choices(
         elif unit == FAULTS and any(case in outcome.effective for outcome in outcomes):
             reason = "took effect only in runs that neither passed nor failed"
         elif unit == FAULTS and all(
-            _had_no_turn(it, case) for it in outcomes if case in it.attempt.mix.nemeses
+            _had_no_turn(outcome, case) for outcome in outcomes if case in outcome.attempt.mix.nemeses
         ):
             reason = "its runs ended before its turn"
         else:
@@ -126,11 +126,11 @@ def _enter_pairs(account: Account, space: Space, outcomes: Sequence[Outcome]) ->
 def _enter_combinations(account: Account, space: Space, outcomes: Sequence[Outcome]) -> None:
     """Record in the coverage account how many combinations of workload, fault and node count were tried."""
     tried = {
-        (workload, (fault, it.attempt.mix.nodes))
-        for it in outcomes
-        if it.is_judged and it.reached == "load"
-        for workload in it.attempt.mix.workloads
-        for fault in (*it.faults_tried, *{NO_FAULT} & set(it.attempt.mix.nemeses))
+        (workload, (fault, outcome.attempt.mix.nodes))
+        for outcome in outcomes
+        if outcome.is_judged and outcome.reached == "load"
+        for workload in outcome.attempt.mix.workloads
+        for fault in (*outcome.faults_tried, *{NO_FAULT} & set(outcome.attempt.mix.nemeses))
     }
     sizes = Counter[str]()
     done = 0
@@ -146,7 +146,7 @@ def _enter_combinations(account: Account, space: Space, outcomes: Sequence[Outco
 
 def _enter_deletes(account: Account, outcomes: Sequence[Outcome]) -> None:
     """Record in the coverage account whether deletes were tested, for each workload that ran and supports them."""
-    runs = [(it, workload, why) for it in outcomes for workload, why in it.deletes.items()]
+    runs = [(outcome, workload, why) for outcome in outcomes for workload, why in outcome.deletes.items()]
     tried = {workload for it, workload, why in runs if it.is_judged and not why}
     for _, workload, why in runs:
         if workload in tried:
@@ -167,7 +167,7 @@ def _enter_points(account: Account, outcomes: Sequence[Outcome]) -> None:
 
 
 def _enter_failover(account: Account, outcomes: Sequence[Outcome]) -> None:
-    led = [it for it in outcomes if it.failovers is not None]
+    led = [outcome for outcome in outcomes if outcome.failovers is not None]
     if any(it.failovers and it.is_judged for it in led):
         account.tried(FAILOVERS, "failover")
     elif led:

@@ -85,8 +85,11 @@ def follow_up(
     guesses = int(case.is_mixed or case.is_at_point)
     allowed = max(guesses, SHRINKS * came_back / max(1, came_back + case.repeats.count(False)))
     if in_vain < allowed and case.first.reached != "start":
-        tried = [_conditions(it) for it in (attempt("shrink", mix, faults), *(it.attempt for it in shrinks))]
-        passed = [_conditions(it.attempt) for it in shrinks if it.ending == "yes"]
+        tried = [
+            _conditions(it)
+            for it in (attempt("shrink", mix, faults), *(shrink.attempt for shrink in shrinks))
+        ]
+        passed = [_conditions(shrink.attempt) for shrink in shrinks if shrink.ending == "yes"]
         for smaller in _smaller(plan, mix, faults, case, others, options.include):
             with contextlib.suppress(PlanError):  # the system may have a crash point's harm only at points
                 candidate = attempt("shrink", *smaller)
@@ -200,7 +203,7 @@ def _smaller(
         yield narrow, [_off_point(plan, fault, early=False) for fault in only(kinds[:1])]
     # In a run of pairs, the last one is the likeliest cause. Once it is alone, its halves are tried below.
     halves = [{it.follows.step, it.number} for it, _ in reversed(faults) if it.follows]
-    alone = [(narrow, [it for it in faults if it[0].number in numbers]) for numbers in halves]
+    alone = [(narrow, [fault for fault in faults if fault[0].number in numbers]) for numbers in halves]
     yield from alone[:1]
     yield narrow, only(kinds[:1])
     yield from alone[1:2]

@@ -101,8 +101,10 @@ class Hunt:
 
         A failure does not count if a mistake in the description of the system could explain it.
         """
-        failed = [it for it in self.outcomes if it.failure]
-        never_up = all(it.reached == "start" for it in self.outcomes) and all(it.why for it in failed)
+        failed = [outcome for outcome in self.outcomes if outcome.failure]
+        never_up = all(outcome.reached == "start" for outcome in self.outcomes) and all(
+            it.why for it in failed
+        )
         return self._space.has_worked or (bool(failed) and not never_up)
 
     def interrupt(self) -> None:
@@ -183,7 +185,7 @@ class Hunt:
 
     def check_started(self) -> None:
         """Raise PlanError if the system has not started successfully in any run. Use the first run's error message."""
-        reasons = [it.why for it in sorted(self.outcomes, key=lambda it: it.doubted) if it.why]
+        reasons = [outcome.why for outcome in sorted(self.outcomes, key=lambda it: it.doubted) if outcome.why]
         if reasons and not self.has_started:
             prefix = f"--system={self.options.system}: "
             raise PlanError(prefix + reasons[0].removeprefix(prefix))
@@ -197,7 +199,7 @@ class Hunt:
         summary = Summary(
             directory, self.options, self.outcomes, offered, space.left_out, self.spent_s, complete, account
         )
-        warnings = dict.fromkeys(warning for it in self.outcomes for warning in it.misspelled)
+        warnings = dict.fromkeys(warning for outcome in self.outcomes for warning in outcome.misspelled)
         delays = filter(None, [summary.overrun, summary.stalls])
         summary = replace(summary, warnings=[*warnings, *self._notes, *delays])
         with self._saving():
@@ -234,7 +236,7 @@ class Hunt:
 
     @property
     def _overheads_s(self) -> list[float]:
-        passed = (it for it in self.outcomes if it.ending == "yes")
+        passed = (outcome for outcome in self.outcomes if outcome.ending == "yes")
         return sorted(max(0.0, it.took_s - _planned_s(it.attempt.mix)) for it in passed) or [0.0]
 
     def _timeout_s(self, attempt: Attempt) -> float:
@@ -252,7 +254,7 @@ class Hunt:
 
         In a cluster that is too small, the nodes may wait forever for their peers.
         """
-        served = [it for it in self.outcomes if it.reached == "load"]
+        served = [outcome for outcome in self.outcomes if outcome.reached == "load"]
         if not served or attempt.mix.nodes >= min(it.attempt.mix.nodes for it in served):
             return None
         return 10 + 2 * max(served[0].took_s, *(it.took_s - it.attempt.mix.time_limit_s for it in served))
@@ -260,14 +262,18 @@ class Hunt:
     def _search(self) -> Attempt | None:
         if not self._space.has_worked:
             # Each workload may still be the one that works.
-            false_starts = [it for it in self.outcomes if not it.attempt.of and not it.culprits]
+            false_starts = [
+                outcome for outcome in self.outcomes if not outcome.attempt.of and not outcome.culprits
+            ]
             if len(false_starts) >= FALSE_STARTS:
                 return None
         number = self._number + 1
         mix = None
         # A slow first start must not end a hunt that has tried no fault, and has a good part of its time left.
         is_early = not self.running and self.spent_s < EARLY * self.options.time_s
-        hopeful = [self._left_s / 2] if is_early and not any(it.faults for it in self.outcomes) else []
+        hopeful = (
+            [self._left_s / 2] if is_early and not any(outcome.faults for outcome in self.outcomes) else []
+        )
         # The last run may count on the least overhead: if it is cut short, only time is lost that no other run fits.
         for overhead_s in () if self._has_found else (self._overhead_s, self._overheads_s[0], *hopeful):
             mix = mix or self._chooser.choose(number, self._left_s - overhead_s)
@@ -286,7 +292,7 @@ class Hunt:
         is_crowded = attempt.number in self._crowded
         by_stall = outcome.doubted
         outcome.doubted = False
-        seen = [it.name.symptom for it in self.findings]
+        seen = [finding.name.symptom for finding in self.findings]
         if attempt.rechecks or (failure and failure.name.symptom in seen):
             confirm_suspects(outcome, seen)
             return
@@ -329,17 +335,19 @@ class Hunt:
         ):
             return None
         overhead_s = self._overhead_s
-        costs = [(it.attempt, it.took_s) for it in self.outcomes]
+        costs = [(outcome.attempt, outcome.took_s) for outcome in self.outcomes]
         costs += [(it, _planned_s(it.mix) + overhead_s) for it in self.running.values()]
         used_s = sum(cost for it, cost in costs if it.of)
         total_s = sum(cost for _, cost in costs)
         busy = {it.of for it in self.running.values()}
-        cases = [it.cases[0] for it in self.findings if it.cases[0].first.attempt.number not in busy]
+        cases = [
+            finding.cases[0] for finding in self.findings if finding.cases[0].first.attempt.number not in busy
+        ]
         most_s = self._left_s - overhead_s
         if self.options.all:  # repetitions must not use up the share of one run
             most_s = min(most_s, FOLLOW_UP_SHARE * total_s - used_s - overhead_s)
         for case in sorted(cases, key=_priority):
-            others = [other for it in self.findings for other in it.cases if other is not case]
+            others = [other for finding in self.findings for other in finding.cases if other is not case]
             if attempt := follow_up(self.options, case, self._number + 1, others, most_s):
                 cost_s = _planned_s(attempt.mix) + overhead_s
                 if cost_s <= self._left_s:

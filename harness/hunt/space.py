@@ -151,7 +151,11 @@ class Space:
         faults = {name: it for plan in plans.values() for name, it in plan.faults().items()}
         halves_only = set(self._named) - set(self.options.nemeses)
         kinds = [] if ALL_PAIRS in self.unwanted_pairs else [it for it in plans if it not in halves_only]
-        wanted = [it for it in self.asked_pairs if it.first in plans and it.second in plans]
+        wanted = [
+            asked_pair
+            for asked_pair in self.asked_pairs
+            if asked_pair.first in plans and asked_pair.second in plans
+        ]
         wanted += [Pair(*each) for each in product(kinds, kinds, (DURING, AFTER))]
         roles = self.system.layout(nodes).roles
         found = (it._replace(on=way.on) for it in wanted for way in ways(it.renamed(names), faults, roles))

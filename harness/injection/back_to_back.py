@@ -203,8 +203,10 @@ class BackToBack(Injector):
                 left_s = until_s - now_s() - CALM_AT_END_S - SLACK_S
                 since_s = now_s()
                 proven = self._proven.total()
-                await self._take([Turn(it.inject, min(it.least_s, left_s)) for it in halves], APPROACH_S)
-                self._took_s[word] = now_s() - since_s - min(max(it.least_s for it in halves), left_s)
+                await self._take(
+                    [Turn(halve.inject, min(halve.least_s, left_s)) for halve in halves], APPROACH_S
+                )
+                self._took_s[word] = now_s() - since_s - min(max(halve.least_s for halve in halves), left_s)
                 if is_first and not is_again and self._proven.total() - proven < len(halves):
                     waiting.append((word, True))
             if skipped:

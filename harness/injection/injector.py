@@ -100,7 +100,9 @@ class Injector:
         """Return whether maintenance must wait, since another action runs, or a node may lack its data."""
         faults = [self._nemesis(step.nemesis) for step in self._open.values()]
         return (
-            self.stuck or is_fragile(*faults) or any(it.needs & {"maintenance", "versions"} for it in faults)
+            self.stuck
+            or is_fragile(*faults)
+            or any(fault.needs & {"maintenance", "versions"} for fault in faults)
         )
 
     @property

@@ -73,7 +73,11 @@ def judge(run: Run, crash: str | None = None, **options: Any) -> list[Verdict]:
     if run.history.facts.get("back_to_back", {}).get("may_skip"):
         # Such a run may leave a fault out, and `coverage` says so. That fault's checker then has nothing to judge.
         optional = _checkers_of_nemeses(run)
-        verdicts = [it for it in verdicts if it.checker not in optional or it.valid is not Validity.VACUOUS]
+        verdicts = [
+            verdict
+            for verdict in verdicts
+            if verdict.checker not in optional or verdict.valid is not Validity.VACUOUS
+        ]
     verdicts += _of_parts(run, options) if parts else model_verdicts(run, **options)
     verdicts += _own_verdicts(run)
     if stopped := run.history.facts.get("stopped_early"):
@@ -91,7 +95,11 @@ def judge(run: Run, crash: str | None = None, **options: Any) -> list[Verdict]:
 
 def _lost_machines(facts: Mapping[str, Any]) -> str:
     machines = facts.get("machines", {}).values()
-    return "; ".join(f"the machine {it['name']} was lost: {it['lost']}" for it in machines if it["lost"])
+    return "; ".join(
+        f"the machine {machine['name']} was lost: {machine['lost']}"
+        for machine in machines
+        if machine["lost"]
+    )
 
 
 def _in_doubt(verdict: Verdict) -> Verdict:

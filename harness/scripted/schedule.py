@@ -299,7 +299,7 @@ class Schedule:
         if actor not in self._functions:
             return worker_polls(request, self._taken, have_ended=self._has_ended())
         is_alone = all(it == actor or future.done() for it, future in self._started.items())
-        is_alone &= all(self._polls(it) for it in self._nodes.values() if self._next(it))
+        is_alone &= all(self._polls(node) for node in self._nodes.values() if self._next(node))
         polls = function_polls(request, self._taken, is_alone=is_alone and not self._deliveries())
         self._trace.has_polls |= polls
         if polls and not has_slept(request, self._taken) and self._able() != [actor]:
@@ -657,13 +657,13 @@ class Schedule:
         return number in self._passing
 
     def _hear(self, steps: list[Facts], *, slept: bool) -> None:
-        waits = {it["source"] for it in steps if not it["is_step"]}
+        waits = {step["source"] for step in steps if not step["is_step"]}
         self._woken = (self._woken | self._waiting) - waits
         self._waiting = waits
         self._idle = waits | {it for it in self._idle if it not in self._nodes}
         new = []
         earlier = [it for it in self._open.values() if it.step and it.state != "answered"]
-        for facts in (it for it in steps if it["is_step"]):
+        for facts in (step for step in steps if step["is_step"]):
             if request := self._open.get(facts["number"]):
                 request.facts = facts
             else:

@@ -122,7 +122,7 @@ class InOrder(Block):
         self._traps = traps_of(together.session)
         self._named = {split_turn(it)[0] for it in self._order if not it.startswith(TO)}
         nodes = list(map(cluster.node, cluster.nodes))
-        self._servers = {it.name: (it.host, it.port) for it in nodes if it.address}
+        self._servers = {node.name: (node.host, node.port) for node in nodes if node.address}
         self.roles = cluster.roles
         self.workers = list[str]()
         self.trace = Trace()
@@ -145,9 +145,9 @@ class InOrder(Block):
         await self._note_late_work()
         if not self.trace.calls:
             return "nothing in its block called app.together"
-        if absent := sorted(self._named - {it.actor for it in self.trace.steps}):
+        if absent := sorted(self._named - {step.actor for step in self.trace.steps}):
             return f"{', '.join(absent)} took no step"
-        if not any(it.link for it in self.trace.steps):
+        if not any(step.link for step in self.trace.steps):
             return "the actors made no request; connect to app.address(role)"
         return ""
 

@@ -73,7 +73,7 @@ class Baseline:
 
     def add(self, findings: Sequence[Finding]) -> list[str]:
         """Accept all differences of these findings. Return the names of the entries that are new or have grown."""
-        parts = [(part, it.is_general) for it in findings for part in it.parts]
+        parts = [(part, finding.is_general) for finding in findings for part in finding.parts]
         added = set()
         # A wide entry makes narrower ones needless, so it comes first.
         for part, is_general in sorted(parts, key=lambda it: (not it[1], -len(it[0].columns), it[0].entry)):

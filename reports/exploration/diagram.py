@@ -102,13 +102,13 @@ def _idle(messages: Sequence[Message]) -> set[int]:
     """
     idle = set()
     since_fault = None
-    for it in messages:
-        name = it.source, it.target, it.label
-        if it.fault:
+    for message in messages:
+        name = message.source, message.target, message.label
+        if message.fault:
             since_fault = set[tuple[str, str, str]]()
-        elif it.side == "reply":
-            if it.is_repeat and (since_fault is None or name in since_fault):
-                idle.add(it.exchange)
+        elif message.side == "reply":
+            if message.is_repeat and (since_fault is None or name in since_fault):
+                idle.add(message.exchange)
             if since_fault is not None:
                 since_fault.add(name)
     return idle
@@ -116,7 +116,7 @@ def _idle(messages: Sequence[Message]) -> set[int]:
 
 def _chosen(messages: Sequence[Message], hit: set[int]) -> set[int]:
     """Return the exchanges to draw: those near the fault, without the many repeats of a poll."""
-    names = {it.exchange: (it.source, it.target, it.label) for it in messages}
+    names = {message.exchange: (message.source, message.target, message.label) for message in messages}
     counts: Counter[tuple[str, str, str]] = Counter()
     kept = []
     for exchange, name in names.items():

@@ -50,13 +50,13 @@ EARLY_JOB = (
 
 def statements_of(trial: Trial) -> list[Statement]:
     """Return the requests of a trial in order, without handshakes, repeated polls and calls to the application."""
-    actors = {it.exchange: it.actor for it in trial.steps}
-    faults = {it.exchange: it for it in trial.messages if it.fault}
-    callers = {it.source for it in trial.messages}
+    actors = {step.exchange: step.actor for step in trial.steps}
+    faults = {message.exchange: message for message in trial.messages if message.fault}
+    callers = {message.source for message in trial.messages}
     found = list[Statement]()
     calls = set[str]()
     is_retry = False
-    for it in {it.exchange: it for it in trial.messages if it.protocol != DISK}.values():
+    for it in {message.exchange: message for message in trial.messages if message.protocol != DISK}.values():
         is_call = it.source == CLIENT and it.target in callers
         name, _, outcome = it.label.partition(" -> ")
         if is_call:
@@ -89,10 +89,10 @@ def excerpt_of(trial: Trial) -> list[Statement]:
     statements = statements_of(trial)
     ranks = _ranks(trial, statements)
     seen = Counter[object]()
-    for it in statements:  # a loop must not crowd out the rest
-        seen[kind := (it.actor, it.text, ranks.get(it))] += 1
+    for statement in statements:  # a loop must not crowd out the rest
+        seen[kind := (statement.actor, statement.text, ranks.get(statement))] += 1
         if seen[kind] > 2:
-            ranks.pop(it, None)
+            ranks.pop(statement, None)
     chosen = sorted(ranks, key=ranks.__getitem__)
     chosen = chosen[:_FEW] + [it for it in chosen[_FEW:_MOST] if ranks[it] < 2]
     return [it for it in statements if it in chosen] or statements[-_FEW:]
@@ -100,23 +100,36 @@ def excerpt_of(trial: Trial) -> list[Statement]:
 
 def _ranks(trial: Trial, statements: Sequence[Statement]) -> dict[Statement, int]:
     """Return {statement: its rank}, where 0 is the most telling."""
-    ranks = {it: 2 + _table_rank(trial, it) for it in statements if it.writes}
-    ranks |= {it: 4 for it in statements if it.commits}
+    ranks = {statement: 2 + _table_rank(trial, statement) for statement in statements if statement.writes}
+    ranks |= {statement: 4 for statement in statements if statement.commits}
     if len(statements) <= _FEW:
         ranks |= {
-            it: 5 for it in statements if any(it.reads_what(other) for other in statements if other.writes)
+            statement: 5
+            for statement in statements
+            if any(statement.reads_what(other) for other in statements if other.writes)
         }
     for at, hit in enumerate(statements):
         if hit.fault:
-            before = [it for it in statements[:at] if it.writes][-1:] if not hit.writes else []
+            before = (
+                [statement for statement in statements[:at] if statement.writes][-1:]
+                if not hit.writes
+                else []
+            )
             texts = [it.text for it in (hit, *before)]
-            again = [next((it for it in statements[at + 1 :] if it.text == text), hit) for text in texts]
+            again = [
+                next((statement for statement in statements[at + 1 :] if statement.text == text), hit)
+                for text in texts
+            ]
             ranks |= dict.fromkeys([*before, *again], 1) | {hit: 0}
     ranks |= dict.fromkeys(_early_job(statements), 1)
     if conflict := _conflict(trial, statements):
         texts = [it.text for it in conflict]
         ranks = {it: rank for it, rank in ranks.items() if rank <= 2 or it.commits}
-        twins = {(it.actor, it.text): it for it in reversed(statements) if it.text in texts}
+        twins = {
+            (statement.actor, statement.text): statement
+            for statement in reversed(statements)
+            if statement.text in texts
+        }
         # The first read of its kind stays too, since an ORM may read again just before it writes.
         twins |= {(it.actor, it.text): it for it in conflict[1:]}
         ranks |= dict.fromkeys(twins.values(), 1) | dict.fromkeys(conflict, 0)
@@ -139,7 +152,7 @@ def _conflict(trial: Trial, statements: Sequence[Statement]) -> tuple[Statement,
         at: next((end for end, *whose in commits if end > at and whose == [it.actor, it.target]), at)
         for at, it in writes
     }
-    for other_at, other in (it for it in writes if it[1].outcome != "no row"):
+    for other_at, other in (write for write in writes if write[1].outcome != "no row"):
         for at, read in enumerate(statements[: visible_at[other_at]]):
             if read.actor == other.actor or not read.reads_what(other):
                 continue
@@ -167,11 +180,11 @@ def _early_job(statements: Sequence[Statement]) -> tuple[Statement, ...]:
         if not (write and write.writes):
             continue
         early = []
-        for it in statements[at:]:
-            if it.actor != job.actor and len(it.actor) > 1 and it.protocol in _SQL:
-                early.append(it)
-            elif it.actor == job.actor and it.commits:
-                return (job, write, *early[:1], it) if early or it.fault else ()
+        for statement in statements[at:]:
+            if statement.actor != job.actor and len(statement.actor) > 1 and statement.protocol in _SQL:
+                early.append(statement)
+            elif statement.actor == job.actor and statement.commits:
+                return (job, write, *early[:1], statement) if early or statement.fault else ()
     return ()
 
 
@@ -220,7 +233,7 @@ def cause_of(trial: Trial) -> tuple[str, Sequence[Statement]]:
 
 def _in_parts(finding: Finding, writes: Sequence[Statement]) -> str:
     """Return the remedy for work of which a fault has left only a part, or ""."""
-    if len({it.target for it in writes}) > 1:
+    if len({write.target for write in writes}) > 1:
         return TWO_SERVERS if finding.rule in (Rule.ATOMIC, Rule.REFUSED) else ""
     # After a crash, the trace lacks the missing part, which may belong to another server.
     is_one_database = writes[0].protocol in _SQL and not any(":" in it for it in finding.tables)

@@ -99,7 +99,7 @@ class Finding:
     @property
     def guess(self) -> str:
         """Return why all its differences may be harmless, or "" if one of them has no such guess."""
-        texts = [it.guess.text if it.guess else "" for it in self.parts]
+        texts = [part.guess.text if part.guess else "" for part in self.parts]
         return "; ".join(dict.fromkeys(texts)) if all(texts) else ""
 
     @property
@@ -115,7 +115,7 @@ class Finding:
     @property
     def is_general(self) -> bool:
         """Tell whether it looks harmless whichever action causes it."""
-        return all(it.guess and it.guess.is_general for it in self.parts)
+        return all(part.guess and part.guess.is_general for part in self.parts)
 
     @property
     def names(self) -> list[str]:
@@ -124,7 +124,7 @@ class Finding:
         The user can mark the finding as known by any of these names. Which table comes first depends on the trials.
         """
         names = list(map(self.name_in, self.tables or [""]))
-        names += [f"{it.name} {it.entry}" for it in self.parts if it.name != it.entry]
+        names += [f"{part.name} {part.entry}" for part in self.parts if part.name != part.entry]
         return [f"{it} (gap)" for it in names] if self.gap else names
 
     @property

@@ -13,7 +13,7 @@ from crosswind.reports.exploration.judgement import Judgement, case_line, verdic
 
 
 def for_ci(result: Judgement) -> SearchResult:
-    gaps = [*(case_line(it) for it in result.cases if it.problem), *result.gaps]
+    gaps = [*(case_line(case) for case in result.cases if case.problem), *result.gaps]
     return SearchResult(
         f"crosswind explore {result.scenario}", result.validity, *verdict(result), result.complete, result.seed,
         result.seconds, str(result.report or ""), list(_listed(result)), gaps,

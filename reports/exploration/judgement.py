@@ -143,7 +143,7 @@ class Judgement(Exploration):
 
     def _lead_with_new(self, found: Finding) -> None:
         """Put what the baseline lacks before what it accepts, in the name, the sentence and the rows."""
-        new = next((it for it in found.parts if it.entry in self.lacking(found)), found.parts[0])
+        new = next((part for part in found.parts if part.entry in self.lacking(found)), found.parts[0])
         if new is not found.parts[0]:
             found.tables = sorted(found.tables, key=lambda it: found.name_in(it) != new.name)
             found.rows = sorted(found.rows, key=lambda it: it not in new.rows)
@@ -155,18 +155,20 @@ class Judgement(Exploration):
 
     def lacking(self, finding: Finding) -> list[str]:
         """Return the entries that the baseline would need to accept a finding."""
-        return [it.entry for it in finding.parts if self.accepted and not self.accepted.accepts(it)]
+        return [part.entry for part in finding.parts if self.accepted and not self.accepted.accepts(part)]
 
     def note(self, *sentences: str) -> None:
         self.notes += [it for it in dict.fromkeys(sentences) if it not in self.notes]
 
     def first_trial(self, finding: Finding) -> Trial:
-        return next(it for it in self.trials if f"{it.case}: {it.name}" == finding.trials[0])
+        return next(trial for trial in self.trials if f"{trial.case}: {trial.name}" == finding.trials[0])
 
     @property
     def new_findings(self) -> list[Finding]:
         """Return the findings that fail the exploration. With a baseline, those to review count too."""
-        return [it for it in self.findings if not it.is_known] + (self.new_to_review if self.accepted else [])
+        return [finding for finding in self.findings if not finding.is_known] + (
+            self.new_to_review if self.accepted else []
+        )
 
     @property
     def new_to_review(self) -> list[Finding]:
@@ -177,7 +179,7 @@ class Judgement(Exploration):
         """Return the trials that would have failed the exploration if their differences had come back."""
 
         def counts(found: Finding) -> bool:
-            is_by_name = any(it.guess and it.guess.is_by_name for it in found.parts)
+            is_by_name = any(part.guess and part.guess.is_by_name for part in found.parts)
             return not found.is_known and (not found.guess or bool(self.accepted and is_by_name))
 
         return [it for it in self.having(Outcome.FLAKY) if not it.finding or counts(it.finding)]
@@ -185,12 +187,12 @@ class Judgement(Exploration):
     @property
     def problems(self) -> list[str]:
         """Return why cases could not be judged."""
-        return [it.problem for it in self.cases if it.problem and it.validity is Validity.UNKNOWN]
+        return [case.problem for case in self.cases if case.problem and case.validity is Validity.UNKNOWN]
 
     @property
     def failures(self) -> list[Trial]:
         """Return the failed trials, except for those whose finding is marked as known."""
-        names = {name for it in self.new_findings for name in it.trials}
+        names = {name for new_finding in self.new_findings for name in new_finding.trials}
         return [it for it in self.having(Outcome.FAIL) if f"{it.case}: {it.name}" in names]
 
     @property
@@ -199,8 +201,14 @@ class Judgement(Exploration):
 
         Omit a case if other cases tested all its actions, such as a read that also took part in a race.
         """
-        judged = {name for it in self.cases if it.validity is not Validity.VACUOUS for name in it.actions}
-        return [it for it in self.cases if it.validity is Validity.VACUOUS and not set(it.actions) <= judged]
+        judged = {
+            name for case in self.cases if case.validity is not Validity.VACUOUS for name in case.actions
+        }
+        return [
+            case
+            for case in self.cases
+            if case.validity is Validity.VACUOUS and not set(case.actions) <= judged
+        ]
 
     @property
     def validity(self) -> Validity:
@@ -215,7 +223,7 @@ class Judgement(Exploration):
             or self.problems
         ):
             return Validity.UNKNOWN
-        was_judged = any(it.trials and it.validity in (Validity.YES, Validity.NO) for it in self.cases)
+        was_judged = any(case.trials and case.validity in (Validity.YES, Validity.NO) for case in self.cases)
         if not was_judged and self.stopped:
             return Validity.UNKNOWN
         if not was_judged or (self.idle_cases and not self.is_recorded):
@@ -237,7 +245,7 @@ def verdict(result: Judgement) -> tuple[str, str]:
     word = OUTCOME[result.validity]
     trials = count(len(result.trials), "trial") if result.complete else extent(result)
     known = sum(it.is_known for it in (*result.findings, *result.to_review))
-    new = sum(not it.is_known for it in result.findings)
+    new = sum(not finding.is_known for finding in result.findings)
     review = len(result.new_to_review)
     noun = "new finding" if known else "finding"
     found = count(new, noun) if new else f"no {noun}"
@@ -251,7 +259,9 @@ def verdict(result: Judgement) -> tuple[str, str]:
         empty = (
             f"shard {result.shard} has no trial; use fewer shards" if result.shard else "nothing was judged"
         )
-        return word, next((it.problem for it in result.idle_cases), result.recording_problem or empty)
+        return word, next(
+            (idle_case.problem for idle_case in result.idle_cases), result.recording_problem or empty
+        )
     return word, found if validity is Validity.NO else f"{_why_unknown(result)}; {found}"
 
 
@@ -328,7 +338,7 @@ def summary(result: Judgement, *, names_flags: bool = False) -> str:
     names_flags: whether the text refers to options by their command-line flags
     """
     lines: list[str] = []
-    for group in ([it for it in result.findings if not it.is_known], result.new_to_review):
+    for group in ([finding for finding in result.findings if not finding.is_known], result.new_to_review):
         lines += ["", "To review:"] if group and group[0].guess else []
         lines += entry_lines(group, result.first_trial)
     found = [*result.findings, *result.to_review]
@@ -338,7 +348,7 @@ def summary(result: Judgement, *, names_flags: bool = False) -> str:
         "Added to the baseline": _added_lines(result),
         "In the baseline, but not met by this search; delete what is mended": result.unmet,
         "Not confirmed": _unconfirmed_lines(result),
-        "Not judged": [case_line(it) for it in result.cases if it.problem],
+        "Not judged": [case_line(case) for case in result.cases if case.problem],
         "Notes": [*result.warnings, *result.notes, *merged(result), *last_round(result)],
         "Masked, since they vary without faults": [", ".join(result.masks)] if result.masks else [],
         "Not covered": list(map(_with_flags, result.gaps)) if names_flags else result.gaps,
@@ -354,7 +364,7 @@ def summary(result: Judgement, *, names_flags: bool = False) -> str:
         lines += ["", *hints]
     lines += ["", *([f"Report: {result.report}"] if result.report else []), "  ".join(verdict(result))]
     names = {name for it in found for part in it.parts for name in (part.name, part.entry)}
-    names |= {*result.unmet, *(f"{it.name}:" for it in result.cases)}
+    names |= {*result.unmet, *(f"{case.name}:" for case in result.cases)}
     return "\n".join(_visible_with(names, it) for it in lines)
 
 

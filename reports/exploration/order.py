@@ -87,7 +87,7 @@ def parse_order(text: str) -> list[str]:
         raise ValueError(
             f'{text!r:.80} is not a valid order; expected actors and their steps, such as "A:2 B:5 A:3"'
         )
-    return [turn for it in rows if it for turn in (*[it[1]] * (int(it[2]) - 1), it[1] + it[3])]
+    return [turn for row in rows if row for turn in (*[row[1]] * (int(row[2]) - 1), row[1] + row[3])]
 
 
 def overlaps(steps: Sequence[Step]) -> bool:
@@ -97,14 +97,14 @@ def overlaps(steps: Sequence[Step]) -> bool:
     """
     work = [(at, it) for at, it in enumerate(steps) if it.link and (len(it.actor) == 1 or not _is_idle(it))]
     last = {it.actor: at for at, it in work}
-    moves = (it for it in steps if it.actor in last and not (it.is_slow or it.label == "starts"))
-    turns = [actor for actor, _ in groupby(it.actor for it in moves)]
+    moves = (step for step in steps if step.actor in last and not (step.is_slow or step.label == "starts"))
+    turns = [actor for actor, _ in groupby(move.actor for move in moves)]
     competes = any(
         it.actor != step.actor and (it.link, it.label) == (step.link, step.label)
         for at, step in work
         for it in steps[at : last[step.actor]]
     )
-    return len(turns) > len(last) or competes or any(it.at_once or it.is_push for it in steps)
+    return len(turns) > len(last) or competes or any(step.at_once or step.is_push for step in steps)
 
 
 def is_serial(steps: Sequence[Step]) -> bool:
@@ -112,7 +112,7 @@ def is_serial(steps: Sequence[Step]) -> bool:
 
     An order with a background worker is never serial, since the worker's steps could have come at other times.
     """
-    return all(len(it.actor) == 1 for it in steps) and not overlaps(steps)
+    return all(len(step.actor) == 1 for step in steps) and not overlaps(steps)
 
 
 def _is_idle(step: Step) -> bool:

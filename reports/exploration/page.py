@@ -60,7 +60,7 @@ def write_report(result: Exploration, parent: Path) -> Path:
     verdict = {"validity": result.validity.value, "complete": result.complete, "gaps": result.gaps}
     facts = verdict | asdict(result) | {"report": path.name, "account": list(map(asdict, result.account))}
     if isinstance(result, judgement.Judgement):
-        facts["findings"] = [{"name": it.name} | asdict(it) for it in result.findings]
+        facts["findings"] = [{"name": finding.name} | asdict(finding) for finding in result.findings]
         facts["to_review"] = [{"name": it.name} | asdict(it) for it in result.to_review]
     (directory / "exploration.json").write_text(json.dumps(facts, indent=1), encoding="utf-8")
     return path

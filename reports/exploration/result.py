@@ -337,7 +337,9 @@ class Exploration:
 
     def record(self, trial: Trial, index: int | None = None) -> None:
         """Add a trial, or replace the one at this index, and enter its outcome in the account."""
-        trial.notes += sorted({it.note for it in trial.messages if it.fault and it.note} - set(trial.notes))
+        trial.notes += sorted(
+            {message.note for message in trial.messages if message.fault and message.note} - set(trial.notes)
+        )
         if index is None:
             self.trials.append(trial)
         else:

@@ -42,7 +42,7 @@ def _of_faults(result: Exploration) -> str:
     pairs = result.account.count(PAIRS)
     if result.failures:
         missed = faults.missed + pairs.missed
-        in_pairs = sum(bool(it.point and it.point.then) for it in result.failures)
+        in_pairs = sum(bool(failure.point and failure.point.then) for failure in result.failures)
         untried = f"; {missed:,} more could not be checked or were left out" if missed else ""
         if any(TRIAL_VARIABLE in it.reason for it in result.account):
             untried = f"; no other was tried, since {TRIAL_VARIABLE} is set"

@@ -118,10 +118,14 @@ def _is_revived(run: Run, measured: Measured, anomaly: Anomaly) -> bool:
     if stale is None or stale.type != "ok" or stale.value[1] is None:
         return False
     restarts = (it for it in run.history.faults() if it.does.restarts and it.inject_ns <= stale.time_ns)
-    if any(calls[-2].invoke.time_ns <= (it.healed_ns or math.inf) for it in restarts):
+    if any(calls[-2].invoke.time_ns <= (restart.healed_ns or math.inf) for restart in restarts):
         return True
-    reads = (it.completion for it in reversed(measured.calls) if it.invoke.f == "read" and it.type == "ok")
-    values = (it.value for it in reads if it and (it.value[0], it.node) == (stale.value[0], stale.node))
+    reads = (
+        call.completion for call in reversed(measured.calls) if call.invoke.f == "read" and call.type == "ok"
+    )
+    values = (
+        read.value for read in reads if read and (read.value[0], read.node) == (stale.value[0], stale.node)
+    )
     return bool(next(values, None) == stale.value)
 
 

@@ -101,7 +101,7 @@ class Summary:
             said = f"{extent} tried. See the reasons, or raise --time-limit"
             if self.spent_s < EARLY * self.options.time_s:
                 said = f"{extent} tried. The hunt ended early, since no further run was possible; see the reasons"
-            if known := sum(it.ending == "excluded" for it in self.outcomes):
+            if known := sum(outcome.ending == "excluded" for outcome in self.outcomes):
                 said = (
                     f"{count(known, 'run')} ended in a known finding, which hides all others."
                     " Draw other faults with --nemesis, or mend the finding"
@@ -117,7 +117,9 @@ class Summary:
         limit_s = self.options.time_s
         if self.spent_s <= LATE * limit_s:
             return ""
-        late = [f"run {it.attempt.number}" for it in self.outcomes if it.at_s > limit_s] or ["the last run"]
+        late = [f"run {outcome.attempt.number}" for outcome in self.outcomes if outcome.at_s > limit_s] or [
+            "the last run"
+        ]
         return (
             f"the hunt took {self.spent_s - limit_s:.0f} s more than its limit, since {listed(late)}"
             " still had to heal faults, stop nodes and be judged"
@@ -126,7 +128,7 @@ class Summary:
     @property
     def stalls(self) -> str:
         """Say how long the machine kept the runs waiting; "" if it did not."""
-        stalled = [it for it in self.outcomes if it.stall_s]
+        stalled = [outcome for outcome in self.outcomes if outcome.stall_s]
         if not stalled:
             return ""
         return (
@@ -151,7 +153,7 @@ class Summary:
 
     @property
     def endings(self) -> str:
-        seen = Counter[str](it.ending for it in self.outcomes)
+        seen = Counter[str](outcome.ending for outcome in self.outcomes)
         return ", ".join(f"{seen[ending]} {word}" for ending, word in ENDINGS.items() if seen[ending])
 
     @property
@@ -227,13 +229,18 @@ class Summary:
     @property
     def doubts(self) -> list[Outcome]:
         """Return the unknown runs, then the vacuous ones."""
-        return [it for ending in ("unknown", "vacuous") for it in self.outcomes if it.ending == ending]
+        return [
+            outcome
+            for ending in ("unknown", "vacuous")
+            for outcome in self.outcomes
+            if outcome.ending == ending
+        ]
 
     @property
     def gaps(self) -> list[str]:
         """Return a line for each reason why something was not tested."""
         gaps = [it for it in self.account if it.is_gap and it.unit != RUNS]
-        named = {it.case for it in gaps if it.unit in LISTED}
+        named = {gap.case for gap in gaps if gap.unit in LISTED}
         reasons: dict[tuple[str, bool], list[Entry]] = {}
         for entry in gaps:
             is_told = entry.effect is Effect.UNKNOWN and not self.findings  # as a blocker
@@ -248,8 +255,10 @@ def _names(entries: Sequence[Entry]) -> str:
     if entries[0].unit == PAIRS and len(entries) > DOUBTS_TOLD:
         return count(len(entries), "ordered pair")
     return ", ".join(
-        f"{count(it.size - it.tried, 'combination')} of {it.case}" if it.unit == COMBINATIONS else it.case
-        for it in entries
+        f"{count(entry.size - entry.tried, 'combination')} of {entry.case}"
+        if entry.unit == COMBINATIONS
+        else entry.case
+        for entry in entries
     )
 
 
@@ -317,7 +326,9 @@ def order(finding: Group) -> str:
     """
     case = finding.cases[0]
     injects = {step["number"]: step for step in case.failure.schedule if step["action"] == "inject"}
-    seconds = [it for it in injects.values() if "follows" in it and it["follows"]["step"] in injects]
+    seconds = [
+        inject for inject in injects.values() if "follows" in inject and inject["follows"]["step"] in injects
+    ]
     if not seconds:
         return ""
     second = seconds[-1]

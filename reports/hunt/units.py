@@ -42,4 +42,6 @@ def cases_tried(outcome: Outcome) -> dict[str, Sequence[str]]:
 
 def points_of(outcomes: Sequence[Outcome]) -> list[dict[str, Any]]:
     """Return the crash point counts of all runs, added up. Tries count only in runs that passed or failed."""
-    return merged(row if it.is_judged else row | {"tried": {}} for it in outcomes for row in it.points)
+    return merged(
+        row if outcome.is_judged else row | {"tried": {}} for outcome in outcomes for row in outcome.points
+    )

@@ -61,7 +61,11 @@ def render(run: Run, *, objects: Objects | None = None, into: Path | None = None
     """
     measured = measure(run.history, _dict(run.meta.get("time_zero")).get("monotonic_ns"), run.verdicts or ())
     findings = find(measured, run.verdicts or ())
-    marks = [Mark(it.time_ns, str(it.number), f"{it.at}: {it.title}") for it in findings if it.time_ns]
+    marks = [
+        Mark(finding.time_ns, str(finding.number), f"{finding.at}: {finding.title}")
+        for finding in findings
+        if finding.time_ns
+    ]
     scale = _scale(measured)
     return page_of(
         "report.html",
@@ -78,14 +82,14 @@ def render(run: Run, *, objects: Objects | None = None, into: Path | None = None
         listed=sum(len(verdict.anomalies) for verdict in run.verdicts or ()),
         pictures=[
             _pictures(
-                measured.of(it.workload),
-                it,
+                measured.of(finding.workload),
+                finding,
                 objects,
-                detailed=it.number <= MOST_PICTURES,
+                detailed=finding.number <= MOST_PICTURES,
                 ordered=objects is not None
-                or not ("model" in run.meta or measured.own_workload or it.anomaly.kind == FAILED_CHECK),
+                or not ("model" in run.meta or measured.own_workload or finding.anomaly.kind == FAILED_CHECK),
             )
-            for it in findings
+            for finding in findings
         ],
         outputs=[excerpts(run, measured, _output_span(measured, it)) for it in findings[:MOST_PICTURES]],
         last_output=excerpts(run, measured, None) if run.validity is Validity.UNKNOWN else [],
@@ -173,7 +177,10 @@ def _pictures(
         return {"lanes": None, "window": None, "logs": None, "order": [], "order_title": "", "cycle": cycle}
     scale = TimeScale(*_span(measured, finding, finding.time_ns, BEFORE_NS), measured.start_ns)
     mark = Mark(finding.time_ns, str(finding.number), finding.title)
-    told = [(finding.checker, finding.anomaly), *((it.checker, it.anomaly) for it in finding.consequences)]
+    told = [
+        (finding.checker, finding.anomaly),
+        *((consequence.checker, consequence.anomaly) for consequence in finding.consequences),
+    ]
     seen = [anomaly for checker, anomaly in told if checker == LINEARIZABILITY or anomaly is finding.anomaly]
     judged = next((anomaly for anomaly in seen if ordered and len(anomaly.ops) > 1), None)
     order = partial_order(measured, judged, objects) if judged is not None else []

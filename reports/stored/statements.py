@@ -16,7 +16,9 @@ _MOST_OPERATIONS = 8
 
 def with_statements(run: Run, verdicts: Sequence[Verdict]) -> list[Verdict]:
     """Add the statements of the anomalies' operations to the evidence of their verdicts."""
-    wanted = [{op for it in verdict.anomalies for op in it.ops[:_MOST_OPERATIONS]} for verdict in verdicts]
+    wanted = [
+        {op for anomaly in verdict.anomalies for op in anomaly.ops[:_MOST_OPERATIONS]} for verdict in verdicts
+    ]
     if not any(wanted):
         return list(verdicts)
     found: list[dict[str, list[str]]] = [{} for _ in verdicts]

@@ -76,7 +76,9 @@ class MySQL:
         else:
             setup = [server, config, "--initialize-insecure"]
         # A path may lead out of the data directory, and a subclass may write other settings.
-        if type(self).start is MySQL.start and not any("/" in str(it) for it in self.settings.values()):
+        if type(self).start is MySQL.start and not any(
+            "/" in str(setting) for setting in self.settings.values()
+        ):
             of_node = ("datadir", "tmpdir", "bind_address", "port", "secure_file_priv")
             shared = {name: value for name, value in settings.items() if name not in of_node}
             setup = copying(setup, server, (shared, self.settings, [it for it in setup if it != config]))

@@ -70,7 +70,7 @@ def generated(rng, *, concurrent):
 
 def has_order(transactions, *, snapshots):
     """Try all orders of commits. With `snapshots`, a transaction may have run on any earlier state."""
-    possible = [it for it in transactions if it[2] != "fail"]
+    possible = [transaction for transaction in transactions if transaction[2] != "fail"]
     for order in (order for size in range(len(possible) + 1) for order in permutations(possible, size)):
         if any(it[2] == "ok" and it not in order for it in possible):
             continue
@@ -125,7 +125,10 @@ GONE = [
 )
 def test_each_model_forbids_only_its_anomalies(transactions, model, kinds):
     verdict = judge(history_of(*transactions), "phantom", consistency=model)
-    assert (verdict.valid, [it.kind for it in verdict.anomalies]) == ("no" if kinds else "yes", kinds)
+    assert (verdict.valid, [anomaly.kind for anomaly in verdict.anomalies]) == (
+        "no" if kinds else "yes",
+        kinds,
+    )
 
 
 def test_a_phantom_names_the_row_that_each_transaction_missed():

@@ -68,21 +68,23 @@ def set_and_counter(*, total=210, members=range(1, 21), adds="ok"):
 
 
 def not_yes(run):
-    return {it.name: it.valid.value for it in run.verdicts if it.valid is not Validity.YES}
+    return {
+        verdict.name: verdict.valid.value for verdict in run.verdicts if verdict.valid is not Validity.YES
+    }
 
 
 def test_each_workload_is_judged_on_its_own_operations(tmp_path):
     run = set_and_counter().run("set+counter", tmp_path)
     assert not not_yes(run)
-    assert {"set/set-full", "counter/counter-bounds"} <= {it.name for it in run.verdicts}
+    assert {"set/set-full", "counter/counter-bounds"} <= {verdict.name for verdict in run.verdicts}
 
 
 def test_anomalies_of_two_workloads_are_two_findings(tmp_path):
     run = set_and_counter(total=211, members=range(2, 21)).run("set+counter", tmp_path)
     assert not_yes(run) == {"set/set-full": "no", "counter/counter-bounds": "no"}
     findings = findings_of(run)[1]
-    assert sorted(it.workload for it in findings) == ["counter", "set"]
-    assert all(it.rule.endswith(f"(workload {it.workload})") for it in findings)
+    assert sorted(finding.workload for finding in findings) == ["counter", "set"]
+    assert all(finding.rule.endswith(f"(workload {finding.workload})") for finding in findings)
 
 
 def test_the_successes_of_one_workload_do_not_vouch_for_another(tmp_path):

@@ -57,7 +57,7 @@ class Site:
             return error.code
 
     def submit(self, path, **form):
-        (token,) = (it.value for it in self.cookies if it.name == "csrftoken")
+        (token,) = (cookie.value for cookie in self.cookies if cookie.name == "csrftoken")
         return self.call(path, urlencode(form | {"csrfmiddlewaretoken": token}).encode())
 
     def value(self, query, *values):

@@ -32,7 +32,7 @@ def lists_in(source):
     """Yield the lines that list several faults. Some capabilities have the name of a fault, and may be listed."""
     for node in ast.walk(ast.parse(source)):
         items = getattr(node, "elts", None) or getattr(node, "keys", ())
-        names = {it.value for it in items if isinstance(it, ast.Constant)} & set(NEMESES)
+        names = {item.value for item in items if isinstance(item, ast.Constant)} & set(NEMESES)
         if len(names) > 1 and names - set(CAPABILITIES):
             yield node.lineno
     yield from (source.count("\n", 0, found.start()) + 1 for found in BY_NAME.finditer(source))

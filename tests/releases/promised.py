@@ -63,10 +63,14 @@ def names():
 def _members(name, thing):
     if inspect.isfunction(thing) or inspect.ismethod(thing):
         arguments = [
-            it for it in inspect.signature(thing).parameters.values() if it.name not in ("self", "cls")
+            parameter
+            for parameter in inspect.signature(thing).parameters.values()
+            if parameter.name not in ("self", "cls")
         ]
-        positional = ",".join(it.name for it in arguments if it.kind <= it.POSITIONAL_OR_KEYWORD)
-        keywords = ",".join(it.name for it in arguments if it.kind == it.KEYWORD_ONLY)
+        positional = ",".join(
+            argument.name for argument in arguments if argument.kind <= argument.POSITIONAL_OR_KEYWORD
+        )
+        keywords = ",".join(argument.name for argument in arguments if argument.kind == argument.KEYWORD_ONLY)
         yield f"{name} {positional or '-'} {keywords or '-'}"
         return
     yield name

@@ -38,8 +38,8 @@ def explore_again(project, *arguments, code, **env):
     assert done.returncode == code, done.stdout + done.stderr
     [file] = {it.resolve() for it in project.glob("reports/explorations/*/exploration.json")}
     was, now = (json.loads(it.read_text()) for it in (project / "explored/exploration.json", file))
-    names = {it["name"] for it in was["findings"]}
-    assert names == {it["name"] for it in now["findings"]}
+    names = {finding["name"] for finding in was["findings"]}
+    assert names == {finding["name"] for finding in now["findings"]}
     assert was.keys() <= now.keys()
     assert was["findings"][0].keys() <= now["findings"][0].keys()
     return names
@@ -89,7 +89,7 @@ def test_a_baseline_of_94cec149_still_accepts_its_findings(tmp_path):
 @pytest.mark.docker(images=False)
 def test_the_line_of_a_trial_repeats_its_finding_in_a_compose_file(stored):
     trials = json.loads((stored / "stack/explored/exploration.json").read_text())["trials"]
-    line = next(str(Point(**it["point"])) for it in trials if it["outcome"] == "FAIL")
+    line = next(str(Point(**trial["point"])) for trial in trials if trial["outcome"] == "FAIL")
     env = {f"{name.upper()}_IMAGE": stand_in(name) for name in ("postgres", "redis", "python")}
     with socket.create_server(("127.0.0.1", 0)) as free:
         env |= {"PORT": str(free.getsockname()[1]), "no_proxy": "localhost", "CROSSWIND_TRIAL": line}

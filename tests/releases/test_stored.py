@@ -92,7 +92,7 @@ def test_a_digest_gives_the_verdict_of_its_history(stored, monkeypatch):
     assert read_digest(path / "history.jsonl", path / "digest")
     monkeypatch.setattr(record, "LONG_BYTES", 0)
     assert {it.checker: it.valid for it in judge(record.skim(path))}.items() >= {
-        (it.checker, it.valid) for it in load(path).verdicts
+        (verdict.checker, verdict.valid) for verdict in load(path).verdicts
     }
 
 

@@ -20,12 +20,12 @@ def judged(name, nemeses, tmp_path):
         lacking(needs, program, "it is not installed")
     plan = Plan("log", nemeses, 1, system=f"{competing.__file__}:{name}", nodes=1, time_limit_s=4)
     result = run_plan(plan, tmp_path)
-    return result, {it.kind for verdict in result.verdicts for it in verdict.anomalies}
+    return result, {anomaly.kind for verdict in result.verdicts for anomaly in verdict.anomalies}
 
 
 def test_the_setting_stays_with_the_run_and_is_a_flag_of_judge(tmp_path):
     result, kinds = judged("RedisStreams", ("lose-reply",), tmp_path)
-    assert (result.validity, kinds) == ("yes", set()), [it.summary for it in result.verdicts]
+    assert (result.validity, kinds) == ("yes", set()), [verdict.summary for verdict in result.verdicts]
     assert main(["judge", str(result.directory)]) == 0
     file = result.directory / "run.json"
     meta = json.loads(file.read_text())
@@ -47,4 +47,4 @@ def test_the_setting_stays_with_the_run_and_is_a_flag_of_judge(tmp_path):
 def test_a_record_that_no_member_got_is_found(name, anomalies, tmp_path):
     result, kinds = judged(name, ("lose-reply", "kill"), tmp_path)
     expected = "no" if anomalies else "yes"
-    assert (result.validity, kinds) == (expected, anomalies), [it.summary for it in result.verdicts]
+    assert (result.validity, kinds) == (expected, anomalies), [verdict.summary for verdict in result.verdicts]

@@ -88,7 +88,7 @@ def test_a_service_that_fails_starts_again_as_its_file_says(app, api):
     with pytest.raises(ConnectionError):
         api("/end")
     app.settle()
-    assert [(it["node"], it["code"]) for it in app.restarts] == [("api", 3)]
+    assert [(restart["node"], restart["code"]) for restart in app.restarts] == [("api", 3)]
     assert api("/much/0") == ""
 
 

@@ -39,7 +39,7 @@ def meant(thing):
 
 def test_the_base_class_declares_every_name_and_defines_none():
     nodes = ast.walk(ast.parse(inspect.getsource(crosswind.System)))
-    methods = {it.name for it in nodes if isinstance(it, ast.FunctionDef)}
+    methods = {node.name for node in nodes if isinstance(node, ast.FunctionDef)}
     of_roles = {"count", "restart", "parser", "idle_udp", "direct_ports", "binds_all"}
     assert {*crosswind.System.__annotations__, *methods, *of_roles} == set(KNOWN)
     assert [name for name in dir(system()) if not name.startswith("_")] == []

@@ -161,7 +161,10 @@ def test_one_drawn_partition_finds_a_loss_at_the_failover(lag, valid, tmp_path):
         Plan("set", ("partition",), 4, system=primary_and_standbys(lag), time_limit_s=3), tmp_path
     )
     assert result.validity is valid, result.verdicts
-    assert next(it for it in result.verdicts if it.checker == "progress").evidence["failovers"] > 0
+    assert (
+        next(verdict for verdict in result.verdicts if verdict.checker == "progress").evidence["failovers"]
+        > 0
+    )
     page = (result.directory / "report.html").read_text()
     assert ("failover to node-" in page, "no failover happened" in page) == (bool(lag), False)
 

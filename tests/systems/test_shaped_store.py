@@ -41,13 +41,17 @@ def test_the_correct_store_passes_every_shape_at_once(tmp_path):
     saved = run(stores.Sound, workloads, tmp_path, [2.5], keys=101, value_bytes=70_000, quiet_s=0.2, rate=400)
     assert saved.validity is Validity.YES, failure(saved.path)
     assert {verdict.workload for verdict in saved.verdicts} == {"", *workloads.split("+")}
-    assert [(it.name, it.valid) for it in judge(saved)] == [(it.name, it.valid) for it in saved.verdicts]
+    assert [(it.name, it.valid) for it in judge(saved)] == [
+        (verdict.name, verdict.valid) for verdict in saved.verdicts
+    ]
 
 
 def test_a_bug_of_one_workload_stops_a_shared_run_and_is_named(tmp_path):
     saved = run(stores.DoubleIncrement, "set+counter", tmp_path, time_limit_s=120, fail_fast=True)
     assert saved.history.facts["stopped_early"]
-    assert [it.name for it in saved.verdicts if it.valid is Validity.NO] == ["counter/counter-bounds"]
+    assert [verdict.name for verdict in saved.verdicts if verdict.valid is Validity.NO] == [
+        "counter/counter-bounds"
+    ]
     assert "(workload counter)" in failure(saved.path)
     assert "(workload counter)" in (saved.path / "report.html").read_text()
 

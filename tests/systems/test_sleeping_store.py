@@ -137,11 +137,11 @@ def run(system, fault, runs):
             raise
         lacking("disk", "a disk that can lose power", error)
     result = run_plan(plan, runs)
-    said = [it.summary for it in result.verdicts if it.valid is not Validity.YES]
+    said = [verdict.summary for verdict in result.verdicts if verdict.valid is not Validity.YES]
     said += [
         warning
-        for it in result.verdicts
-        for warning in it.warnings
+        for verdict in result.verdicts
+        for warning in verdict.warnings
         if "own proof" in warning or "not checked" in warning
     ]
     return result.validity, "; ".join(said)

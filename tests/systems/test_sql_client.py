@@ -147,7 +147,7 @@ def test_a_weak_level_fails_and_shows_its_sql(server, workload, model, kind, tmp
     }
     result = ran(server, workload, "none", tmp_path, consistency=model, **options)
     text = failure(result.directory)
-    assert kind in {it.kind for verdict in result.verdicts for it in verdict.anomalies}, text
+    assert kind in {anomaly.kind for verdict in result.verdicts for anomaly in verdict.anomalies}, text
     assert "--sql-variations=pauses" in text
     assert text.count(": BEGIN") >= 2
 

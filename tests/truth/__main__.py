@@ -27,4 +27,4 @@ with shared_servers() as servers:
             flush=True,
         )
 print(summary(comparisons))
-sys.exit(any(it.problems for it in comparisons))
+sys.exit(any(comparison.problems for comparison in comparisons))

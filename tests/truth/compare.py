@@ -150,13 +150,15 @@ def compare_seeds(seeds, servers, processes, **options):
 
 
 def summary(comparisons):
-    required = sum(len(it.required) for it in comparisons)
-    reached = sum(len(it.required & it.reached) for it in comparisons)
-    incomplete = Counter(it.program.excuse or "no excuse" for it in comparisons if it.gaps)
+    required = sum(len(comparison.required) for comparison in comparisons)
+    reached = sum(len(comparison.required & comparison.reached) for comparison in comparisons)
+    incomplete = Counter(
+        comparison.program.excuse or "no excuse" for comparison in comparisons if comparison.gaps
+    )
     return "\n".join(
         [
-            f"{sum(not it.problems for it in comparisons)} of {len(comparisons)} programs agree",
-            f"{sum(it.trials for it in comparisons)} trials reached {reached} of {required} required outcomes",
+            f"{sum(not comparison.problems for comparison in comparisons)} of {len(comparisons)} programs agree",
+            f"{sum(comparison.trials for comparison in comparisons)} trials reached {reached} of {required} required outcomes",
             f"{incomplete.total()} explorations were incomplete",
             *(f"  {count}: {why}" for why, count in incomplete.most_common()),
         ]

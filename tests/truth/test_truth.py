@@ -54,6 +54,8 @@ def test_a_generated_program_with_three_jobs(servers, seed):
 def test_300_programs(servers):
     comparisons = list(compare_seeds(range(300), servers, processes=4))
     print(summary(comparisons))
-    if disagreements := [str(it) for it in comparisons if it.problems]:
+    if disagreements := [str(comparison) for comparison in comparisons if comparison.problems]:
         pytest.fail("\n\n".join([summary(comparisons), *disagreements]), pytrace=False)
-    assert sum(bool(it.gaps) for it in comparisons) <= 30, "more than a tenth have used an excuse"
+    assert sum(bool(comparison.gaps) for comparison in comparisons) <= 30, (
+        "more than a tenth have used an excuse"
+    )

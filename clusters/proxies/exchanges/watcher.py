@@ -146,7 +146,9 @@ class Watcher:
             return Turns("unknown", f"parser {name} returned; let `requests` and `replies` loop for ever")
         # The error's own text may hold a value.
         frames = traceback.extract_tb(error.__traceback__)
-        at = ([it for it in frames if Path(it.filename).parent != Path(__file__).parent] or frames)[-1]
+        at = ([frame for frame in frames if Path(frame.filename).parent != Path(__file__).parent] or frames)[
+            -1
+        ]
         place = f"{Path(at.filename).name}:{at.lineno}"
         return Turns("unknown", f"parser {name} raised {type(error).__name__} at {place}")
 

@@ -97,7 +97,7 @@ class _Tables:
         """Look an instruction up in a table of pairs: the change of the value, and for how long it then holds."""
         data = self._process.bytes_at(self._values + table, 2**16)
         varints = re.finditer(rb"[\x80-\xff]*[\0-\x7f]", data)
-        numbers = (sum((byte & 127) << 7 * at for at, byte in enumerate(it[0])) for it in varints)
+        numbers = (sum((byte & 127) << 7 * at for at, byte in enumerate(varint[0])) for varint in varints)
         value = -1
         end = 0
         for change, length in zip(numbers, numbers, strict=False):

@@ -52,7 +52,7 @@ class Process:
     def tcp_ports(self) -> dict[str, int]:
         """Return {a socket as `files` names it: its local port} for the process's network namespace."""
         rows = (line.split() for it in self.path.glob("net/tcp*") for line in it.read_text().splitlines()[1:])
-        return {f"socket:[{it[9]}]": int(it[1].partition(":")[2], 16) for it in rows}
+        return {f"socket:[{row[9]}]": int(row[1].partition(":")[2], 16) for row in rows}
 
     def reader_of(self, descriptors: list[int]) -> int:
         """Return the id, as the process knows it, of the thread that waits for just this socket, or else 0."""

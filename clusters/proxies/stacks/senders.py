@@ -70,7 +70,7 @@ class Senders:
                 self._owners[tap] = self._owner(tap)
             process, descriptors = self._owners[tap]
             frames = self._await_stack(tap, process, descriptors)[:200]
-            exchange.stack = json.dumps([(*it, _code(process, *it[:2])) for it in frames])
+            exchange.stack = json.dumps([(*frame, _code(process, *frame[:2])) for frame in frames])
         except NoStack as reason:
             exchange.stack = json.dumps(str(reason))
         except Exception as error:  # the request must pass all the same

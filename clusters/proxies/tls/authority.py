@@ -50,7 +50,7 @@ def names_in(certificate: bytes) -> list[str]:
     ):
         extensions = x509.load_der_x509_certificate(certificate).extensions
         names = extensions.get_extension_for_class(x509.SubjectAlternativeName).value
-        return [str(it.value) for it in names if isinstance(it, (x509.DNSName, x509.IPAddress))]
+        return [str(name.value) for name in names if isinstance(name, (x509.DNSName, x509.IPAddress))]
     return []
 
 

@@ -58,8 +58,10 @@ class Chooser:
         """Return all cases, or those with the `wanted` names or titles. Raises PlanError."""
         self._enter_unexplored()
         groups: dict[object, list[Example]] = defaultdict(list)
-        for it in self._examples:
-            groups[it.action.name, it.recorded.statements, bool(it.recorded.changes)].append(it)
+        for example in self._examples:
+            groups[example.action.name, example.recorded.statements, bool(example.recorded.changes)].append(
+                example
+            )
         kinds = list(groups.values())
         cases = [it for kind in kinds if kind[0].recorded.changes for it in self._of_kind(kind)]
         cases += [*self._races(kinds, is_named=bool(wanted)), *self._lookups()]
@@ -71,7 +73,7 @@ class Chooser:
         for name in wanted:
             found = named(cases, [name]) or named(cases, _spellings(name, cases))
             if not found:
-                names = ", ".join(dict.fromkeys(it.name for it in cases if len(it.actions) == 1))
+                names = ", ".join(dict.fromkeys(case.name for case in cases if len(case.actions) == 1))
                 raise PlanError(f"{name}: no such request was recorded; there are: {names or 'none'}")
             chosen |= {it.title: replace(it, is_named=it.is_likely) for it in found}
         return list(chosen.values())
@@ -100,23 +102,33 @@ class Chooser:
         forms = _Forms()
         former_forms = _Forms()
         heirs = dict[str, str]()
-        for it in sorted(requests, key=lambda it: not facts[it]):
-            name = names[it]
+        for request in sorted(requests, key=lambda it: not facts[it]):
+            name = names[request]
             former = list[str]()
-            if it.changes and it.status >= "400":
-                name += f" -> {it.status}"
-            elif facts[it]:
-                name = forms.name(name, [fact for fact in facts[it] if fact.kind != "touch"])
+            if request.changes and request.status >= "400":
+                name += f" -> {request.status}"
+            elif facts[request]:
+                name = forms.name(name, [fact for fact in facts[request] if fact.kind != "touch"])
                 # Earlier releases knew only routes, and explored only the first request of each form.
-                old = former_forms.name(self._routes[it], facts[it])
+                old = former_forms.name(self._routes[request], facts[request])
                 former = [old] if heirs.setdefault(old, name) == name != old else []
-            action = Action(name, partial(self._keyring.replay, it), tuple(former))
+            action = Action(name, partial(self._keyring.replay, request), tuple(former))
             numbers[name] += 1
-            yield Example(it, action, places[it], numbers[name], shape_of(it.changes, self._rules), facts[it])
+            yield Example(
+                request,
+                action,
+                places[request],
+                numbers[name],
+                shape_of(request.changes, self._rules),
+                facts[request],
+            )
 
     def _is_explored(self, write: Recorded) -> bool:
         name = f"{self._routes[write]} -> {write.status}, skipped"
-        if all(any(re.search(pattern, it.table) for pattern in self._rules.ignore) for it in write.changes):
+        if all(
+            any(re.search(pattern, change.table) for pattern in self._rules.ignore)
+            for change in write.changes
+        ):
             self._account.leave_out(REQUESTS, name, "it changed only ignored tables", Effect.NONE)
             return False
         if write.status >= "500":
@@ -136,7 +148,7 @@ class Chooser:
         numbers = [str(it.number) for it in dict.fromkeys(examples)]
         variant = f"{'examples' if numbers[1:] else 'example'} {' and '.join(numbers)}"
         return Case(
-            tuple(it.action for it in examples),
+            tuple(example.action for example in examples),
             examples[0].recorded.before,
             frozenset(self._recording.sessions),
             is_likely=is_likely,
@@ -152,13 +164,18 @@ class Chooser:
             self._account.leave_out(
                 REQUESTS, f"{self._case(kind[0]).title}, its repeats", reason, Effect.NONE, merged
             )
-        for it in examples:
-            is_likely = it is kind[0] and bool(it.facts)
-            for case in (self._case(it, is_likely=is_likely), self._case(it, it, is_likely=is_likely)):
-                yield replace(case, locate=partial(self._replayable, case, it))
-            for later in Repeats(it.action, it.recorded.before).variants(case) if it is kind[0] else ():
+        for example in examples:
+            is_likely = example is kind[0] and bool(example.facts)
+            for case in (
+                self._case(example, is_likely=is_likely),
+                self._case(example, example, is_likely=is_likely),
+            ):
+                yield replace(case, locate=partial(self._replayable, case, example))
+            for later in (
+                Repeats(example.action, example.recorded.before).variants(case) if example is kind[0] else ()
+            ):
                 assert later.locate
-                yield replace(later, locate=partial(_controlled, later.locate, [it]))
+                yield replace(later, locate=partial(_controlled, later.locate, [example]))
 
     def _replayable(self, case: Case, example: Example, bench: Bench) -> Case:
         """Return a case if its request still works. The recording may have filled a cache that saves it a write."""
@@ -231,9 +248,9 @@ class Chooser:
         """Yield a race of two clients for each get-or-create."""
         seen = set[str]()
         earlier = {
-            it: self._recording.requests[max(0, it.place - _LOOK_BACK) : it.place]
-            for it in self._examples
-            if it.facts
+            example: self._recording.requests[max(0, example.place - _LOOK_BACK) : example.place]
+            for example in self._examples
+            if example.facts
         }
         for it, read in (
             (it, read)
@@ -288,7 +305,7 @@ def _best_pairs(some: list[Example], others: list[Example]) -> list[Pair]:
     # A copy is a partner only if it did something else, as when it was refused at a limit.
     return heapq.nlargest(
         partners.MOST_PAIRS + 1,
-        (it for it in pairs if some is not others or it[0].content != it[1].content),
+        (pair for pair in pairs if some is not others or pair[0].content != pair[1].content),
         key=rank,
     )
 
@@ -298,7 +315,7 @@ def _controlled(locate: Callable[[Bench], Case], examples: Sequence[Example], be
     try:
         return locate(bench)
     except LeftOut:
-        for it in (it for it in examples if it.recorded.changes):
+        for it in (example for example in examples if example.recorded.changes):
             _expect_work(it, bench)
         raise
 
@@ -311,7 +328,7 @@ def _expect_work(example: Example, bench: Bench) -> list[Fact]:
         raise LeftOut(f"it cannot be replayed: it got no answer within timeout_s={bench.rules.timeout_s:g}")
     if run.reply.status != recorded.status:
         raise LeftOut(f"it cannot be replayed: it {answered(run.reply)} in place of {recorded.status}")
-    tables = {it.table for it in run.changes}
+    tables = {change.table for change in run.changes}
     if tables.isdisjoint(it.table for it in example.facts or recorded.changes):
         raise LeftOut("it cannot be replayed: it no longer changes the stores")
     facts = without(View(example.facts), bench.noise)
@@ -325,6 +342,6 @@ def _spellings(name: str, cases: Sequence[Case]) -> list[str]:
     return [
         case.name
         for case in cases
-        for names in itertools.product(*((it.name, *it.former_names) for it in case.actions))
+        for names in itertools.product(*((action.name, *action.former_names) for action in case.actions))
         if sorted(names) == sorted(name.split("+"))
     ]

@@ -201,7 +201,9 @@ class Confinement:
         if sandbox := self._sandbox:
             changes = sandbox.view.changes()
             written = sandbox.written()
-            own = {it for it in changes if it in written or not written.isdisjoint(it.parents)}
+            own = {
+                change for change in changes if change in written or not written.isdisjoint(change.parents)
+            }
             places = [*self._projects, *self._around]
             if dropped := keep_outputs(sandbox.view, {it: changes[it] for it in own}, places):
                 names = ", ".join(map(self._name, dropped[:3])) + (", …" if dropped[3:] else "")

@@ -104,16 +104,16 @@ class Keyring:
         values = dict[str, str]()
         cookies = dict[tuple[Recorded, str], str]()
         at_s = time.monotonic()
-        for it in self._recording.requests:
-            places = [place for place in it.tokens if (it, place) in supplied]
+        for request in self._recording.requests:
+            places = [place for place in request.tokens if (request, place) in supplied]
             if not places:
                 continue
-            if self._only_passes_on(it, places):
-                tokens = {need[1]: cookies[need] for need in self._needs(it) if need in cookies}
+            if self._only_passes_on(request, places):
+                tokens = {need[1]: cookies[need] for need in self._needs(request) if need in cookies}
             else:
-                tokens = self._ask(_with(values, it.request), bench.app)
+                tokens = self._ask(_with(values, request.request), bench.app)
             for place in tokens.keys() & places:
-                values[it.tokens[place]] = cookies[it, place] = tokens[place]
+                values[request.tokens[place]] = cookies[request, place] = tokens[place]
         quiet_s = bench.pause_s if bench.stores.read() else 0
         has_stored = settled(bench.stores, start or bench.stores.start, quiet_s)
         return _Login(values, at_s, start, bench.stores.snapshot() if has_stored else None)

@@ -62,7 +62,7 @@ class _Postgres(Postgres):
 
     def prepare(self, nodes: Sequence[Node]) -> None:
         """Create the database, and load the dump."""
-        at = next(it for it in nodes if it.role == self._name).listen["sql"]
+        at = next(node for node in nodes if node.role == self._name).listen["sql"]
         database = self._role.database or "postgres"
         with _loading(self._name) as (script, sql):
             own = self._read(self._role.dump, script, sql) if self._role.dump else ""
@@ -144,7 +144,7 @@ class _MySQL(MySQL):
         """Create the user, and load the dump."""
         if not (self._dump or self._role.user):
             return
-        at = next(it for it in nodes if it.role == self._name).listen["sql"]
+        at = next(node for node in nodes if node.role == self._name).listen["sql"]
         client = [
             find_program("mysql", "mariadb"),
             "--no-defaults",

@@ -112,7 +112,7 @@ class Front:
         try:
             if request.header("expect").lower() == "100-continue":
                 client.sendall(b"HTTP/1.1 100 Continue\r\n\r\n")
-            headers = [it for it in request.headers if not _NOT_SENT.fullmatch(it[0])]
+            headers = [header for header in request.headers if not _NOT_SENT.fullmatch(header[0])]
             request = replace(request, headers=headers, body=_read_body(request, reader))
             fetched = recorder.record(request, fetch) if recorder else fetch()
         except _Refusal as refusal:
@@ -186,7 +186,7 @@ def _answer(app: App, request: Request, fetched: Fetched, client: socket.socket)
     headers = [it for it in response.getheaders() if not re.fullmatch(_OF_ONE_HOP, it[0].lower())]
     if body:
         body = own.sub(lambda _: url, body) if "html" in response.getheader("Content-Type", "") else body
-        headers = [it for it in headers if it[0].lower() != "content-length"]
+        headers = [header for header in headers if header[0].lower() != "content-length"]
         headers.append(("Content-Length", str(len(body))))
     lines = [
         f"HTTP/1.1 {response.status} {response.reason}",

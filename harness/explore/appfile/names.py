@@ -19,12 +19,12 @@ def routes_of(requests: Sequence[Recorded]) -> dict[Recorded, str]:
     """Return each request's method and path, without ids."""
     routes = {}
     ids = set[str]()
-    for it in requests:
+    for request in requests:
         # An id may look like a word, as in /users/alice. Rows then hold it before the request is sent.
-        ids |= {str(value) for change in it.changes for value in (change.old or {}).values()}
-        routes[it] = it.request.name(ids)
-        ids |= {str(value) for change in it.changes for value in (change.new or {}).values()} - set(
-            it.request.parts
+        ids |= {str(value) for change in request.changes for value in (change.old or {}).values()}
+        routes[request] = request.request.name(ids)
+        ids |= {str(value) for change in request.changes for value in (change.new or {}).values()} - set(
+            request.request.parts
         )
     return routes
 
@@ -54,7 +54,9 @@ def _words(recorded: Recorded, name: str) -> Iterator[tuple[int | str, str]]:
         # What follows an id is seldom another id, even if some row holds that word.
         if masked[place - 1] == "*":
             yield place, part
-    data = {leaf for it in recorded.changes for row in (it.old, it.new) for _, leaf in leaves(row)}
+    data = {
+        leaf for change in recorded.changes for row in (change.old, change.new) for _, leaf in leaves(row)
+    }
     for key, value in (request.fields | (query := request.query)).items():
         if _OPERATION.fullmatch(key) or (
             key in query and recorded.changes and (not value or value not in data)

@@ -29,11 +29,11 @@ def keep_outputs(view: View, files: Mapping[Path, bool], tops: Collection[Path])
         if is_within(path, tops) and {".git", "__pycache__"}.isdisjoint(path.parts)
     }
     # Half an update breaks what worked: the new version of a package, say, beside the old one that was deleted.
-    updated = {it.parent for it in files if not os.path.lexists(below(view.root, it))}
-    for folder in {above for it in files for above in it.parents}:
+    updated = {file.parent for file in files if not os.path.lexists(below(view.root, file))}
+    for folder in {above for file in files for above in file.parents}:
         if folder.name in _OF_PACKAGES or os.path.lexists(below(view.root, folder / "pyvenv.cfg")):
             updated.add(folder)
-    updated -= {above for it in tops for above in (it, *it.parents)}
+    updated -= {above for top in tops for above in (top, *top.parents)}
     dropped = []
     for path, is_new in sorted(files.items()):
         is_output = is_new and updated.isdisjoint(path.parents) and not _is_journal(view, path, files)

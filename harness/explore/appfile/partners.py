@@ -92,7 +92,9 @@ def rank(pair: Pair) -> tuple[int, ...]:
 
 def turn(examples: Sequence[Example]) -> tuple[bool, bool]:
     """Return a key that puts two edits of one row first, and logins and GETs last."""
-    is_aside = any(it.recorded.request.method in READS or it.recorded.may_log_in for it in examples)
+    is_aside = any(
+        example.recorded.request.method in READS or example.recorded.may_log_in for example in examples
+    )
     return is_aside, not any(
         a is not b and a.action.name == b.action.name and a.rows["update"] & b.rows["update"]
         for a, b in pairwise(examples)
@@ -145,7 +147,7 @@ class Partners:
         for a, b in self.pairs[:MOST_PAIRS]:
             actions = (a.action, b.action) if a.action.name == race.actions[0].name else (b.action, a.action)
             for start, guests in _starts(a, b, self.examples):
-                runs = [(it, probe(bench, it.action, start)) for it in guests]
+                runs = [(guest, probe(bench, guest.action, start)) for guest in guests]
                 case = replace(race, actions=actions, start=start)
                 if all(
                     run.works or (run.changes and not it.shape and run.reply.status == it.recorded.status)
@@ -172,8 +174,10 @@ def _starts(a: Example, b: Example, examples: Sequence[Example]) -> Iterator[tup
     if a.recorded.changes:
         yield a.recorded.before, [b]
     # The second request may need what came between the two, such as a login, while the first works only once.
-    between = [it for it in examples if a.place < it.place < b.place and it.recorded.changes]
-    rows = {(it.table, it.key) for it in a.recorded.changes}
+    between = [
+        example for example in examples if a.place < example.place < b.place and example.recorded.changes
+    ]
+    rows = {(change.table, change.key) for change in a.recorded.changes}
     is_needed = any(
         a.tables & it.uses or any((change.table, change.key) in rows for change in it.recorded.changes)
         for it in between

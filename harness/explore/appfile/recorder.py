@@ -77,12 +77,16 @@ class Recording:
 
     @property
     def writes(self) -> list[Recorded]:
-        return [it for it in self.requests if it.changes]
+        return [request for request in self.requests if request.changes]
 
     @property
     def unchanged(self) -> list[Recorded]:
         """Return the requests that changed nothing, although their method allows it."""
-        return [it for it in self.requests if not it.changes and it.request.method not in READS]
+        return [
+            request
+            for request in self.requests
+            if not request.changes and request.request.method not in READS
+        ]
 
 
 def work(changes: State) -> list[Fact]:
@@ -214,9 +218,9 @@ class Recorder:
             self.recording.sessions |= self._stores.tables_named_by(cookies) if cookies else set()
         self._traffic.read()
         statements = frozenset(
-            it.statement or it.label
-            for it in self._traffic.messages
-            if it.side == "request" and it.source != CLIENT and not it.routine
+            message.statement or message.label
+            for message in self._traffic.messages
+            if message.side == "request" and message.source != CLIENT and not message.routine
         )
         text = body.decode(errors="replace") if len(body) <= _KEPT_BYTES else None
         recorded = Recorded(

@@ -63,7 +63,7 @@ def _start_confined(
 
 
 def _addresses(nodes: Sequence[Node]) -> dict[str, Address]:
-    return {it.role: next(iter(it.address.values())) for it in nodes if it.address}
+    return {node.role: next(iter(node.address.values())) for node in nodes if node.address}
 
 
 def variables(file: AppFile, addresses: Mapping[str, Address], url: str = "") -> dict[str, str]:
@@ -157,12 +157,12 @@ class _Service(Program):
         from crosswind.clusters.proxies.socket_watch import bypasses, owners, sockets  # only for Linux
 
         listeners = sockets.tcp(sockets.LISTENING, local_port=node.port)
-        if any(it.local[0] == node.host for it in listeners):
+        if any(listener.local[0] == node.host for listener in listeners):
             return True
         # A listener on all addresses may be the same service of another cluster.
         tree = dict.fromkeys(process_tree.family([node.pid] if node.pid and listeners else []), node.name)
-        own = owners.Owners(lambda: tree).find([it.inode for it in listeners])
-        hosts = {it.local[0] for it in listeners if it.inode in own}
+        own = owners.Owners(lambda: tree).find([listener.inode for listener in listeners])
+        hosts = {listener.local[0] for listener in listeners if listener.inode in own}
         if hosts and hosts.isdisjoint(bypasses.WILDCARDS):
             raise ClusterError(
                 f"roles.{node.role}.run: the service listens only on {min(hosts)},"
@@ -175,7 +175,7 @@ class _Service(Program):
 def _exports_of_proxies(env: Mapping[str, str], addresses: Mapping[str, Address]) -> str:
     """Return a script that gives `setup` the user's web proxies, which no other program inherits."""
     proxies = {name: it for name, it in os.environ.items() if name.lower() in WEB_PROXIES and name not in env}
-    direct = ["localhost", "127.0.0.1", *(it.host for it in addresses.values())]
+    direct = ["localhost", "127.0.0.1", *(address.host for address in addresses.values())]
     direct += filter(None, map({**os.environ, **env}.get, ("no_proxy", "NO_PROXY")))
     if proxies:
         proxies |= dict.fromkeys(("no_proxy", "NO_PROXY"), ",".join(direct))

@@ -151,7 +151,7 @@ class _Session:
         self.url = f"http://{next(iter(self._addresses.values()))}"
         self._command = command
         self.front = Front()
-        may_be_made = any(it.setup for it in file.services.values())
+        may_be_made = any(service.setup for service in file.services.values())
         if (
             command
             and not (self._is_script or may_be_made)
@@ -180,7 +180,7 @@ class _Session:
         def tell(write: Recorded) -> None:
             if not self._command:
                 print(
-                    f"  recorded {write.request.name()}: {', '.join(sorted({it.table for it in write.changes}))}",
+                    f"  recorded {write.request.name()}: {', '.join(sorted({change.table for change in write.changes}))}",
                     flush=True,
                 )
 

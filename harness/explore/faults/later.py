@@ -70,7 +70,7 @@ class LaterExchanges:
         self._most: dict[Call, float] = {
             call: math.inf
             if call in timers or counts[-1][call] != counts[0][call]
-            else max(it[call] for it in counts)
+            else max(count[call] for count in counts)
             for run in known
             for call in calls_in(run)
         }
@@ -103,9 +103,10 @@ class LaterExchanges:
         """Leave the further exchanges of a loop to the last round. An equal answer may hide that it ends there."""
         while self._longer:
             points = selection.plan([self._longer.popitem()[1]], immortal, Account())
-            last = max((it.nth for it in points), default=0)
+            last = max((point.nth for point in points), default=0)
             self._assumed += [
-                Repeat(it, SAME_POLL, LAST_OF_SERIES if it.nth == last else IRREGULAR) for it in points
+                Repeat(point, SAME_POLL, LAST_OF_SERIES if point.nth == last else IRREGULAR)
+                for point in points
             ]
 
     def plan(self, runner: Runner, selection: Selection, result: Exploration) -> list[Point]:

@@ -117,7 +117,7 @@ class Selection:
     def _fits(self, point: Point) -> bool:
         sides = self._sides.get(point.fault, ())
         if not self._on_disk:
-            return all(it.fault in self._sides for it in point.faults)
+            return all(fault.fault in self._sides for fault in point.faults)
         return not point.then and (
             "end" in sides if point.label == THE_END else bool(sides) and is_point(point.label)
         )
@@ -451,9 +451,11 @@ def _series(
         count, *later = (sum(not it.is_repeat for it in run.get(name, ())) for run in (first, *named))
         if count > max(later):
             repeats = len(messages) - count
-            own = [it for it in messages if not it.is_repeat]
+            own = [message for message in messages if not message.is_repeat]
             # If the caller only polled for longer, the later runs have the same poll.
-            if max(later) and {it.variant for it in own} <= {it.variant for it in messages if it.is_repeat}:
+            if max(later) and {it.variant for it in own} <= {
+                message.variant for message in messages if message.is_repeat
+            }:
                 count = 0
                 repeats = len(messages)
             yield _Series(
@@ -539,7 +541,9 @@ def unnamed_links(messages: Sequence[Message]) -> dict[Pair, str]:
     """Return a sentence for each link with traffic that no parser could name."""
     return {
         (it.source, it.target): _why_unnamed(it)
-        for it in sorted((it for it in messages if it.protocol in _UNNAMED), key=lambda it: bool(it.problem))
+        for it in sorted(
+            (message for message in messages if message.protocol in _UNNAMED), key=lambda it: bool(it.problem)
+        )
     }
 
 

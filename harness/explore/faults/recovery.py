@@ -22,9 +22,10 @@ def calls_in(messages: Iterable[Message]) -> set[Call]:
     The labels omit outcomes and the statements of a transaction, since those depend on the data.
     """
     return {
-        (it.source, it.target, it.label.partition(" of ")[0])
-        for it in messages
-        if not it.routine and (it.side == "request" or (it.side == "reply" and it.one_way))
+        (message.source, message.target, message.label.partition(" of ")[0])
+        for message in messages
+        if not message.routine
+        and (message.side == "request" or (message.side == "reply" and message.one_way))
     }
 
 

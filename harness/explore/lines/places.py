@@ -100,7 +100,7 @@ class Places:
             paths = [
                 it for it in paths if _shared(it, name) == (len(Path(name).parts) if installed else longest)
             ]
-            paths = [it for it in paths if it.is_relative_to(self._folder)] or paths
+            paths = [path for path in paths if path.is_relative_to(self._folder)] or paths
         if len(paths) != 1:
             return Frame(name, line, function, hide(code))
         shown = paths[0].relative_to(Path.cwd()) if paths[0].is_relative_to(Path.cwd()) else paths[0]

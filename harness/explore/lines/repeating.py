@@ -47,7 +47,7 @@ def locate(
         return
     places = Places(folder or Path.cwd())
     until_s = time.monotonic() + within_s
-    hooks = _Hooks({it.source for trial in trials for it in trial.messages}, of_test=of_test)
+    hooks = _Hooks({message.source for trial in trials for message in trial.messages}, of_test=of_test)
 
     def with_stacks(trial: Trial) -> list[Statement]:
         try:

@@ -108,7 +108,7 @@ class Order:
         """Return whether a trial followed this order. Any function that the order stops must have been able to run."""
         if not self.actor:
             return True
-        taken = [(it.turn, it.label) for it in choices[: self.at + 1]]
+        taken = [(choice.turn, choice.label) for choice in choices[: self.at + 1]]
         if not taken or taken[:-1] != list(self.seen[: self.at]) or taken[-1][0] != self.actor:
             return False
         overtaken = {actor for actor, _ in self.seen[self.at : self.at + 1]} & set(NAMES)
@@ -189,7 +189,7 @@ class Orders:
 
         choices: the steps of the order's trial. If it waited for a polling loop to end, later orders will not wait
         """
-        self._endless.update(it.poll[1:] for it in choices if it.poll and it.polls)
+        self._endless.update(choice.poll[1:] for choice in choices if choice.poll and choice.polls)
         self._missed = min(self._missed, order.switches)
         self._account.leave_out(self._unit, self._case(order), reason)
 
@@ -362,7 +362,9 @@ def _after_idle_round(choices: Sequence[Choice]) -> int:
     for at, first in enumerate(choices):
         if first.actor in first.early:
             turn = list(next(itertools.groupby(choices[at:], lambda it: it.turn))[1])
-            is_over = all(first.actor not in it.ready + it.early for it in choices[at + len(turn) :][:1])
+            is_over = all(
+                first.actor not in choice.ready + choice.early for choice in choices[at + len(turn) :][:1]
+            )
             if not first.mark and is_over and all(it.request and it.request.is_fruitless for it in turn):
                 return at + len(turn)
     return len(choices)
@@ -375,9 +377,9 @@ def _likeliest(branches: Sequence[Order], choices: Sequence[Choice]) -> set[int]
     the best other switch takes its place, so that the actors overlap.
     """
     windows = {*_writes_after_reads(choices), *_second_locks(choices)}
-    switching = [it for it in branches if it.switches]
+    switching = [branch for branch in branches if branch.switches]
     chosen = [it for it in switching if it.at in windows] or sorted(switching)[:1]
-    return {it.number for it in (*chosen, *(it for it in branches if not it.at))}
+    return {it.number for it in (*chosen, *(branch for branch in branches if not branch.at))}
 
 
 def _second_locks(choices: Sequence[Choice]) -> list[int]:

@@ -88,9 +88,9 @@ def single_trial(text: str) -> tuple[str, Point | None] | None:
 
 def describe_order(trial: Trial, trace: Trace) -> Trial:
     """Store in a trial the order that its run had, and return the trial."""
-    trial.order = spell_order(it.turn for it in trace.choices)
+    trial.order = spell_order(choice.turn for choice in trace.choices)
     trial.steps = trace.steps
-    trial.switches = sum(it.is_switch + bool(it.delays) for it in trace.steps)
+    trial.switches = sum(step.is_switch + bool(step.delays) for step in trace.steps)
     trial.longest_hold_s = trace.longest_hold_s
     trial.guesses = list(trace.doubts)
     return trial

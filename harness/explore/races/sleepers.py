@@ -44,8 +44,10 @@ class Sleepers:
 
     def may_have_timer(self, warm_up: Trace) -> bool:
         """Tell whether a role without a step has used the data at its start, which may be a timer's first round."""
-        actors = {it.actor for it in warm_up.choices}
-        return any(it.actor not in actors and self._conflicts(it.facts) for it in warm_up.sleepers)
+        actors = {choice.actor for choice in warm_up.choices}
+        return any(
+            sleeper.actor not in actors and self._conflicts(sleeper.facts) for sleeper in warm_up.sleepers
+        )
 
     def have_disturbed(self, trace: Trace) -> bool:
         """Tell whether a timer has fired by chance in an order that did not wait for it."""
@@ -58,7 +60,7 @@ class Sleepers:
             return
         self._runs += 1
         self._chores |= {_kind(it): it for it in trace.chores if self._is_thorough and self._conflicts(it)}
-        self._asleep.update({it.actor for it in trace.sleepers})
+        self._asleep.update({sleeper.actor for sleeper in trace.sleepers})
         self._stepped.update(_own_steps(trace))
         for it in filter(self._is_timer, trace.sleepers):
             self._wanted.setdefault(_kind(it.facts), it)
@@ -109,11 +111,15 @@ class Sleepers:
 
 
 def _awaits_timer(trace: Trace) -> bool:
-    return any(it.awaits_timer for it in trace.choices)
+    return any(choice.awaits_timer for choice in trace.choices)
 
 
 def _own_steps(trace: Trace) -> set[_Kind]:
-    return {_kind(it.request.facts) for it in trace.choices if it.request and it.actor not in set(NAMES)}
+    return {
+        _kind(choice.request.facts)
+        for choice in trace.choices
+        if choice.request and choice.actor not in set(NAMES)
+    }
 
 
 def _kind(facts: Facts) -> _Kind:

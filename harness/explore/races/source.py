@@ -205,7 +205,7 @@ class RaceSource:
         for sentence in () if reason else self._sleepers.between_polls(self._runner.cluster):
             self._gap(sentence)
         steps = [step for it in self._passed for step in it.steps if not step.is_push]
-        for actor in sorted({it.actor for it in steps} - {it.actor for it in steps if it.link}):
+        for actor in sorted({step.actor for step in steps} - {step.actor for step in steps if step.link}):
             self._gap(f"{actor} made no request through the proxies; connect to app.address(role)")
 
     def attempt(self, plan: Plan, made: Attempt | None) -> Attempt:
@@ -278,7 +278,7 @@ class RaceSource:
         elif trace.is_lifted:
             self._gap(_LIFTED)
         elif trial.point and trial.outcome is Outcome.OK and trace.hit_at is not None:
-            key = trial.point, tuple(it.turn for it in trace.choices[: trace.hit_at])
+            key = trial.point, tuple(choice.turn for choice in trace.choices[: trace.hit_at])
             if key not in self._recoveries:
                 self._recoveries[key] = self._orders.recovery(trial.point, trace.choices, trace.hit_at)
                 self._progress.total += len(self._recoveries[key])
@@ -394,7 +394,7 @@ class RaceSource:
 def _was_held_too_long(trace: Trace) -> bool:
     """Return whether a polling loop was interrupted, or ran so long that another actor's held request timed out."""
     has_given_up = any(GAVE_UP in it for it in trace.doubts)
-    return any(it.is_endless or (it.polls and has_given_up) for it in trace.choices)
+    return any(choice.is_endless or (choice.polls and has_given_up) for choice in trace.choices)
 
 
 def _shared(one: Trial, other: Trial) -> int:

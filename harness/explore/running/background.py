@@ -39,20 +39,20 @@ class Background:
         self._uneven: dict[object, set[Statement]] = defaultdict(set)
 
     def watch(self, records: Iterable[Seen], roles: Mapping[str, str]) -> None:
-        for it in records:
-            role = roles.get(it.source, it.source)
-            self.pollers.see(it, role, self._began_s + it.time_s, is_idle=not self._in_flight)
-            if it.source == CLIENT and it.side == "request" and not it.one_way:
-                self._in_flight.add(it.number)
-            elif it.source == CLIENT:
-                self._in_flight.discard(it.number)
+        for record in records:
+            role = roles.get(record.source, record.source)
+            self.pollers.see(record, role, self._began_s + record.time_s, is_idle=not self._in_flight)
+            if record.source == CLIENT and record.side == "request" and not record.one_way:
+                self._in_flight.add(record.number)
+            elif record.source == CLIENT:
+                self._in_flight.discard(record.number)
                 self._since_reply = {}
                 self._has_replied = True
-            elif not self._in_flight and _is_work(it):
-                self._unprompted.add((role, it.statement))
-                first_s = self._since_reply.setdefault((role, it.statement), it.time_s)
-                if self._has_replied and it.time_s > first_s + _RECURS_S:
-                    self._recurring.add((role, it.statement))
+            elif not self._in_flight and _is_work(record):
+                self._unprompted.add((role, record.statement))
+                first_s = self._since_reply.setdefault((role, record.statement), record.time_s)
+                if self._has_replied and record.time_s > first_s + _RECURS_S:
+                    self._recurring.add((role, record.statement))
 
     @property
     def has_timers(self) -> bool:

@@ -48,8 +48,10 @@ def _is_passing_error(given: str, error: Exception, messages: Sequence[Message])
         said = f"{type(error).__name__}: {error}"
         return given.split(maxsplit=1)[0].lower() in said.lower() or bool(_PASSING.search(said))
     # An HTTP client returns its error. The check of the status is then where other clients would have raised.
-    struck = next((it for it in messages if it.fault == "error-reply"), None)
-    asked = [it.exchange for it in messages if it.source == CLIENT and it.side == "request"]
+    struck = next((message for message in messages if message.fault == "error-reply"), None)
+    asked = [
+        message.exchange for message in messages if message.source == CLIENT and message.side == "request"
+    ]
     line = traceback.extract_tb(error.__traceback__)[-1].line or ""
     status = given.split(maxsplit=1)[0]  # pytest shows the values that were compared
     compares = re.search(rf"^assert ({status} (==|<|in) |\d+ == {status}$)", str(error), re.MULTILINE)

@@ -92,7 +92,7 @@ class Cluster:
     def expect_roles(self, point: Point) -> None:
         """Raise PlanError if a trial that the user has named has an unknown role."""
         roles = dict.fromkeys([CLIENT, *self.roles, *self.app.names])
-        if not {end for it in point.faults for end in (it.source, it.target)} <= roles.keys():
+        if not {end for fault in point.faults for end in (fault.source, fault.target)} <= roles.keys():
             raise PlanError(f"the trial '{point}' names an unknown role; there are: {', '.join(roles)}")
 
     @contextlib.contextmanager

@@ -81,9 +81,9 @@ class Pollers:
         if not (tables and self._has_looked):
             return bool(tables)
         for role, polls in self._fitting(tables):
-            if not polls or any(it.is_pending or it.last_s > since_s for it in polls):
+            if not polls or any(poll.is_pending or poll.last_s > since_s for poll in polls):
                 continue
-            if any(now_s < it.last_s + SLOWEST_S for it in polls):
+            if any(now_s < poll.last_s + SLOWEST_S for poll in polls):
                 self._busy_s = now_s + _JOB_S
                 continue
             if role not in self._workers:
@@ -93,22 +93,22 @@ class Pollers:
         return now_s < self._busy_s
 
     def have_looked(self, tables: Collection[str], since_s: float) -> bool:
-        return any(it.last_s > since_s for _, polls in self._fitting(tables) for it in polls)
+        return any(poll.last_s > since_s for _, polls in self._fitting(tables) for poll in polls)
 
     def _fitting(self, tables: Collection[str]) -> Iterator[tuple[str, list[_Poll]]]:
         """Yield the polls of each role that may read these tables. A script or a function hides what it reads."""
         for role, polls in self._polls.items():
-            alive = [it for it in polls.values() if not it.is_overdue]
+            alive = [poll for poll in polls.values() if not poll.is_overdue]
             hidden = [it for it in alive if it.words is None or role in self._workers]
             yield role, [it for it in alive if it.names(tables)] or hidden
 
     def of(self, tables: Collection[str], since_s: float | None = None) -> set[str]:
         """Return the polls that name one of these tables: those that recur, or those that came after `since_s`."""
         return {
-            f"{it.label} of {role}"
+            f"{poll.label} of {role}"
             for role, polls in self._polls.items()
-            for it in polls.values()
-            if it.names(tables) and (it.has_recurred if since_s is None else it.last_s > since_s)
+            for poll in polls.values()
+            if poll.names(tables) and (poll.has_recurred if since_s is None else poll.last_s > since_s)
         }
 
     @property

@@ -280,14 +280,14 @@ class Runner:
                     self._run(lambda: _release(faults))
                 returned = True
                 self.cluster.traffic.read()
-                late = sum(bool(it.fault) for it in self.cluster.traffic.messages) < len(faults)
+                late = sum(bool(message.fault) for message in self.cluster.traffic.messages) < len(faults)
             if late:
                 trial.after_checks = True
                 trial.notes.append("hit after the scenario's checks")
         except Exception as error:
             self.cluster.traffic.read()
             if returned and isinstance(error, NoEffect):
-                trial.outcome = Outcome.WAITED if any(it.waited for it in faults) else Outcome.NOT_HIT
+                trial.outcome = Outcome.WAITED if any(fault.waited for fault in faults) else Outcome.NOT_HIT
             elif not returned and any(
                 fault.hit and reached_client(each, fault.error, error, self.cluster.traffic.messages)
                 for each, fault in zip(point.faults, faults, strict=False)
@@ -411,14 +411,18 @@ class Runner:
             describe(trial, Outcome.FAIL, error, self.cluster.hide)
         trial.seconds = time.monotonic() - began_s
         trial.notes += dict.fromkeys(
-            f"{it['node']} exited and was restarted" for it in app.restarts[restarts:]
+            f"{restart['node']} exited and was restarted" for restart in app.restarts[restarts:]
         )
         if trial.broke_next_run:
             trial.notes.append("in the next run after the fault")
         if trial.outcome is Outcome.FAIL or (trial.point is None and not brief):
             self.cluster.traffic.read()
             trial.messages = list(self.cluster.traffic.messages)
-            trial.notes += {it.problem: None for it in trial.messages if it.protocol == "tls" and it.problem}
+            trial.notes += {
+                message.problem: None
+                for message in trial.messages
+                if message.protocol == "tls" and message.problem
+            }
             trial.logs = self.cluster.logs(app.names)
         if trial.outcome is Outcome.FAIL and not self._may_go_on_after(trial):
             with contextlib.suppress(Crashed):  # the trial has failed already
@@ -426,7 +430,7 @@ class Runner:
 
     def _may_go_on_after(self, trial: Trial) -> bool:
         """Tell whether a failure repeats a confirmed one. A run without a fault then decides about the cluster."""
-        is_silent = trial.point and any(it.fault in ("hang", "late-reply") for it in trial.point.faults)
+        is_silent = trial.point and any(fault.fault in ("hang", "late-reply") for fault in trial.point.faults)
         return not is_silent and any(map(self._is_survived.get, symptoms_of(trial)))
 
 

@@ -55,7 +55,7 @@ def early_roles(given: object, system: object) -> list[str]:
     given: the argument of `start` from which `system` was made
     """
     said = Description.of(system)
-    classes = [it.kind for it in said.parts.values() if it.source is it.kind]
+    classes = [part.kind for part in said.parts.values() if part.source is part.kind]
     classes += [said.kind] if given is not system and said.kind is not SimpleNamespace else []
     if said.external or any("__init__" in vars(base) for it in classes for base in it.__mro__[:-1]):
         return []

@@ -62,33 +62,33 @@ class Traffic:
         self.background.watch(records, roles)
         if self._zero_s is None:
             self._zero_s = records[0].time_s
-        shown = {label: self._hide(label) for label in {it.label for it in records}}
+        shown = {label: self._hide(label) for label in {record.label for record in records}}
         self._labels |= {text: label for label, text in shown.items()}
         new = [
             Message(
-                round(it.time_s - self._zero_s, 4),
-                roles.get(it.source) or it.source,
-                roles.get(it.target) or it.target,
-                it.side,
-                shown[it.label],
-                it.number,
-                it.protocol,
-                it.routine,
-                it.fault,
-                self._polls.is_repeat(asdict(it)),
-                self._variants.setdefault(it.content, len(self._variants)),
-                it.one_way,
-                it.error,
-                it.problem,
-                it.then_idle,
-                note=it.note and self._hide(it.note),
-                harmless=it.harmless,
-                statement=it.statement,
-                server_error=it.server_error,
-                stack=it.stack,
-                answer=self._answers.setdefault(it.answer, len(self._answers)),
+                round(record.time_s - self._zero_s, 4),
+                roles.get(record.source) or record.source,
+                roles.get(record.target) or record.target,
+                record.side,
+                shown[record.label],
+                record.number,
+                record.protocol,
+                record.routine,
+                record.fault,
+                self._polls.is_repeat(asdict(record)),
+                self._variants.setdefault(record.content, len(self._variants)),
+                record.one_way,
+                record.error,
+                record.problem,
+                record.then_idle,
+                note=record.note and self._hide(record.note),
+                harmless=record.harmless,
+                statement=record.statement,
+                server_error=record.server_error,
+                stack=record.stack,
+                answer=self._answers.setdefault(record.answer, len(self._answers)),
             )
-            for it in records
+            for record in records
         ]
         self.messages += new
         return new

@@ -44,7 +44,9 @@ class Search:
     def _step(self, before: float) -> bool:
         jobs = self._jobs
         has_room = not self._unsettled and (jobs.has_room or not jobs.are_busy)
-        if any(not it.assumption for it in self._at_jobs):  # these may reveal trials of earlier rounds
+        if any(
+            not at_job.assumption for at_job in self._at_jobs
+        ):  # these may reveal trials of earlier rounds
             before = min(before, Round.ASSUMED)
         if has_room and (source := self._queue.take(before)):
             self._begin(source)

@@ -105,15 +105,16 @@ class InContainers:
             if not pid:
                 continue
             self._starts[node] = starts
-            mounts = [it for it in facts["Mounts"] if it["Type"] == "volume" and it["RW"]]
-            volumes = [it for it in mounts if it["Name"] not in self._volumes]
-            self._volumes |= {it["Name"]: f"{node}:{it['Destination']}" for it in volumes}
-            for tree in (f"{node}:", *(self._volumes[it["Name"]] for it in mounts)):
+            mounts = [mount for mount in facts["Mounts"] if mount["Type"] == "volume" and mount["RW"]]
+            volumes = [mount for mount in mounts if mount["Name"] not in self._volumes]
+            self._volumes |= {volume["Name"]: f"{node}:{volume['Destination']}" for volume in volumes}
+            for tree in (f"{node}:", *(self._volumes[mount["Name"]] for mount in mounts)):
                 self._users[tree].add(node)
             if not self._cluster.is_store(node):
                 yield ["open_container", f"{node}:", pid, (facts.get("GraphDriver") or {}).get("Data") or {}]
                 yield from (
-                    ["open_volume", f"{node}:{it['Destination']}", pid, it["Source"]] for it in volumes
+                    ["open_volume", f"{node}:{volume['Destination']}", pid, volume["Source"]]
+                    for volume in volumes
                 )
 
     def name(self, tree: str, path: str) -> str:

@@ -48,7 +48,7 @@ def of_file(table: str, name: str, old: Row | None, new: Row | None) -> Iterator
     """
     named = {"name": name} if name else {}
     texts = [it.get("text") if it else "" for it in (old, new)]
-    if new and all(it is not None and it[-1:] in ("", "\n") and not _is_document(it) for it in texts):
+    if new and all(text is not None and text[-1:] in ("", "\n") and not _is_document(text) for text in texts):
         before, after = (Counter(str(it).splitlines()) for it in texts)
         added = after - before
         removed = before - after
@@ -156,6 +156,6 @@ class Tables:
             least, greatest = next_key
             if self._is_drawn.setdefault(table, least <= min(keys) <= greatest):
                 drawn = {it for it in keys if it >= least}
-        for it in changes:
-            is_masked = drawn and it.new and len(it.new) > 1 and it.new[key[0]] in drawn
-            yield replace(it, new={**it.new, key[0]: "#"}) if it.new and is_masked else it
+        for change in changes:
+            is_masked = drawn and change.new and len(change.new) > 1 and change.new[key[0]] in drawn
+            yield replace(change, new={**change.new, key[0]: "#"}) if change.new and is_masked else change

@@ -156,7 +156,7 @@ class Files:
 
     def mute(self, changes: Collection[Change], reason: str) -> None:
         """Neither judge nor reset the files of these changes from now on."""
-        self._muted |= {(it.table, it.key) for it in changes}
+        self._muted |= {(change.table, change.key) for change in changes}
         self._list(changes, f"neither judged nor reset, since {reason}")
 
     def mute_parts(self, changes: Collection[Change], reason: str) -> None:
@@ -175,7 +175,10 @@ class Files:
 
     def _list(self, changes: Collection[Change], heading: str) -> None:
         names = sorted(
-            {f"`{it.table.rpartition('*')[0] + it.key if it.key else it.table}`" for it in changes}
+            {
+                f"`{change.table.rpartition('*')[0] + change.key if change.key else change.table}`"
+                for change in changes
+            }
         )
         if names:
             more = f" and {len(names) - 5:,} more" if names[5:] else ""

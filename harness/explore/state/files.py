@@ -50,7 +50,7 @@ class Folder:
 
     def _files(self) -> Delta:
         files = (it for it in self._path.rglob("*") if it.is_file() and not it.is_symlink())
-        return {(str(it), (it.read_bytes(), it.stat().st_mode)): 1 for it in files}
+        return {(str(file), (file.read_bytes(), file.stat().st_mode)): 1 for file in files}
 
     def delta(self) -> Delta:
         return minus(self._files(), self._start)
@@ -60,7 +60,7 @@ class Folder:
             minus(wanted, self.delta()).items(), key=lambda it: it[1]
         ):
             # A command may have put a link in the file's place, and that leads to a file of the user's.
-            if any(it.is_symlink() for it in Path(name).parents if self._path in it.parents):
+            if any(parent.is_symlink() for parent in Path(name).parents if self._path in parent.parents):
                 raise StoreError(
                     f"cannot reset {name}: a command has replaced its folder by a symbolic link;"
                     " make the command copy the folder instead"

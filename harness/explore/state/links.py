@@ -69,10 +69,10 @@ class Links:
         graphs = [_Graph(it, self._masks) for it in states]
         for pair in graphs[0].copies():
             self._copies[pair] = (
-                self._copies.get(pair, True) and len({it.shared(*pair) for it in graphs}) == 1
+                self._copies.get(pair, True) and len({graph.shared(*pair) for graph in graphs}) == 1
             )
         for column in list(graphs[0].holders):
-            values = [set(it.holders[column]) for it in graphs]
+            values = [set(graph.holders[column]) for graph in graphs]
             constant = set.intersection(*values)
             if values[0] == constant:
                 continue
@@ -100,7 +100,7 @@ class Links:
         graphs = _Graph(state, self._masks), _Graph(wanted, self._masks)
         for column, tables in links.items():
             pairs = [
-                [it.families(column, table) for it in graphs]
+                [graph.families(column, table) for graph in graphs]
                 for table in sorted(tables, key=lambda it: (it == column[0], it))
             ]
             if all(got - usual and usual - got for got, usual in pairs):
@@ -108,7 +108,7 @@ class Links:
                 yield _difference(column[2], got - usual, usual - got)
         for one, other in copies:
             if graphs[0].holders[one] and graphs[0].shared(one, other) < graphs[1].shared(one, other):
-                row, twin = (next(iter(it.holders[one].values()))[0] for it in graphs)
+                row, twin = (next(iter(graph.holders[one].values()))[0] for graph in graphs)
                 targets = tuple(
                     f"{it} in `{other[0]}.{other[2]}`" for it in ("another value", "the same value")
                 )

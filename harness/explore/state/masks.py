@@ -176,7 +176,9 @@ class Masks:
     def listed(self) -> list[str]:
         """Return the columns and paths that are masked."""
         names = [(*it, "*") for it in self._keyed]
-        return sorted({".".join(it) for it in (*(it[::2] for it in self._levels), *self._unsteady, *names)})
+        return sorted(
+            {".".join(it) for it in (*(level[::2] for level in self._levels), *self._unsteady, *names)}
+        )
 
     def extent(self) -> int:
         """Return a number that grows whenever more is masked."""

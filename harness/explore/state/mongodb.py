@@ -252,7 +252,7 @@ class Documents:
         try:
             self._collection(name).bulk_write(steps, bypass_document_validation=True)
         except self._driver.errors.BulkWriteError as error:
-            codes = [it["code"] for it in error.details["writeErrors"]]
+            codes = [writeerror["code"] for writeerror in error.details["writeErrors"]]
             if codes != [_DUPLICATE_KEY]:
                 # The error's text has the document.
                 raise StoreError(

@@ -257,7 +257,9 @@ class Server:
         self._refresh(self._begin())
         self._sql("commit")
         if not self._altered:  # which is a gap already
-            filled_tables = {f"{it.schema}.{it.name}": it.label for it in self._tables.values() if it.delta}
+            filled_tables = {
+                f"{table.schema}.{table.name}": table.label for table in self._tables.values() if table.delta
+            }
             self._schema.update(mysql_schema.definitions(self._texts), filled_tables)
         self._schema_version = version
 
@@ -539,7 +541,7 @@ class Server:
             rows = _applied(self._stored(table), delta)
         for where in ["true"] if is_whole else map(table.where, _batches(places)):
             self._sql(f"delete from {name} where {where}")
-        columns = ",".join(_name(it.name) for it in table.columns)
+        columns = ",".join(_name(column.name) for column in table.columns)
         for batch in _batches(rows):
             values = "),(".join(
                 ",".join(map(_Column.literal, table.columns, row.split(b","))) for row in batch
@@ -574,7 +576,9 @@ class Server:
                 )
                 for row, count in rows.items()
             )
-            yield from paired(table.label, [it.name for it in table.columns if it.in_key], spelled, "mysql")
+            yield from paired(
+                table.label, [column.name for column in table.columns if column.in_key], spelled, "mysql"
+            )
 
     def _patiently(self, work: Callable[[], None], *, may_end: bool = True) -> None:
         """Call `work`, and retry it after a lock error or a lost connection.
@@ -667,7 +671,7 @@ def _tracking(table: _Table, name: str) -> str:
 
 def _spelled(columns: Sequence[_Column], prefix: str = "") -> str:
     """Return an SQL expression for the values of these columns as a `_Row`."""
-    return "concat(" + (", ',', ".join(it.exact(prefix) for it in columns) or "''") + ")"
+    return "concat(" + (", ',', ".join(column.exact(prefix) for column in columns) or "''") + ")"
 
 
 def _checksum(row: _Row) -> int:

@@ -66,13 +66,15 @@ class Noise:
         return (it for group in self._groups.values() for it in group)
 
     def add(self, patterns: Iterable[Pattern]) -> None:
-        for it in patterns:
-            group = self._groups[it.table, it.kind, it.path]
-            if not any(old.key in (None, it.key) and old.values <= it.values for old in group):
-                group.add(it)
+        for pattern in patterns:
+            group = self._groups[pattern.table, pattern.kind, pattern.path]
+            if not any(old.key in (None, pattern.key) and old.values <= pattern.values for old in group):
+                group.add(pattern)
             if len(group) > _MOST_ALIKE:
                 common = frozenset.intersection(*(old.values for old in group))
-                self._groups[it.table, it.kind, it.path] = {replace(it, key=None, values=common)}
+                self._groups[pattern.table, pattern.kind, pattern.path] = {
+                    replace(pattern, key=None, values=common)
+                }
 
     def add_flushed(self, patterns: Iterable[Pattern]) -> None:
         self.flushed.update(patterns)
@@ -87,8 +89,8 @@ def without(view: View, patterns: Iterable[Pattern], used: set[Pattern] | None =
     """Return a view without what the patterns hide, and add those that have hidden something to `used`."""
     by_table = defaultdict(list)
     kept = View()
-    for it in patterns:
-        by_table[it.table].append(it)
+    for pattern in patterns:
+        by_table[pattern.table].append(pattern)
     if not by_table:
         return view
     for fact, count in view.items():

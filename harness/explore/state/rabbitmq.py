@@ -179,6 +179,6 @@ def _publish(channel: Any, queue: Queue, messages: Sequence[_Message]) -> None:
         channel.confirm_delivery()
         channel.exchange_declare(_EXCHANGE, "fanout")
         channel.queue_bind(queue.name, _EXCHANGE)
-        for it in messages:
-            channel.basic_publish(_EXCHANGE, it.routing_key, it.body, it.properties)
+        for message in messages:
+            channel.basic_publish(_EXCHANGE, message.routing_key, message.body, message.properties)
         channel.exchange_delete(_EXCHANGE)

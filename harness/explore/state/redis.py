@@ -363,14 +363,14 @@ def _stream(reply: list[Any]) -> tuple[dict[str, Any], str]:
     return {
         "entries": [{"id": at, "fields": _plain("hash", fields)} for at, fields in stream["entries"]],
         "groups": {
-            it["name"]: {
-                "pending": it["pel-count"],
-                "at": it["last-delivered-id"],
-                "owners": [owner for _, owner, *_ in it["pending"]],
+            group["name"]: {
+                "pending": group["pel-count"],
+                "at": group["last-delivered-id"],
+                "owners": [owner for _, owner, *_ in group["pending"]],
             }
-            for it in groups
+            for group in groups
         },
-    }, str((stream["last-generated-id"], [entry[3] for it in groups for entry in it["pending"]]))
+    }, str((stream["last-generated-id"], [entry[3] for group in groups for entry in group["pending"]]))
 
 
 def _plain(kind: str, value: Any) -> Any:

@@ -83,7 +83,11 @@ def expect_drivers(system: object) -> None:
     for kind, (role, driver, remedy) in _DRIVERS.items():
         if lacks(driver):
             services = holders.stack_of(described).services.values() if described.way == "compose" else ()
-            names = [it.name for it in services if it.count and it.login and it.login.protocol == kind]
+            names = [
+                service.name
+                for service in services
+                if service.count and service.login and service.login.protocol == kind
+            ]
             for name in names or [
                 name for name, it in described.parts.items() if isinstance(it.source, role)
             ]:
@@ -190,7 +194,9 @@ def gaps_of(app: App, skip: Collection[str] = ()) -> list[str]:
     """Return the gaps of a Compose file, except for stores that cannot be read. These are gaps once they are called."""
     stack = _stack(app)
     return (
-        [gap for gap in stack.gaps if all(gap != it.gap for it in stack.services.values())] if stack else []
+        [gap for gap in stack.gaps if all(gap != service.gap for service in stack.services.values())]
+        if stack
+        else []
     )
 
 
@@ -235,7 +241,7 @@ class Stores:
             for store in self._stores:
                 with _named(store.name):
                     self._trackers += [(store.name, it) for it in self._open(store)]
-            self._trackers += [(it.name, Folder(it)) for it in self._folders]
+            self._trackers += [(folder.name, Folder(folder)) for folder in self._folders]
             if self._open_files:
                 self.files = self._open_files(self._remarks)
                 self._trackers.append(("the files", self.files))
@@ -347,10 +353,10 @@ class Stores:
     def _state(self, deltas: Sequence[Delta], since: Snapshot) -> State:
         parts = zip(self._trackers, deltas, since.deltas, strict=True)
         changes = [it for (_, tracker), now, then in parts for it in tracker.changes(minus(now, then))]
-        for it in changes:
+        for change in changes:
             # Elsewhere a cookie may equal a column of a row that matters, such as a user's token.
-            row = str(it.new or it.old) if "session" in it.table.lower() else ""
-            self._ids[it.table].update(_SESSION_ID.findall(f"{it.key} {row}"))
+            row = str(change.new or change.old) if "session" in change.table.lower() else ""
+            self._ids[change.table].update(_SESSION_ID.findall(f"{change.key} {row}"))
         return tuple(sorted(changes, key=lambda it: (it.table, it.key, str(it.old), str(it.new))))
 
 

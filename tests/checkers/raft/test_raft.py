@@ -213,7 +213,9 @@ def test_an_index_is_applied_as_one_entry_for_ever_over_boots_too() -> None:
 def test_two_nodes_contradict_each_other_once_both_have_applied() -> None:
     late = [boot(), appended((1, 2, "b")), committed(1, 2), at(900, applied(1, 2, "b"))]
     verdict = judged("log-matching", history(events=logs(n1=[late], n2=[FOLLOWED])))
-    assert [(it.kind, it.time_ns) for it in verdict.anomalies] == [("diverged-apply", 900_000_000)]
+    assert [(anomaly.kind, anomaly.time_ns) for anomaly in verdict.anomalies] == [
+        ("diverged-apply", 900_000_000)
+    ]
 
 
 def test_a_node_applies_what_its_own_log_holds() -> None:

@@ -119,7 +119,7 @@ def test_a_run_that_was_judged_on_the_way_is_judged_without_loading_it(tmp_path)
     stored = StoredOps(file, folder, Scan(file, folder, keyed=True).finish())
     run = Run(tmp_path, {"plan": {"workload": "register"}}, History(stored, facts=FACTS), None)
     (verdict,) = data_verdicts(run)
-    assert [it.ops for it in verdict.anomalies] == [(0, 2, 4)]
+    assert [anomaly.ops for anomaly in verdict.anomalies] == [(0, 2, 4)]
     assert "loaded" not in vars(stored)
 
 

@@ -28,7 +28,7 @@ def write(folder, files):
 
 def contents(folder):
     files = [it for it in folder.rglob("*") if it.is_file()]
-    return {it: (it.read_bytes(), it.stat().st_mode, it.stat().st_mtime_ns) for it in files}
+    return {file: (file.read_bytes(), file.stat().st_mode, file.stat().st_mtime_ns) for file in files}
 
 
 def wait_for(condition):

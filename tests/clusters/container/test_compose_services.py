@@ -92,7 +92,7 @@ def test_credentials_in_files_and_images_that_are_built(tmp_path):
         one={**of("redis", "redis-server", "/c/redis.conf"), "volumes": [bind(tmp_path, "/c")]},
         two={**of("redis", "sh", "-c", "redis-server --requirepass $$(cat /run/secrets/word)"), **secret},
     )
-    logins = [(it.login.user, it.login.password) for it in found.services.values()]
+    logins = [(service.login.user, service.login.password) for service in found.services.values()]
     assert logins == [("u", "from-a-secret"), ("", "from a file"), ("", "from-a-secret")]
     assert {"from-a-secret", "from a file"} <= set(found.settings.values())
     assert "from" not in repr(found.services).replace("from_", "").replace("frozenset", "") + str(
@@ -112,7 +112,7 @@ def test_kinds_and_their_correction():
         "jobs": of("shop", "celery", "-A", "shop", "worker"),
         "db": of("postgres"),
     }
-    kinds = [it.kind for it in stack(**services).services.values()]
+    kinds = [service.kind for service in stack(**services).services.values()]
     assert kinds == ["once", "server", "once", "", "worker", "postgres"]
     corrected = stack({"tables": "worker", "db": {"user": "me"}, "both": "redis"}, **services).services
     assert (corrected["tables"].ports, corrected["db"].login.user, corrected["both"].ports) == (
@@ -148,7 +148,7 @@ def test_only_stores_that_cannot_be_reset_are_gaps():
         pooler=of("pooler", POSTGRES_PASSWORD="p", UPSTREAM_HOST="replica") | {"expose": ["5432"]},
     )
     assert [it.partition(" is ")[0] for it in found.gaps] == ["index (elasticsearch)", "replica (redis)"]
-    assert not any(it.login for it in found.services.values())
+    assert not any(service.login for service in found.services.values())
 
 
 class Engine:
@@ -173,7 +173,7 @@ def test_mounted_folders_become_private_copies(tmp_path):
     assert {it["type"] for each in mounts.values() for it in each} == {"volume"}
     assert mounts["api"][0] == mounts["jobs"][0]
     assert found.file["volumes"]["mine"] == {}
-    assert [len(it.copies) for it in found.services.values()] == [1, 0, 0]
+    assert [len(service.copies) for service in found.services.values()] == [1, 0, 0]
     private_copies.fill(engine := Engine(), "api", found.services["api"].copies)
     assert engine.got == {"app": 0, "app/main.py": 4, "app/node_modules": 0, "app/pg": 0, "app/out": "/etc"}
 

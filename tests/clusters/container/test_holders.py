@@ -13,7 +13,7 @@ from crosswind.clusters.errors import ClusterError
 
 def stack(*services, **said):
     """Return a stack of these services, and of workers for the other names."""
-    known = {name: Service(name, "worker") for name in said} | {it.name: it for it in services}
+    known = {name: Service(name, "worker") for name in said} | {service.name: service for service in services}
     file = {name: {"image": "i", "networks": {"default": None}, **said.get(name, {})} for name in known}
     for it in file.values():
         if "network_mode" in it:

@@ -202,7 +202,7 @@ def test_a_sample_has_zeros_and_a_replay_also_has_the_states_that_they_displace(
     crashed = Crashed(tree)
     sample = crashed.choose(10, "1")
     replay = crashed.choose(10, "1", displace=False)
-    assert [it.zeros for it in sample.states] == [False] * 8 + [True] * 2
+    assert [state.zeros for state in sample.states] == [False] * 8 + [True] * 2
     assert (
         len(sample.states) + sample.equal + sample.others == len(replay.states) + replay.equal + replay.others
     )

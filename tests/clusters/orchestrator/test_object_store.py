@@ -244,10 +244,10 @@ def test_two_minios_share_no_port_and_take_none_of_the_user_s_settings(
         for running in (a, b):
             process = psutil.Process(running.run(running.cluster.start_nodes(["minio"]))["minio"]["pid"])
             sockets = process.net_connections()
-            assert {it.laddr.port for it in sockets if it.status == "LISTEN"} == {
+            assert {socket.laddr.port for socket in sockets if socket.status == "LISTEN"} == {
                 store_ports(running.cluster._block)[-1]
             }
-            assert all(ip_address(it.laddr.ip).is_loopback for it in sockets)
+            assert all(ip_address(socket.laddr.ip).is_loopback for socket in sockets)
             assert process.environ()["MINIO_UPDATE"] == "off"
 
 

@@ -91,7 +91,9 @@ def test_only_the_command_tells_that_redis_changed_nothing(asked, reply, harmles
 def test_a_statement_and_its_commit_are_harmless_only_if_nothing_can_have_changed(text, tag, harmless):
     start = (STARTUP, pg("R", "\0" * 4) + pg("Z", "I"))
     pieces = watch([start, (pg("Q", text + "\0"), done(tag)), (pg("Q", "COMMIT\0"), done("COMMIT", "I"))])
-    assert [it.exchange.harmless for it in pieces if it.names and it.side == "reply"][1:] == [harmless] * 2
+    assert [piece.exchange.harmless for piece in pieces if piece.names and piece.side == "reply"][1:] == [
+        harmless
+    ] * 2
 
 
 def test_a_pause_starts_a_new_turn(monkeypatch):
@@ -147,7 +149,9 @@ def test_mysql_is_harmless_only_if_nothing_can_have_changed(text, reply, harmles
     begin = (my.query("BEGIN"), my.packets(my.ok()))
     commit = (my.query("COMMIT"), my.packets(my.ok(status=0)))
     pieces = watch([*my.login(), begin, (my.query(text), my.packets(*reply)), commit])
-    assert [it.exchange.harmless for it in pieces if it.names and it.side == "reply"][-2:] == [harmless] * 2
+    assert [piece.exchange.harmless for piece in pieces if piece.names and piece.side == "reply"][-2:] == [
+        harmless
+    ] * 2
 
 
 def test_mysql_refuses_a_prepared_statement_only_if_the_server_knows_its_types():
@@ -156,7 +160,7 @@ def test_mysql_refuses_a_prepared_statement_only_if_the_server_knows_its_types()
         (my.execute(bound=it), my.packets(my.ok(1))) for it in (b"\1\xfd\0", b"\1\xfd\0", b"\0", b"\1\3\0")
     ]
     pieces = watch([*my.login(), prepare, *runs])
-    assert [bool(it.error) for it in pieces if it.label == "UPDATE t"] == [False, True, True, False]
+    assert [bool(piece.error) for piece in pieces if piece.label == "UPDATE t"] == [False, True, True, False]
 
 
 def test_a_request_whose_start_has_passed_is_not_refused():

@@ -30,7 +30,7 @@ def newer(tree):
     for node in ast.walk(tree):
         if isinstance(node, ast.Call):
             name = getattr(node.func, "attr", None) or getattr(node.func, "id", "")
-            keywords = {it.arg for it in node.keywords}
+            keywords = {keyword.arg for keyword in node.keywords}
             lacks_order = name in ("to_bytes", "from_bytes") and len(node.args) + len(keywords) < 2
             has_union = name == "isinstance" and isinstance(node.args[1], ast.BinOp)
             is_timeout = ast.unparse(node.func) == "asyncio.timeout"

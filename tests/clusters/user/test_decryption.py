@@ -99,7 +99,7 @@ def test_explore_finds_a_double_charge_by_name_and_prints_a_test_that_runs(own):
 def test_the_correct_twin_passes(own):
     system = {"pay": provider(own), "shop": shop("correct")}
     result = crosswind.explore(system, order, "lose-reply", only="shop -> pay", decrypt="shop -> pay")
-    assert [it.outcome.value for it in result.trials] == ["ok"]
+    assert [trial.outcome.value for trial in result.trials] == ["ok"]
     assert not result.blind_spots
 
 

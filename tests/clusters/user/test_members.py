@@ -222,7 +222,7 @@ def test_a_wiped_node_must_serve_only_if_it_was_added_anew(evidence: Facts, kind
         "phases": {"recovered": 9},
         "roll_call": {"catch_up_s": 1, "stuck": {"node-1": {"why": "", "op": None, "may_follow": False}}},
     }
-    assert [it.kind for it in workload_progress(History(ops, facts=facts)).anomalies] == kinds
+    assert [anomaly.kind for anomaly in workload_progress(History(ops, facts=facts)).anomalies] == kinds
 
 
 class Unwelcoming(Club):

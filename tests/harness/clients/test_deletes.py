@@ -77,7 +77,7 @@ def test_deleted_data_that_comes_back_after_the_load_is_found(name, kind):
     assert not correct.rig.recorder.ops
     assert correct.judged().valid is Validity.YES
     assert Counter(op.f for op in correct.history.ops if op.type == "ok")[correct.workload.delete_method] > 5
-    assert {it.kind for it in Store(name, erases).judged(forgets_deletes=True).anomalies} == {kind}
+    assert {anomaly.kind for anomaly in Store(name, erases).judged(forgets_deletes=True).anomalies} == {kind}
 
 
 def test_a_cache_that_deletes_leave_alone_does_not_turn_them_off():

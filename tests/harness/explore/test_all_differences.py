@@ -119,7 +119,7 @@ def test_the_annotations_that_github_keeps_name_each_cause(causes):
     ]
     annotations = list(as_annotations(replace(RESULT, findings=findings), Path.cwd()))
     assert [line.split()[0] for line in annotations] == ["::error"] * 10 + ["::warning"] * 10
-    assert [it.name for it in findings if it.name not in "".join(annotations)] == []
+    assert [finding.name for finding in findings if finding.name not in "".join(annotations)] == []
 
 
 def test_a_long_annotation_has_its_differences_in_the_part_that_github_keeps():

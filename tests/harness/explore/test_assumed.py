@@ -108,7 +108,7 @@ def failures(scenario, faults="lose-reply", system=None, **options):
         assert crosswind.explore(system, scenario, faults, watch_s=0.02, **options).complete
     except crosswind.ExplorationFailed as error:
         assert error.result.failures, str(error)
-        return [it.name for it in error.result.failures]
+        return [failure.name for failure in error.result.failures]
     return []
 
 
@@ -251,7 +251,7 @@ def updates(*statements):
 
 def test_a_long_series_is_tried_from_both_ends():
     points = Selection("lose-request", "", "", 5, "").plan([updates(*"x" * 16)] * 2, (), account := Account())
-    assert [it.nth for it in points] == [1, 2, 3, 15, 16]
+    assert [point.nth for point in points] == [1, 2, 3, 15, 16]
     assert any("repeats=5" in it for it in account.gaps())
 
 
@@ -392,7 +392,7 @@ def test_the_last_call_of_a_wait_loop_that_may_write(is_correct):
         )
     except crosswind.ExplorationFailed as error:
         result = error.result
-    assert [it.outcome for it in result.trials] == [Outcome.OK if is_correct else Outcome.FAIL]
+    assert [trial.outcome for trial in result.trials] == [Outcome.OK if is_correct else Outcome.FAIL]
 
 
 def loop(length, **facts):

@@ -82,7 +82,7 @@ def scheduled(background=(), **facts):
 def test_a_background_statement_passes_and_is_no_step():
     gate, trace = scheduled({("api", "tick")}, source="api", statement="tick")
     assert gate.has_passed
-    assert [it.actor for it in trace.steps] == list("AAB")
+    assert [step.actor for step in trace.steps] == list("AAB")
     assert trace.passed
     assert len(scheduled(source="api", statement="tick")[1].steps) == 4
 

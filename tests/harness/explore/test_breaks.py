@@ -105,7 +105,7 @@ def ignores_a_failed_handshake(app, key, correct):
 )
 def test_only_this_trial_fails_and_the_twin_passes(system, program, faults, line):
     found = explored(system, lambda app, key: program(app, key, False), faults)
-    assert [str(it.point) for it in found.failures] == [line], text.summary(found)
+    assert [str(failure.point) for failure in found.failures] == [line], text.summary(found)
     twin = explored(system, lambda app, key: program(app, key, True), faults)
     assert twin.complete, text.summary(twin)
     assert twin.validity.value == "yes", text.summary(twin)
@@ -118,7 +118,7 @@ def test_the_account_says_which_breaks_need_no_trial(system):
                 db.ask(*command)
 
     result = explored(system, scenario, "close-idle")
-    assert [it.point.exchange for it in result.trials] == ["client -> db: PING -> ok"]
+    assert [trial.point.exchange for trial in result.trials] == ["client -> db: PING -> ok"]
     assert result.complete
     reasons = {it.case: it.reason for it in result.account if it.effect is Effect.NONE}
     assert "once for each name and link" in reasons["close-idle client -> db: PING -> ok #2"]
@@ -145,4 +145,4 @@ def test_a_break_in_a_pool_is_checked_by_the_next_run(system, handling, outcome)
         assert read(app, key) == "1"
 
     with contextlib.ExitStack() as stack:
-        assert [it.outcome for it in explored(system, scenario, "reset-idle").trials] == [outcome]
+        assert [trial.outcome for trial in explored(system, scenario, "reset-idle").trials] == [outcome]

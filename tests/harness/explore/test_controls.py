@@ -56,7 +56,7 @@ def explored(folder, habit, broken, faults=RACE, commands=""):
 )
 def test_a_habit_neither_hides_a_bug_nor_is_one(tmp_path, habit, faults, table, broken):
     code, result = explored(tmp_path, habit, broken, faults)
-    assert [it["tables"] for it in result["findings"]] == ([[table]] if broken else [])
+    assert [finding["tables"] for finding in result["findings"]] == ([[table]] if broken else [])
     assert code == bool(broken)
     assert result["trials"]
 
@@ -65,7 +65,9 @@ def test_a_habit_neither_hides_a_bug_nor_is_one(tmp_path, habit, faults, table, 
 def test_a_column_that_both_a_timer_and_the_request_change_gives_no_pass(tmp_path):
     _, result = explored(tmp_path, "same-column", "yes")
     assert not result["complete"]
-    assert any("polls.votes" in it for it in [*result["gaps"], *(it["problem"] for it in result["cases"])])
+    assert any(
+        "polls.votes" in it for it in [*result["gaps"], *(case["problem"] for case in result["cases"])]
+    )
 
 
 @pytest.mark.long
@@ -80,7 +82,7 @@ def test_a_row_that_the_request_chooses_by_chance_gives_no_pass(tmp_path):
 @pytest.mark.parametrize(("habit", "rule"), [("limit", "alive"), ("cache", "acknowledged")])
 def test_what_a_restart_cures_can_still_be_a_bug(tmp_path, habit, rule, broken):
     code, result = explored(tmp_path, habit, broken, LOST, f"commands.vote = '{VOTE}'\n")
-    assert [it["rule"] for it in result["findings"]] == ([rule] if broken else [])
+    assert [finding["rule"] for finding in result["findings"]] == ([rule] if broken else [])
     assert code == bool(broken)
     assert result["trials"]
 

@@ -235,7 +235,7 @@ def test_each_write_is_tried_whatever_it_answers(guard):
         assert result.complete
         assert text.headline(result) == "the scenario survived 3 of 3 faults"
     else:
-        tried = sorted((it.point.label, it.outcome) for it in failure(order).trials)
+        tried = sorted((trial.point.label, trial.outcome) for trial in failure(order).trials)
         assert tried == [("EVAL (INCR) -> empty", "FAIL"), *[("EVAL (SET) -> empty", "ok")] * 2]
 
 

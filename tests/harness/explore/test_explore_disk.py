@@ -89,7 +89,7 @@ def is_whole(app, key, finished):
 
 
 def failed(result):
-    return [f"{it.point.fault} {it.point.label}" for it in result.failures]
+    return [f"{failure.point.fault} {failure.point.label}" for failure in result.failures]
 
 
 @pytest.mark.parametrize(
@@ -114,13 +114,16 @@ def test_the_printed_line_repeats_a_call_of_a_later_run(monkeypatch):
         app.run()
 
     result = explored(shell("echo new > file"), twice, "kill", check=is_whole)
-    assert [(it.point.label, it.point.nth) for it in result.failures] == [
+    assert [(failure.point.label, failure.point.nth) for failure in result.failures] == [
         ("before write file", n) for n in (1, 2)
     ]
     assert "truncate file" in result.report.read_text()
     monkeypatch.setenv(*shlex.split(text.command(result, result.failures[1]))[0].split("=", 1))
     (again,) = explored(shell("echo new > file"), twice, "kill", check=is_whole).trials
-    assert (again.outcome, [it.fault for it in again.messages]) == ("FAIL", [None, None, None, "kill"])
+    assert (again.outcome, [message.fault for message in again.messages]) == (
+        "FAIL",
+        [None, None, None, "kill"],
+    )
 
 
 @pytest.mark.parametrize(
@@ -164,7 +167,7 @@ def is_stored(app, key, finished):
 def test_a_server_must_come_back_with_what_it_acknowledged(bug, faults, outcomes):
     server = crosswind.Program(["{python}", "-Sc", SERVER, "{listen.host}", bug, "{listen.port}"], port=7300)
     result = explored(server, store, faults, check=is_stored, only="before write")
-    assert [it.outcome for it in result.trials] == outcomes
+    assert [trial.outcome for trial in result.trials] == outcomes
 
 
 @pytest.mark.parametrize(("bug", "outcome"), [("counts-too-early", "FAIL"), ("syncs-everything", "ok")])
@@ -266,7 +269,7 @@ def test_the_check_sees_the_truth_in_every_state(habit, tmp_path):
 
     program = pointer_store("echo ran;")
     result = explored(program, scenario, "power-off", check=check, only="write other$")
-    assert [it.outcome for it in result.trials] == ["ok"]
+    assert [trial.outcome for trial in result.trials] == ["ok"]
     assert not wrong
     assert len(seen) == len({it[1:] for it in seen}) == 4
     assert len({it[0] for it in seen}) == (1 if habit == "none" else 4)

@@ -59,7 +59,7 @@ def check_twins(make, scenario, faults, line, error, **options):
     make, scenario: the system and the scenario. One of them may be the program, and both are told if it is correct
     """
     found = explored(make(False), scenario(False), faults, **options)
-    assert [str(it.point) for it in found.failures] == [line], text.summary(found)
+    assert [str(failure.point) for failure in found.failures] == [line], text.summary(found)
     assert error in found.failures[0].error
     source = text.scripted_test(found, found.failures[0])
     test = f"{source}\n{source.split()[1].rstrip(':')}"
@@ -69,7 +69,7 @@ def check_twins(make, scenario, faults, line, error, **options):
     exec(test, globals() | {"system": make(True), "scenario": scenario(True)})
     twin = explored(make(True), scenario(True), faults, **options)
     assert twin.validity.value == "yes", text.summary(twin)
-    assert line in [str(it.point) for it in twin.trials if it.outcome == "ok"]
+    assert line in [str(trial.point) for trial in twin.trials if trial.outcome == "ok"]
     return twin
 
 
@@ -153,7 +153,7 @@ def test_a_fault_that_ends_a_regular_exchange_is_blamed():
 def test_trials_on_a_damaged_cluster_are_repeated():
     only = "(SET -> ok|LREM -> ok|ZREMRANGEBYSCORE -> 0)$"
     found = explored(with_worker("sweeps_under_a_lock")(False), order, "crash", only=only, **QUICK)
-    outcomes = {it.point.label: it.outcome for it in found.trials}
+    outcomes = {trial.point.label: trial.outcome for trial in found.trials}
     assert outcomes == {"SET -> ok": "FAIL", "ZREMRANGEBYSCORE -> 0": "FAIL", "LREM -> ok": "ok"}
 
 
@@ -174,7 +174,7 @@ def test_a_failure_does_not_hide_that_the_trial_before_has_ended_an_exchange():
             assert not retried(db, "INCR", key)
 
     found = explored(store(False), scenario, "lose-reply", recover_s=0.1)
-    assert [it.vanished for it in found.failures] == [[("client", "db", "DEL")], []]
+    assert [failure.vanished for failure in found.failures] == [[("client", "db", "DEL")], []]
 
 
 def store(_):
@@ -215,7 +215,7 @@ def test_a_reply_that_the_caller_waits_for_is_not_late():
             assert db.incr(key) == 1
 
     result = explored(store(True), patient, "late-reply", late_s=0.1)
-    assert [it.outcome for it in result.trials] == ["waited"]
+    assert [trial.outcome for trial in result.trials] == ["waited"]
     assert result.validity.value == "vacuous"
     with (
         crosswind.start(store(True)) as app,
@@ -247,7 +247,7 @@ def test_a_gateway_fails_after_the_server_has_acted():
     line = "error-reply client -> api: POST /orders/* -> 204"
     twin = check_twins(provider, lambda _: pay, "error-reply", line, "charged twice")
     assert twin.complete
-    assert [it.notes for it in twin.trials] == [
+    assert [trial.notes for trial in twin.trials] == [
         ["the caller got 503 Service Unavailable"],
         ["the caller got 502 Bad Gateway"],
     ]
@@ -257,7 +257,7 @@ def test_a_check_of_the_data_after_an_error_status_is_no_client_error():
     def all_or_nothing(app, key):
         assert post(app, key).status == 204 or not (app.directory / key).exists()
 
-    assert [it.outcome for it in explored(provider(True), all_or_nothing, "error-reply").trials] == [
+    assert [trial.outcome for trial in explored(provider(True), all_or_nothing, "error-reply").trials] == [
         "ok",
         "FAIL",
     ]
@@ -275,8 +275,8 @@ def test_a_service_that_freezes_for_every_client():
 def test_a_correct_service_passes_all_faults():
     result = explored(service(True), visit, "all")
     assert result.validity.value == "yes", text.summary(result)
-    assert len({it.point.fault for it in result.trials if it.hit}) == 10
-    assert {it.outcome for it in result.trials if it.point.source == "client"} == {"client error"}
+    assert len({trial.point.fault for trial in result.trials if trial.hit}) == 10
+    assert {trial.outcome for trial in result.trials if trial.point.source == "client"} == {"client error"}
 
 
 def pays_after_a_look(correct):
@@ -314,7 +314,8 @@ def test_a_second_fault_hits_the_recovery(monkeypatch):
     assert "budget_s" in cut.gaps[0]
     monkeypatch.setenv("CROSSWIND_TRIAL", line)
     assert [
-        str(it.point) for it in explored(store(False), pays_after_a_look(False), "lose-reply").failures
+        str(failure.point)
+        for failure in explored(store(False), pays_after_a_look(False), "lose-reply").failures
     ] == [line]
 
 

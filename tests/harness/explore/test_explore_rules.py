@@ -26,7 +26,7 @@ def in_own_directory(tmp_path, monkeypatch):
 
 
 def failed(result):
-    return [str(it.point) for it in result.failures]
+    return [str(failure.point) for failure in result.failures]
 
 
 @real
@@ -94,7 +94,7 @@ def test_the_end_of_a_later_transaction_joins_the_plan():
                 transaction.execute_command(command, key)
             transaction.execute()
 
-    tried = [str(it.point) for it in explored(Store, scenario, "lose-reply").trials]
+    tried = [str(trial.point) for trial in explored(Store, scenario, "lose-reply").trials]
     assert any(re.search("EXEC.*INCR.* in a later run", it) for it in tried), tried
 
 
@@ -169,14 +169,14 @@ def test_an_idle_poll_after_the_checks_is_no_gap():
         app.stays(lambda: (app.directory / key).read_text() == "x", for_s=0.1)
 
     result = explored(with_worker("keeps_a_script")(True), scenario, "lose-reply", watch_s=0.3, repeats=99)
-    assert any(it.after_checks for it in result.trials)
+    assert any(trial.after_checks for trial in result.trials)
     assert "app.stays" not in text.summary(result)
 
 
 def test_a_compiled_pattern_selects_with_its_flags():
     selection = Selection("hang", re.compile("get|set", re.IGNORECASE), re.compile("SET"), 9, "")
     points = selection.plan([replies("GET -> ok", "SET -> ok", "DEL -> ok")], (), Account())
-    assert [it.label for it in points] == ["GET -> ok"]
+    assert [point.label for point in points] == ["GET -> ok"]
 
 
 @pytest.mark.slow

@@ -53,7 +53,7 @@ def judged(names, faults, rules=None, **options):
 
 
 def names_of(result):
-    return sorted(it.name for it in result.findings)
+    return sorted(finding.name for finding in result.findings)
 
 
 def test_each_defect_is_one_finding_and_no_harmless_habit_is_any(capsys):
@@ -68,7 +68,7 @@ def test_each_defect_is_one_finding_and_no_harmless_habit_is_any(capsys):
         "refused:refuses",
     ]
     assert {it.subject for it in result.to_review} == {"admits", "undoes", "locks_for_ever"}
-    verdicts = {it.name: it.validity for it in result.cases}
+    verdicts = {case.name: case.validity for case in result.cases}
     assert verdicts == dict.fromkeys(broken.split(), Validity.NO) | dict.fromkeys(
         harmless.split(), Validity.YES
     )
@@ -81,10 +81,10 @@ def test_each_defect_is_one_finding_and_no_harmless_habit_is_any(capsys):
     assert "<- lose-request" in said
     assert "a retry completes the work" in said
     assert "until that expires" in said
-    assert all(it.name in page for it in result.findings)
+    assert all(finding.name in page for finding in result.findings)
     assert result.exit_code == 1
     stored = json.loads(result.report.with_name("exploration.json").read_text())
-    assert sorted(it["name"] for it in stored["findings"]) == names_of(result)
+    assert sorted(finding["name"] for finding in stored["findings"]) == names_of(result)
 
 
 def test_work_that_a_failed_request_leaves_and_a_retry_repeats_is_to_review(tmp_path):
@@ -92,7 +92,7 @@ def test_work_that_a_failed_request_leaves_and_a_retry_repeats_is_to_review(tmp_
     result = judged("reserves notifies reserves_atomically reserves_once", "lose-request", empty_baseline)
     assert {it.name for it in result.to_review} == {"atomic:reserves:db:stock", "atomic:notifies:bank:calls"}
     assert not result.findings
-    assert [it.validity for it in result.cases] == [Validity.NO, Validity.NO, Validity.YES, Validity.YES]
+    assert [case.validity for case in result.cases] == [Validity.NO, Validity.NO, Validity.YES, Validity.YES]
     completed = [it.split()[0] for it in result.notes if "a retry completes the work" in it]
     assert completed == ["reserves_once"]
 
@@ -113,7 +113,7 @@ def test_a_leak_is_found_although_one_fault_does_not_show_it():
 
 def test_a_silent_connection_is_a_note_unless_other_requests_hang_too():
     result = judged("sound blocks", "hang", Rules(timeout_s=3))
-    assert [it.validity for it in result.cases] == [Validity.YES, Validity.NO]
+    assert [case.validity for case in result.cases] == [Validity.YES, Validity.NO]
     assert names_of(result) == ["alive:api->db:hangs"]
     assert sum("silent connection" in it for it in result.notes) == 1
 
@@ -142,7 +142,7 @@ def test_a_rate_limit_hides_no_race():
 def test_a_rate_limit_is_no_damage_of_a_fault():
     result = judged("limited", "lose-request")
     assert result.exit_code == 0
-    assert all(it.hit for it in result.trials)
+    assert all(trial.hit for trial in result.trials)
 
 
 @pytest.mark.long
@@ -170,7 +170,7 @@ def test_a_bug_that_shows_one_time_in_five_is_confirmed():
 @pytest.mark.long
 def test_jobs_find_the_same():
     result = judged("swallows sound", "lose-request,lose-reply", jobs=2)
-    assert [it.validity for it in result.cases] == [Validity.NO, Validity.YES]
+    assert [case.validity for case in result.cases] == [Validity.NO, Validity.YES]
     assert not result.warnings
 
 
@@ -187,5 +187,5 @@ def test_a_python_scenario_needs_no_assertion(monkeypatch):
     again = crosswind.Rules(known=[finding.name])
     with pytest.warns(crosswind.IncompleteExploration):
         result = crosswind.explore({"db": crosswind.Redis()}, visit, judge=again)
-    assert {it.trials for it in result.cases} == {1}
+    assert {case.trials for case in result.cases} == {1}
     assert names_of(result) == [finding.name]

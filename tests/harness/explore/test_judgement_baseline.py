@@ -158,7 +158,7 @@ def drawn_trial(draw, rename):
         ]
 
     groups = draw.sample(CHANGES, 3)
-    once = state(it[0] for it in groups)
+    once = state(group[0] for group in groups)
     twice = once + [it for it in once if not it.old and draw.random() < 0.6]
     end = [it for group in groups for it in state(draw.choices(group, k=draw.choice([0, 1, 1, 1, 2])))]
     first, second, a, b = (
@@ -196,5 +196,5 @@ def translated(text, words):
 
 
 def parts(finding, words):
-    texts = [(it.name, it.kind, *it.columns) for it in finding.parts] if finding else []
+    texts = [(part.name, part.kind, *part.columns) for part in finding.parts] if finding else []
     return {frozenset(translated(it, words) for it in part) for part in texts}

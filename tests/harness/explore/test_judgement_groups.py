@@ -528,10 +528,10 @@ def test_the_steps_of_one_defect_are_one_finding_and_a_known_one_hides_no_other(
     result.cases.append(CaseResult("sign_up", ["sign_up"], trials=3, validity=Validity.NO))
     for trial in (failed("checks"), failed("projects"), failed("checks", "projects")):
         result.add(trial, "", ["atomic:sign_up:projects"])
-    assert [len(it.trials) for it in result.findings] == [3]
+    assert [len(finding.trials) for finding in result.findings] == [3]
     assert result.exit_code == 0
     result.add(failed("mails", sentence="<img src=x>"), "", ["atomic:sign_up:projects"])
-    assert [it.name for it in result.new_findings] == ["atomic:sign_up:mails"]
+    assert [new_finding.name for new_finding in result.new_findings] == ["atomic:sign_up:mails"]
     assert result.exit_code == 1
     assert "&lt;img src=x&gt;" in write_report(result, tmp_path).read_text()
 

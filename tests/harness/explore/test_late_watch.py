@@ -83,13 +83,13 @@ def test_the_twins_share_one_watch_and_the_pass_says_how_long_it_was(monkeypatch
 def test_late_work_is_a_finding_of_its_own_trial_although_resets_follow(name, finding):
     result = explored(f"{name} gives_up", ignore=["retries"])
     assert names_of(result) == [finding]
-    assert [it.validity for it in result.cases] == [Validity.NO, Validity.YES]
+    assert [case.validity for case in result.cases] == [Validity.NO, Validity.YES]
 
 
 @pytest.mark.long
 def test_late_work_is_not_blamed_on_later_trials_or_lost_in_their_crashes():
     result = explored("resends plain", "lose-reply,crash", delay_s=0.7, only="")
-    assert [it.name for it in result.findings if it.rule == "acknowledged"] == [
+    assert [finding.name for finding in result.findings if finding.rule == "acknowledged"] == [
         DOUBLE_CHARGE.format("resends")
     ]
     assert all(it.startswith("resends: lose-reply") for it in result.findings[-1].trials)

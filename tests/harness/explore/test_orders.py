@@ -87,8 +87,8 @@ def search(programs, most, budget=10**6, alike=None):
         assert not trace.doubts
         for at in (at for at, it in enumerate(trace.choices) if it.mark == "^"):
             gate.taken = gate.taken[:at] + STARTED[trace.choices[at].actor] + gate.taken[at:]
-        assert spell_order(actors_of(gate.taken)) == spell_order(it.actor for it in trace.steps)
-        assert sum(it.is_switch for it in trace.steps) == order.switches == switches(gate.taken)
+        assert spell_order(actors_of(gate.taken)) == spell_order(step.actor for step in trace.steps)
+        assert sum(step.is_switch for step in trace.steps) == order.switches == switches(gate.taken)
         orders.tried(order, trace.choices)
         tried.append(gate.taken)
     return tried, orders.bound, account
@@ -166,7 +166,7 @@ def test_a_message_without_a_reply_goes_before_the_request_that_follows_it():
     gate = Publishing([[("publish", True), ("commit", True)]])
     trace = Trace()
     Schedule(Stage(gate.advance, gate.start, bool, [0], {}, (), str), deque(), trace).run()
-    assert ([it.label for it in trace.steps], trace.doubts) == (["publish True", "commit True"], {})
+    assert ([step.label for step in trace.steps], trace.doubts) == (["publish True", "commit True"], {})
 
 
 def test_equal_reads_without_a_pause_are_no_poll():

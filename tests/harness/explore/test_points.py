@@ -96,7 +96,7 @@ def test_every_second_fault_has_an_entry():
         known = points_in(run_of(*(it for it in added if it[1] != "PING")), faults)
         assert {it.case for it in account} == {str(replace(first, then=it)) for it in known}
         assert account.count(PAIRS).missed == len(known)
-        assert {it.then for it in pairs} <= known
+        assert {pair.then for pair in pairs} <= known
         assert all(Point.parse(str(it)) == it for it in pairs)
         tried[len(pairs) == len(known)] += 1
     assert min(tried[True], tried[False]) > 30
@@ -139,7 +139,7 @@ def test_more_idle_polls_in_the_first_run_get_no_trial_but_another_read_does():
     for extra, expected in (([], False), ([("worker", "POP other")], True)):
         first = run_of(*[poll] * 4, write, *extra, *[poll] * 4)
         points = Selection("hang", "", "", 10, "").plan(runs, (), Account(), first)
-        assert any(it.first_run for it in points) == expected
+        assert any(point.first_run for point in points) == expected
 
 
 def test_of_many_equal_reads_in_every_run_the_first_two_and_the_last_are_tried():
@@ -156,7 +156,7 @@ def test_a_poll_that_goes_on_without_a_run_is_merged_although_two_runs_had_it_eq
     run = run_of(*[("worker", "POP")] * 9, *[("api", "GET")] * 3)
     polls = {name_of(it) for it in run if it.source == "worker"}
     points = Selection("lose-reply", "", "", 10, "").plan([run, run], (), Account(), polls=polls)
-    assert Counter(it.source for it in points) == {"worker": 2, "api": 3}
+    assert Counter(point.source for point in points) == {"worker": 2, "api": 3}
 
 
 def test_different_writes_whose_number_varies_are_a_gap():

@@ -165,10 +165,10 @@ def judged(*scenarios, faults="race,lose-reply,lose-request", **options):
 def test_the_shards_have_each_trial_once_whatever_their_seeds():
     whole = judged(paint, label)
     parts = [judged(paint, label, shard=f"{it}/2", seed=it) for it in (1, 2)]
-    names = [Counter((it.case, it.name) for it in result.trials) for result in (whole, *parts)]
+    names = [Counter((trial.case, trial.name) for trial in result.trials) for result in (whole, *parts)]
     assert names[0] == names[1] + names[2]
     assert whole.complete
-    assert all(it.exit_code == 0 and it.first_round_done and not it.complete for it in parts)
+    assert all(part.exit_code == 0 and part.first_round_done and not part.complete for part in parts)
 
 
 @real
@@ -189,7 +189,7 @@ def test_a_search_that_ends_early_says_how_far_it_got(trials, is_required, code,
     monkeypatch.setattr(Limits, "check", check)
     result = judged(paint, label, require_first_round=is_required)
     first_round = ["paint+paint"] * 2 + ["label+label"] * 2 + ["paint", "label"]
-    assert [it.case for it in result.trials] == first_round[:trials]
+    assert [trial.case for trial in result.trials] == first_round[:trials]
     assert result.exit_code == code
     output = capsys.readouterr().out
     assert "PASS" not in output + result.report.read_text()
@@ -205,7 +205,7 @@ def test_a_race_is_found_behind_a_pause():
         with connect(app) as db:
             db.set("count", int(db.get("count") or 0) + 1)
 
-    assert [it.rule for it in judged(count, faults="race", fail_fast=True).findings] == ["serial"]
+    assert [finding.rule for finding in judged(count, faults="race", fail_fast=True).findings] == ["serial"]
 
 
 @real

@@ -99,7 +99,7 @@ def test_a_coupon_is_redeemed_twice_and_the_printed_test_pins_it(servers, monkey
     names["test_race"]()
 
     monkeypatch.setenv("CROSSWIND_TRIAL", failure.name)
-    assert [it.order for it in explored(servers, coupon).trials] == [failure.order]
+    assert [trial.order for trial in explored(servers, coupon).trials] == [failure.order]
 
 
 def test_a_row_lock_is_known_and_not_guessed(servers):
@@ -200,7 +200,7 @@ def test_steps_behind_two_services_belong_to_their_callers(servers, how):
     }
     result = explored({"kv": servers["kv"], **roles}, scenario, switches=1)
     if how == "plain":
-        assert [it.link for it in result.failures[0].steps[:3]] == [
+        assert [step.link for step in result.failures[0].steps[:3]] == [
             "client -> front",
             "front -> back",
             "back -> kv",
@@ -590,7 +590,7 @@ def test_a_switch_within_the_recovery_from_a_fault(servers, is_careful):
 
     with pytest.warns(IncompleteExploration, match="only") if is_careful else contextlib.nullcontext():
         result = explored(servers, scenario, "race,lose-request", switches=1, only="INCR", budget_s=300)
-    assert [it.name for it in result.failures] == (
+    assert [failure.name for failure in result.failures] == (
         [] if is_careful else ["race A:3 B:1; with lose-request client -> kv: INCRBY"]
     )
 
@@ -609,7 +609,7 @@ def test_late_work_of_a_service_is_a_doubt_and_its_work_for_a_check_is_none(serv
             app.together(lambda: urlopen(f"{url}/later/{key}:late").read())
             app.eventually(lambda: kv(app).exists(f"{key}:late"))
     assert not checked.trace.doubts
-    assert [it.actor for it in checked.trace.steps if it.is_slow] == ["A"]
+    assert [step.actor for step in checked.trace.steps if step.is_slow] == ["A"]
     assert "back went on after `together`" in " ".join(late.trace.doubts)
 
 

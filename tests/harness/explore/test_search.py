@@ -67,7 +67,7 @@ def test_a_second_fault_obeys_only_and_skip(only, skip, expected):
         Point("close", "worker", "db", "GET -> ok"): [(it, 1) for it in replies("GET -> ok", "SET -> ok")]
     }
     pairs = Selection("hang", only, skip, 9, "").pairs(recovery, (), Account())
-    assert [it.then.request for it in pairs] == expected
+    assert [pair.then.request for pair in pairs] == expected
 
 
 def test_a_second_fault_spares_the_injected_error():
@@ -117,7 +117,7 @@ def test_fail_fast_ends_at_the_first_failure_and_tries_the_write_first(monkeypat
 
     monkeypatch.setitem(SESSION, "fail_fast", "yes")
     result = explored(Store, scenario, "lose-request,lose-reply")
-    assert [it.name for it in result.trials] == ["lose-reply client -> db: INCR -> ok"]
+    assert [trial.name for trial in result.trials] == ["lose-reply client -> db: INCR -> ok"]
     assert result.failures
     assert result.account.count(FAULTS).missed == 3
     assert "first failure" in result.gaps[0]
@@ -170,7 +170,7 @@ def test_a_search_that_is_cut_short_is_no_complete_pass_and_loses_no_failure(is_
                 assert not is_buggy
 
     result = explored(Store, scenario, "lose-reply", time_limit_s=600)
-    assert [it.outcome for it in result.trials] == ["FLAKY" if is_buggy else "ok"]
+    assert [trial.outcome for trial in result.trials] == ["FLAKY" if is_buggy else "ok"]
     assert result.validity.value == ("unknown" if is_buggy else "yes")
     assert not result.complete
     assert ("before it could confirm" if is_buggy else "1 of 2 faults") in text.headline(result)
@@ -183,7 +183,9 @@ def test_three_jobs_give_the_result_of_one(tmp_path):
         visit(app, key)
 
     one, three = (explored(Store, scenario, "lose-request,lose-reply", jobs=it) for it in (1, 3))
-    assert [(it.name, it.outcome) for it in three.trials] == [(it.name, it.outcome) for it in one.trials]
+    assert [(trial.name, trial.outcome) for trial in three.trials] == [
+        (trial.name, trial.outcome) for trial in one.trials
+    ]
     assert three.complete
     assert len(three.failures) == 1
     assert not three.warnings
@@ -196,7 +198,7 @@ def test_three_jobs_give_the_result_of_one(tmp_path):
 @pytest.mark.long
 def test_a_job_can_begin_with_a_trial_of_the_first_run():
     result = explored(Store, opens_an_account, "lose-reply", jobs=2)
-    assert [it.point.first_run for it in result.failures] == [True]
+    assert [failure.point.first_run for failure in result.failures] == [True]
     assert not result.warnings
 
 
@@ -215,7 +217,7 @@ def test_what_goes_wrong_only_in_a_job_is_no_failure(trouble, outcome, complete)
             os._exit(1)
 
     result = explored(Store, scenario, "lose-request", jobs=2)
-    assert ([it.outcome for it in result.trials], result.complete) == ([outcome], complete)
+    assert ([trial.outcome for trial in result.trials], result.complete) == ([outcome], complete)
     assert bool(result.warnings) == (trouble is None)
 
 
@@ -281,7 +283,9 @@ def test_nothing_is_left_after_a_signal_and_ctrl_c_prints_the_summary(tmp_path, 
             process.send_signal(number)
         said = process.communicate()[0]
     directories = [Path(it.read_text()) for it in tmp_path.glob("*.stuck")]
-    until(lambda: not any(map(is_alive, started)) and not any(it.exists() for it in directories))
+    until(
+        lambda: not any(map(is_alive, started)) and not any(directory.exists() for directory in directories)
+    )
     if number == signal.SIGINT:
         assert "interrupted after 0 of 2 faults" in said
         assert Path(said.partition("Report: ")[2].splitlines()[0]).is_file()

@@ -113,7 +113,7 @@ def broken_by(**kinds):
 
 
 def mixes(summary):
-    return [it.attempt.mix for it in summary.outcomes if it.attempt.purpose == "search"]
+    return [outcome.attempt.mix for outcome in summary.outcomes if outcome.attempt.purpose == "search"]
 
 
 @pytest.mark.parametrize("seed", [1, 2])
@@ -140,7 +140,12 @@ def test_a_hunt_tries_everything_first_and_then_goes_deep(seed):
     }
     assert any(mix.stretch > 1 for mix in deep)
     # No two faults meet again while others have not met.
-    met = [Pair.parse(word)[:2] for it in summary.outcomes if it.attempt.mix.nodes == 3 for word in it.pairs]
+    met = [
+        Pair.parse(word)[:2]
+        for outcome in summary.outcomes
+        if outcome.attempt.mix.nodes == 3
+        for word in outcome.pairs
+    ]
     assert len(set(met[:100])) == 100 <= summary.account.count("ordered pairs").tried
     assert "large values: Client declares no max_value_bytes" in summary.gaps
 
@@ -194,8 +199,13 @@ def test_the_first_finding_ends_the_search_and_is_repeated_and_shrunk():
 @pytest.mark.parametrize("seed", [1, 2])
 def test_with_all_the_search_goes_on_and_avoids_what_failed(seed):
     summary = hunted(broken_by(partition="stale-read", pause="lost-element"), all=True, seed=seed)
-    assert {str(it.name) for it in summary.findings} == {"not-linearizable/partition", "lost-write/pause"}
-    assert 0 < sum(it.took_s for it in summary.outcomes if it.attempt.of) <= FOLLOW_UP_SHARE * 600
+    assert {str(finding.name) for finding in summary.findings} == {
+        "not-linearizable/partition",
+        "lost-write/pause",
+    }
+    assert (
+        0 < sum(outcome.took_s for outcome in summary.outcomes if outcome.attempt.of) <= FOLLOW_UP_SHARE * 600
+    )
     assert summary.tried["faults"]["partition"].total() < hunted(correct).tried["faults"]["partition"].total()
 
 
@@ -229,7 +239,7 @@ def test_what_cannot_run_is_dropped_once_and_told(part, reached):
 
     summary = hunted(model, time_s=400)
     assert summary.conclusion[0] == "yes"
-    assert sum(it.ending == "dropped" for it in summary.outcomes) <= 2
+    assert sum(outcome.ending == "dropped" for outcome in summary.outcomes) <= 2
     assert f"{part}: dropped: no way" in summary.gaps
 
 
@@ -257,7 +267,7 @@ def test_a_hunt_resumes_from_a_torn_journal_as_if_it_had_gone_on():
     _, earlier = read(Path())
     assert len(earlier) == 7
     hunted(model, earlier, all=True, time_s=300)
-    assert [it.attempt for it in read(Path())[1]] == [it.attempt for it in whole.outcomes]
+    assert [it.attempt for it in read(Path())[1]] == [outcome.attempt for outcome in whole.outcomes]
     with contextlib.closing(Journal(Path())), pytest.raises(RecordError, match="still running"):
         Journal(Path())
 
@@ -361,9 +371,11 @@ def test_short_hunts_begin_with_other_faults_and_reach_every_kind_between_them()
     summaries = [hunted(correct, seed=seed, time_s=90) for seed in range(10)]
     assert len({frozenset(mixes(it)[1].nemeses) for it in summaries}) > 5
     assert len({next(mix.turns[0] for mix in mixes(it) if mix.turns) for it in summaries}) > 3
-    tried = {entry.case for it in summaries for entry in it.entries("kinds of fault") if entry.tried}
+    tried = {
+        entry.case for summary in summaries for entry in summary.entries("kinds of fault") if entry.tried
+    }
     assert tried == set(summaries[0].offered["faults"]) - {"none"}
-    assert all(it.spent_s > 80 for it in summaries)
+    assert all(summary.spent_s > 80 for summary in summaries)
 
 
 def test_named_faults_go_before_shapes_that_cost_time_and_before_pairs():
@@ -442,7 +454,9 @@ def test_shrinking_finds_out_whether_both_halves_were_needed(needs, name, told):
     (finding,) = summary.findings
     assert (str(finding.name), order(finding)) == (f"lost-write/{name}", told)
     assert told in Path("report.html").read_text()
-    assert all(it.attempt.times > 10 for it in summary.outcomes if it.attempt.purpose == "repeat")
+    assert all(
+        outcome.attempt.times > 10 for outcome in summary.outcomes if outcome.attempt.purpose == "repeat"
+    )
 
 
 @pytest.mark.parametrize("seed", [1, 2, 3])
@@ -508,9 +522,9 @@ def test_runs_with_faults_have_transactions_over_several_keys_and_maintenance_be
     ]
     for mix in runs:
         assert ("bank" if mix.keys == 1 else "txn") in mix.workloads
-    assert [it.background_maintenance for it in runs if it.turns][:2] == [True, False]
-    assert {it.background_maintenance for it in runs if not it.turns} == {True, False}
-    assert {Pair.parse(word).on for it in runs for word in it.turns} >= {"same", "others"}
+    assert [run.background_maintenance for run in runs if run.turns][:2] == [True, False]
+    assert {run.background_maintenance for run in runs if not run.turns} == {True, False}
+    assert {Pair.parse(word).on for run in runs for word in run.turns} >= {"same", "others"}
 
 
 def test_a_hunt_without_maintenance_has_none_in_the_background():

@@ -132,9 +132,11 @@ def test_clusters_that_keep_each_other_from_starting_run_one_at_a_time():
     summary = machine.hunt(lambda it, _: machine.running and Outcome(it, "no", "in use", "start", EXIT), 120)
     assert summary.conclusion[0] == "yes"
     assert summary.warnings == [DISTURBED]
-    doubted = [it for it in summary.outcomes if it.doubted]
+    doubted = [outcome for outcome in summary.outcomes if outcome.doubted]
     assert max(it.at_s - it.took_s for it in doubted) < min(it.at_s for it in doubted)
-    repeated_s = min(it.at_s - it.took_s for it in summary.outcomes if it.attempt.rechecks)
+    repeated_s = min(
+        outcome.at_s - outcome.took_s for outcome in summary.outcomes if outcome.attempt.rechecks
+    )
     assert max(machine.counts[round(repeated_s / TICK_S) :]) == 1
 
 

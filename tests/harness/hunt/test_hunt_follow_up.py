@@ -37,7 +37,9 @@ def followed(fails, blamed, **given):
         for number, (nemesis, target, options) in enumerate(FAULTS)
         for at_s, action in ((1, "inject"), (2, "heal"))
     ]
-    mix = Mix("register+set", tuple(it[0] for it in FAULTS), 3, 1, 25, back_to_back=True, keys=1, quiet_s=5)
+    mix = Mix(
+        "register+set", tuple(fault[0] for fault in FAULTS), 3, 1, 25, back_to_back=True, keys=1, quiet_s=5
+    )
     case = Case(outcome(Attempt(1, mix), to_json(steps)))
     while attempt := follow_up(Options(STORE, 1, **given), case, len(case.follow_ups) + 2):
         case.follow_ups.append(outcome(attempt, attempt.schedule))

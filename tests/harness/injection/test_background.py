@@ -49,7 +49,7 @@ def test_a_restart_under_a_wrong_clock_visits_each_shard():
     result = crosswind.run(ShardedStore, "txn+bank", "kill-during-clock@same", background_maintenance=True)
     assert result.validity == "yes", failure(result.directory)
     facts = load(result.directory).history.facts
-    assert {it["node"] for it in facts["back_to_back"]["pairs"]} == set(facts["nodes"])
+    assert {pair["node"] for pair in facts["back_to_back"]["pairs"]} == set(facts["nodes"])
     assert all(it["succeeded"] > 3 for it in facts["background"].values())
 
 

@@ -44,7 +44,7 @@ def saved(path, ops, workload="register", status="done", **facts):
 
 
 def said(verdicts):
-    return [(it.checker, it.valid, it.summary, it.anomalies) for it in verdicts]
+    return [(verdict.checker, verdict.valid, verdict.summary, verdict.anomalies) for verdict in verdicts]
 
 
 def until(condition):
@@ -139,7 +139,9 @@ def test_a_run_stops_at_its_first_violation(tmp_path, all_long, monkeypatch, fol
         Plan("register", ("partition",), 1, system=system, time_limit_s=600, fail_fast=True), tmp_path
     )
     run = load(result.directory)
-    assert {it.checker: it.valid for it in result.verdicts if it.valid != "yes"} == {"linearizability": "no"}
+    assert {verdict.checker: verdict.valid for verdict in result.verdicts if verdict.valid != "yes"} == {
+        "linearizability": "no"
+    }
     assert run.history.facts["stopped_early"]
     assert finished == [not follower_dies]
     assert said(judge(run)) == said(result.verdicts)

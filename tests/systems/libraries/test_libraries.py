@@ -85,7 +85,7 @@ def failures(db, command, scenario, directory):
         except crosswind.ExplorationFailed as error:
             result = error.result
     assert result.failures or result.validity.value == "yes", text.summary(result)
-    return {str(it.point): it.error for it in result.failures}
+    return {str(failure.point): failure.error for failure in result.failures}
 
 
 def insert_once(app, key):

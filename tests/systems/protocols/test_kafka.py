@@ -53,7 +53,7 @@ def test_a_consumer_that_commits_before_it_works_loses_an_order(library):
     with pytest.raises(AssertionError) as failed:
         crosswind.explore(Mailer(library, "early"), order, "crash")
     # A crash at the next Fetch may also come between the commit and the work.
-    found = [str(it.point) for it in failed.value.result.failures]
+    found = [str(failure.point) for failure in failed.value.result.failures]
     assert "crash mailer -> kafka: OffsetCommit orders -> ok" in found
 
 

@@ -46,7 +46,7 @@ def order(app, key):
 def test_a_worker_without_a_transaction_charges_twice():
     with pytest.raises(AssertionError) as failed:
         crosswind.explore(Cashier("apart"), order)
-    assert {str(it.point) for it in failed.value.result.failures} == {
+    assert {str(failure.point) for failure in failed.value.result.failures} == {
         "crash cashier -> db: insert charges -> ok",
         "crash cashier -> db: update orders",
     }

@@ -52,5 +52,5 @@ def test_a_consumer_that_acknowledges_before_it_works_loses_an_order():
 def test_a_consumer_that_works_before_it_acknowledges_needs_no_allow_gaps():
     result = crosswind.explore(Mailer("late"), order, "lose-request,lose-reply,crash")
     assert {"deliver ORDERS -> pushed", "ack ORDERS -> ok"} <= {
-        it.point.label for it in result.trials if it.hit
+        trial.point.label for trial in result.trials if trial.hit
     }

@@ -56,7 +56,10 @@ def _sender(thread: int, descriptor: int) -> list[FrameType]:
     kinds = {"asyncio": "Task", "greenlet": "greenlet"}
     task, greenlet = (getattr(sys.modules.get(module), name, ()) for module, name in kinds.items())
     units = [it for it in gc.get_objects() if issubclass(type(it), (task, greenlet))]
-    stacks = {it: _awaits(it.get_coro()) if isinstance(it, task) else _callers(it.gr_frame) for it in units}
+    stacks = {
+        unit: _awaits(unit.get_coro()) if isinstance(unit, task) else _callers(unit.gr_frame)
+        for unit in units
+    }
     # A thread counts only within the modules that block on a socket. Elsewhere it may just have the connection.
     blocking = ("socket", "ssl", "redis", "psycopg")
     for ident, frame in running.items():
@@ -93,7 +96,7 @@ def _awaits(step: Any) -> list[FrameType]:
 
 def _waits_for(task: Any, frames: list[FrameType], child: object) -> bool:
     awaited = [task._fut_waiter, *getattr(task._fut_waiter, "_children", ())]
-    awaited += [it.f_locals.get("fut") for it in frames[:1] if it.f_code.co_name == "wait_for"]
+    awaited += [frame.f_locals.get("fut") for frame in frames[:1] if frame.f_code.co_name == "wait_for"]
     return any(it is child for it in awaited)
 
 

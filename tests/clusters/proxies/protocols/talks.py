@@ -18,7 +18,9 @@ _MODULES = [
 ]
 TALKS = {name: talk for module in _MODULES for name, talk in module.TALKS.items()}
 HUGE = {
-    f"{it.__name__.rpartition('talk_')[2]}-{at}": talk for it in _MODULES for at, talk in enumerate(it.HUGE)
+    f"{module.__name__.rpartition('talk_')[2]}-{at}": talk
+    for module in _MODULES
+    for at, talk in enumerate(module.HUGE)
 }
 
 
@@ -41,7 +43,9 @@ def watch(talk, random=None, watcher=None):
 
 def replies(pieces):
     """Return the labels of replies, and of messages that get none."""
-    return [it.label for it in pieces if it.names and (it.side == "reply" or it.exchange.one_way)]
+    return [
+        piece.label for piece in pieces if piece.names and (piece.side == "reply" or piece.exchange.one_way)
+    ]
 
 
 def labels(talk):

@@ -62,7 +62,10 @@ def test_a_refused_produce_fails_in_each_partition(version):
     given = refuse(produce(name), version)
     (topic,) = ProduceResponse.decode(given, version, header=True, framed=True).responses
     assert topic.name == name if version < 13 else topic.topic_id.int == 0x1234
-    assert [(it.index, it.error_code, it.base_offset) for it in topic.partition_responses] == [
+    assert [
+        (partition_response.index, partition_response.error_code, partition_response.base_offset)
+        for partition_response in topic.partition_responses
+    ] == [
         (0, 6, -1),
         (7, 6, -1),
     ]
@@ -73,7 +76,7 @@ def test_a_refused_commit_fails_in_each_partition(version):
     (topic,) = OffsetCommitResponse.decode(
         refuse(commit(), version), version, header=True, framed=True
     ).topics
-    assert [(it.partition_index, it.error_code) for it in topic.partitions] == [(3, 14)]
+    assert [(partition.partition_index, partition.error_code) for partition in topic.partitions] == [(3, 14)]
 
 
 @pytest.mark.parametrize("version", range(6))
@@ -89,7 +92,7 @@ def test_only_a_write_that_waited_for_replicas_can_time_out():
         step(produce("orders"), produced(6), 9),
     )
     (topic,) = ProduceResponse.decode(waited.failure.reply, 9, header=True, framed=True).responses
-    assert [it.error_code for it in topic.partition_responses] == [7, 7]
+    assert [partition_response.error_code for partition_response in topic.partition_responses] == [7, 7]
     assert (did_not_wait.failure, failed.failure) == (None, None)
 
 

@@ -6,7 +6,7 @@ from tests.clusters.proxies.protocols.talks import TALKS, watch
 
 def test_only_accepted_mails_are_read_with_their_accepted_recipients():
     replies = [it.exchange for it in watch(TALKS["smtp"], Random(1)) if it.names and it.side == "reply"]
-    assert [json.loads(it.mail) for it in replies if it.mail] == [
+    assert [json.loads(reply.mail) for reply in replies if reply.mail] == [
         {"to": "ann@swordfish", "subject": "Zoë", "text": ". QUIT swordfish"},
         {"to": "ann@swordfish", "text": "swordfish"},
     ]

@@ -32,7 +32,7 @@ def cases_of(*requests, wanted=(), account=None):
 
 
 def singles(cases):
-    return {it.title: it.is_likely for it in cases if len(it.actions) == 1}
+    return {case.title: case.is_likely for case in cases if len(case.actions) == 1}
 
 
 @pytest.mark.parametrize(
@@ -49,13 +49,13 @@ def singles(cases):
 def test_different_requests_are_told_apart(one, other, titles):
     cases = cases_of(sent(f"POST {one}", ROW), sent(f"POST {other}", ROW))
     assert list(singles(cases)) == [f"POST {it}" for it in titles]
-    assert any(it.is_likely and len(set(it.actions)) == 2 for it in cases)
+    assert any(case.is_likely and len(set(case.actions)) == 2 for case in cases)
 
 
 def test_only_the_request_that_a_release_explored_has_its_former_name():
     words = sent("POST /polls", Change("polls", "1", None, {"yes": "up", "no": "down"}))
     requests = words, sent("PUT /polls/1/up", ROW), sent("PUT /polls/1/down", ROW)
-    assert {it.name: it.former_names for case in cases_of(*requests) for it in case.actions} == {
+    assert {action.name: action.former_names for case in cases_of(*requests) for action in case.actions} == {
         "POST /polls": (),
         "PUT /polls/*/up": ("PUT /polls/*/*",),
         "PUT /polls/*/down": (),
@@ -91,9 +91,9 @@ def test_the_best_partner_shares_a_row_or_deletes_the_parent():
         sent("DELETE /polls/7", Change("polls", "7", {"id": 7}, None)),
         sent("PUT /me/town", Change("users", "1", {"town": "a"}, {"town": "b"})),
     )
-    pairs = [it for it in cases if len(set(it.actions)) == 2 and not it.variant]
+    pairs = [case for case in cases if len(set(case.actions)) == 2 and not case.variant]
     assert len(pairs) == 6
-    assert [it.title for it in pairs if it.is_likely] == [
+    assert [pair.title for pair in pairs if pair.is_likely] == [
         "PUT /me/name+PUT /me/town",
         "POST /polls/*/votes+DELETE /polls/*",
     ]
@@ -113,19 +113,21 @@ def test_a_list_before_a_write_is_no_get_or_create(target, status, text, is_look
     cases = cases_of(
         sent(f"GET {target}", status=status, text=text), sent("POST /tags name=red&board=3", ROW)
     )
-    assert any(" then " in it.name for it in cases) is is_lookup
+    assert any(" then " in case.name for case in cases) is is_lookup
 
 
 def test_a_lookup_may_ask_for_a_number_and_lie_before_another_read():
     cases = cases_of(
         sent("GET /books?isbn=9780131", text="[]"), sent("GET /form"), sent("POST /books isbn=9780131", ROW)
     )
-    assert [it.actions[0].name for it in cases if " then " in it.name] == ["GET /books then POST /books"]
+    assert [case.actions[0].name for case in cases if " then " in case.name] == [
+        "GET /books then POST /books"
+    ]
 
 
 def test_a_merged_request_is_still_the_partner_of_one_with_its_values():
     cases = cases_of(*(sent(f"POST /swap a={a}&b={b}", ROW) for a, b in ("78", "71", "72", "73", "87")))
-    assert [it.variant for it in cases if it.is_likely and it.variant] == ["examples 1 and 5"]
+    assert [case.variant for case in cases if case.is_likely and case.variant] == ["examples 1 and 5"]
 
 
 def test_a_name_has_its_variants_and_a_repeated_trial_has_one_case(monkeypatch):

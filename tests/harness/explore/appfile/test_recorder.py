@@ -82,7 +82,7 @@ def test_each_request_is_explored_or_accounted_for(tmp_path):
         # Both requests of a pair work in its state, and of two renames it has the one of the starred note.
         pair = by_name["POST /notes/*/star+POST /notes/*/rename"].locate(bench)
         stores.reset(pair.start)
-        assert [it.perform(app).status for it in pair.actions] == ["303 to /notes"] * 2
+        assert [action.perform(app).status for action in pair.actions] == ["303 to /notes"] * 2
         assert [it.new for it in stores.read() if it.table == "notes"] == [
             {"slug": "alice", "title": "a", "starred": True}
         ]
@@ -93,10 +93,10 @@ def test_each_request_is_explored_or_accounted_for(tmp_path):
     assert {"POST /login", "GET /notes", "POST /notes+PUT /event/upload"} <= by_name.keys()
     assert pair.sessions == {"visitors"}
     assert any(
-        it.new["what"] == "upload of 8 bytes"
+        change.new["what"] == "upload of 8 bytes"
         for w in recording.writes
-        for it in w.changes
-        if it.table == "events"
+        for change in w.changes
+        if change.table == "events"
     )
     reasons = {it.case: (it.reason, it.is_gap) for it in account}
     for case, word, is_gap in [

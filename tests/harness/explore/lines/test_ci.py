@@ -97,7 +97,7 @@ def test_a_finding_arrives_in_a_github_job(tmp_path):
     assert code == 1, output
     result = json.loads((tmp_path / "result.json").read_text())
     name = "acknowledged:pay:provider:calls:doubled"
-    assert [it["name"] for it in result["findings"]] == [name]
+    assert [finding["name"] for finding in result["findings"]] == [name]
     assert all(name in (tmp_path / it).read_text() for it in ("summary.md", "out/junit.xml"))
     _, file, line = re.search(
         r"(?s)::stop-commands::(\w+).*\n::\1::\n::error file=(.*?),line=(\d+)", output

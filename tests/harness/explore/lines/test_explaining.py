@@ -71,7 +71,7 @@ def test_a_remedy_needs_its_pattern_and_other_reads_are_folded(remedy, rule, row
 def test_findings_with_one_retried_statement_share_an_entry_and_keep_their_names():
     sent = {"a": INSERT, "b": ADD, "c": INSERT}
     trials = {case: trial_of("acknowledged", f"A {it}!", f"A {it}", case=case) for case, it in sent.items()}
-    given = [it.finding for it in trials.values()], lambda it: trials[it.subject]
+    given = [trial.finding for trial in trials.values()], lambda it: trials[it.subject]
     assert [[it.subject for it in group] for group in by_cause(*given)] == [["a", "c"], ["b"]]
     names = [it.split()[1] for it in entry_lines(*given) if "Name:" in it]
     assert names == [f"acknowledged:{it}:t" for it in "acb"]

@@ -61,13 +61,17 @@ def assert_lines(folder, source):
     lines = (folder / source).read_text().splitlines()
     for verb, mark in (("SELECT", "CHECK"), ("INSERT", "WRITE")):
         ((number, code),) = [(at, it.strip()) for at, it in enumerate(lines, 1) if it.endswith(mark)]
-        statements = [it for it in finding["statements"] if it["name"] == f"{verb} names"]
+        statements = [
+            statement for statement in finding["statements"] if statement["name"] == f"{verb} names"
+        ]
         places = {
-            it["actor"]: it["place"] and (it["place"]["file"], it["place"]["line"]) for it in statements
+            statement["actor"]: statement["place"]
+            and (statement["place"]["file"], statement["place"]["line"])
+            for statement in statements
         }
         assert places == dict.fromkeys("AB", (source, number)), output
         assert f"{source}:{number}  {code}" in output
-        assert not any("hunter" in it["text"] for it in statements)
+        assert not any("hunter" in statement["text"] for statement in statements)
     assert "Both checked before either wrote" in output
 
 

@@ -75,7 +75,7 @@ def pipelined(*statements):
         while not results or results[-1].status != psycopg.pq.ExecStatus.PIPELINE_SYNC:
             results += filter(None, [wire.get_result()])
         wire.exit_pipeline_mode()
-        failed = next(it for it in results if it.status == psycopg.pq.ExecStatus.FATAL_ERROR)
+        failed = next(result for result in results if result.status == psycopg.pq.ExecStatus.FATAL_ERROR)
         assert results.index(failed) == statements.index(UPDATE)
         raise psycopg.errors.error_from_result(failed)
 
