@@ -250,10 +250,19 @@ class CaseRunner:
         self._faulted = self._faulted or [*self.messages]
         for fault in faults:
             fault.release()
-        if reply.answer is Answer.SUCCESS and not is_waiting:
+        if reply.answer is Answer.SUCCESS and is_waiting:
+            self._note_success(point)  # it is not judged, but its timers can disturb other trials
+        elif reply.answer is Answer.SUCCESS:
             finding = self._after_success(point, judge, reply, finding, may_watch=not is_replay)
         if is_replay or (finding and finding.rule is Rule.ALIVE):
             return finding
+        return self._with_check_of_life(point, judge, finding)
+
+    def _with_check_of_life(self, point: Point, judge: UnderFault, finding: Finding | None) -> Finding | None:
+        """Check that the application still works after a trial, and add that result to the trial's finding."""
+        bench = self.bench
+        expected = self.expected
+        link = point.faults[-1].link
         is_known = judge.not_alive("", "").name in self.rig.confirmed
         kind = link, point.fault
         is_thorough = is_known or self._is_repeating or kind not in self.rig.probed
@@ -306,9 +315,13 @@ class CaseRunner:
                 )
             return finding
         self._leftovers = judge.leftovers(state)
-        name = f"{self.case.title}: {point}"
-        successes.add(Success(name, state, self.expected.comparison, time.monotonic() + watch_s))
+        self._note_success(point)
         return finding
+
+    def _note_success(self, point: Point) -> None:
+        name = f"{self.case.title}: {point}"
+        until_s = time.monotonic() + self.rig.late_watch_s
+        self.bench.recovery.successes.add(Success(name, self.bench.read(), self.expected.comparison, until_s))
 
     @property
     def _patience_s(self) -> float:
