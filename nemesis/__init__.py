@@ -1,5 +1,13 @@
-"""Fault injection: nemeses, the schedules that say when each acts, and the proof that each fault took
-effect."""
+"""Fault injection: nemeses, the schedules that say when each acts, and the proof that each fault took effect.
+
+A nemesis is one kind of fault. nemesis.py has the interfaces, base.py the defaults, and schedule.py the schedules.
+
+    disk/      disk errors, damaged files, power failures, and crashes at disk calls
+    leader/    faults that follow a system's leaders through its elections
+    network/   partitions, delays, packet faults, and faults of single connections
+    operator/  an operator's work: restarts, upgrades, changes of the members, and replaced disks
+    process/   kills, pauses, slow processes and wrong clocks
+"""
 
 from __future__ import annotations
 
@@ -65,7 +73,7 @@ _ALL: tuple[Nemesis, ...] = (
 )
 
 NEMESES: dict[str, Nemesis] = {nemesis.name: nemesis for nemesis in _ALL}
-# Those that can be aimed at a role or a node, as in "kill:api". The others choose by the leader, or hit all.
+# The nemeses that can be aimed at a role or a node, as in "kill:api". The others follow the leader, or hit all nodes.
 AIMABLE = tuple(nemesis.name for nemesis in _ALL if isinstance(nemesis, Aimable) and nemesis.aimable)
 
 
@@ -83,6 +91,6 @@ def resolve(name: str) -> Nemesis:
     """Return the nemesis of this name. Raises LookupError, which lists the names."""
     if name in NEMESES:
         return NEMESES[name]
-    close = get_close_matches(name, NEMESES, n=1)
-    hint = f"; did you mean {close[0]}?" if close else ""
+    similar_names = get_close_matches(name, NEMESES, n=1)
+    hint = f"; did you mean {similar_names[0]}?" if similar_names else ""
     raise LookupError(f"unknown nemesis '{name}': there are {', '.join(NEMESES)}{hint}")

@@ -20,7 +20,7 @@ LENGTHS: tuple[Length, ...] = ((2, 0.3, 0.7), (7, 0.7, 1.8), (2, 1.8, 2.8))
 FIRST_S = (0.8, 1.2)
 GAP_S = (0.7, 1.5)
 SHORTEST_S = 0.7
-# A fault of the leader that lasts so long forces a failover: twice the longest election timeout.
+# A fault of the leader that lasts this long forces a failover. It is twice the longest election timeout.
 FAILOVER_S = 1.2
 PICK = Range(0.0, 0.999)
 # The load goes on for this long after the last heal.
@@ -45,8 +45,10 @@ def bursts(
     end_s = time_limit_s - CALM_AT_END_S
     at_s = rng.uniform(*FIRST_S)
     while True:
-        _, low, high = rng.choices(lengths, [weight for weight, _, _ in lengths])[0]
-        length_s = max(rng.uniform(low, high), FAILOVER_S if fail_over and not windows else 0.0)
+        _, low_s, high_s = rng.choices(lengths, [weight for weight, _, _ in lengths])[0]
+        length_s = rng.uniform(low_s, high_s)
+        min_length_s = FAILOVER_S if fail_over and not windows else 0.0
+        length_s = max(length_s, min_length_s)
         if at_s + min(length_s, shortest_s) > end_s:
             return windows
         heal_s = min(at_s + length_s, end_s)
@@ -59,11 +61,11 @@ def choose(rng: Random, weights: Mapping[str, int], count: int, always: Sequence
 
     If there are at least three bursts, the result includes every target in `always`.
     """
-    chosen = rng.choices(list(weights), list(weights.values()), k=count)
+    targets = rng.choices(list(weights), list(weights.values()), k=count)
     if count >= 3:
-        for target, place in zip(always, rng.sample(range(count), len(always)), strict=True):
-            chosen[place] = target
-    return chosen
+        for target, index in zip(always, rng.sample(range(count), len(always)), strict=True):
+            targets[index] = target
+    return targets
 
 
 def leader_first(targets: Sequence[str], leader: str = "leader") -> list[str]:
@@ -71,8 +73,10 @@ def leader_first(targets: Sequence[str], leader: str = "leader") -> list[str]:
 
     If `leader` is not among them, it replaces another target. It replaces "all" only if there is no other choice.
     """
+    # False sorts first, so this prefers the leader, and then any target other than "all".
+    replaced_target = min(targets, key=lambda target: (target != leader, target == "all"))
     others = list(targets)
-    others.remove(min(targets, key=lambda target: (target != leader, target == "all")))
+    others.remove(replaced_target)
     return [leader, *others]
 
 
@@ -95,12 +99,12 @@ def steps(
 
     options: a function that draws the options of one fault
     """
-    made = []
+    planned_steps = []
     for number, ((inject_s, heal_s), target) in enumerate(zip(windows, targets, strict=True), first):
-        drawn = options()
-        made.append(Step(number, inject_s, nemesis, "inject", target, drawn))
-        made.append(Step(number, heal_s, nemesis, "heal", target, drawn))
-    return made
+        drawn_options = options()
+        planned_steps.append(Step(number, inject_s, nemesis, "inject", target, drawn_options))
+        planned_steps.append(Step(number, heal_s, nemesis, "heal", target, drawn_options))
+    return planned_steps
 
 
 def pairs(steps: Sequence[Step]) -> list[tuple[Step, Step]]:

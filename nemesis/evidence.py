@@ -16,7 +16,7 @@ from crosswind.nemesis.nemesis import Evidence, Facts, Link
 DELAY_SHARE = 0.7
 # A leader sends every 150 ms and a candidate every 600 ms at the latest; the rest is for a noisy host.
 QUIET_MS = 1500
-# The kernel's letter for a process under SIGSTOP, a frozen container, and what a user's own proof has shown.
+# The states of a paused node: the kernel's letter for SIGSTOP, a frozen container, and the result of a user's proof.
 STOPPED = ("T", "frozen", "stopped")
 # From this many expected packets on, the number of packets that a fault changed must be about as expected.
 MANY_PACKETS = 100
@@ -29,12 +29,18 @@ def conclude(
 
     The summary lists the complaints, or gives `proof` if there are none.
     """
-    said = list(complaints) or [proof]
-    return Evidence(not complaints, tuple(nodes), "; ".join([*said, *([note] if note else [])]), facts)
+    summary_parts = list(complaints) or [proof]
+    if note:
+        summary_parts.append(note)
+    return Evidence(not complaints, tuple(nodes), "; ".join(summary_parts), facts)
 
 
 def ended(begun: Evidence, facts: Facts, complaints: Sequence[str], how: str) -> Evidence:
-    """Return the final evidence of a fault. The fault is proven only if both its start and its end are proven."""
+    """Return the final evidence of a fault. The fault is proven only if both its start and its end are proven.
+
+    begun: the evidence that `inject` returned
+    how:   a description of how the fault ended, for the summary
+    """
     unproven = [] if begun.took_effect else [begun.summary]
     return conclude(begun.nodes, begun.facts | facts, [*unproven, *complaints], f"{begun.summary}; {how}")
 
@@ -71,7 +77,8 @@ def shown(facts: Facts, links: Sequence[Link]) -> bool:
 
 def doubted(facts: Facts, links: Sequence[Link]) -> list[str]:
     """Return the cluster's reasons why a fault on these links may have missed the nodes' traffic."""
-    return sorted({doubt for link in links if (doubt := _fact(facts, name(link), "doubt"))})
+    reasons = {_fact(facts, name(link), "doubt") for link in links}
+    return sorted(reason for reason in reasons if reason)
 
 
 def not_slowed(facts: Facts, links: Sequence[Link]) -> list[str]:
@@ -79,8 +86,9 @@ def not_slowed(facts: Facts, links: Sequence[Link]) -> list[str]:
 
     Also return the cluster's reasons why the fault may have missed that traffic.
     """
-    idle = all(_fact(facts, name(link), "delayed_bytes") == 0 for link in links)
-    return (["no byte of the system was delayed on any link"] if idle else []) + doubted(facts, links)
+    is_idle = all(_fact(facts, name(link), "delayed_bytes") == 0 for link in links)
+    complaints = ["no byte of the system was delayed on any link"] if is_idle else []
+    return complaints + doubted(facts, links)
 
 
 def not_held(facts: Facts, links: Sequence[Link], may_be_quiet: Collection[Link]) -> list[str]:
@@ -88,19 +96,23 @@ def not_held(facts: Facts, links: Sequence[Link], may_be_quiet: Collection[Link]
 
     The links in `may_be_quiet` are exempt, unless no link at all held back a byte.
     """
-    silent = [link for link in links if count(facts, link, "held_bytes") == 0 and not shown(facts, [link])]
-    if len(silent) == len(links):
+    silent_links = [
+        link for link in links if count(facts, link, "held_bytes") == 0 and not shown(facts, [link])
+    ]
+    if len(silent_links) == len(links):
         return ["no byte was held back on any link", *doubted(facts, links)]
-    complaints = [f"no byte was held back on {name(link)}" for link in silent if link not in may_be_quiet]
+    complaints = [
+        f"no byte was held back on {name(link)}" for link in silent_links if link not in may_be_quiet
+    ]
     return complaints + doubted(facts, links)
 
 
 def not_passing(facts: Facts, links: Iterable[Link]) -> list[str]:
     """Return a complaint for each link that should carry messages, but has carried none for QUIET_MS."""
-    quiet = {link: _fact(facts, name(link), "quiet_ms") for link in links}
+    quiet_ms_by_link = {link: _fact(facts, name(link), "quiet_ms") for link in links}
     return [
         f"no message passed on {name(link)} in the last {quiet_ms} ms"
-        for link, quiet_ms in quiet.items()
+        for link, quiet_ms in quiet_ms_by_link.items()
         if count(facts, link, "passed_messages") == 0 or quiet_ms is None or quiet_ms > QUIET_MS
     ]
 
@@ -137,9 +149,9 @@ def not_replaced(gone: Facts, started: Facts, nodes: Sequence[str]) -> list[str]
     """Return a complaint for each node that has not restarted with a new pid."""
     pids = {node: (_fact(gone, node, "pid"), _fact(started, node, "pid")) for node in nodes}
     return [
-        f"{node} did not start again as a new process (pid {new})"
-        for node, (old, new) in pids.items()
-        if new in (old, None)
+        f"{node} did not start again as a new process (pid {new_pid})"
+        for node, (old_pid, new_pid) in pids.items()
+        if new_pid in (old_pid, None)
     ]
 
 
@@ -154,32 +166,34 @@ def not_delayed(
         return []
     if all(link in unmeasurable for link in links):
         return ["no round trip could be measured"]
-    added = {link: _grown_ms(facts, facts, link) for link in links if link not in unmeasurable}
-    return [
-        f"the round trip {name(link)} grew by only {grown_ms:.0f} ms"
-        if grown_ms is not None
-        else f"no answer on {name(link)}"
-        for link, grown_ms in added.items()
-        if grown_ms is None or grown_ms < DELAY_SHARE * _expected_ms(link, links, extra_ms)
-    ]
+    complaints = []
+    for link in dict.fromkeys(links):
+        if link in unmeasurable:
+            continue
+        grown_ms = _grown_ms(facts, facts, link)
+        if grown_ms is None:
+            complaints.append(f"no answer on {name(link)}")
+        elif grown_ms < DELAY_SHARE * _expected_ms(link, links, extra_ms):
+            complaints.append(f"the round trip {name(link)} grew by only {grown_ms:.0f} ms")
+    return complaints
 
 
 def still_delayed(before: Facts, after: Facts, links: Sequence[Link], extra_ms: float) -> list[str]:
     """Return a complaint for each link whose round-trip time still includes most of the added delay."""
-    grown = {link: _grown_ms(before, after, link) for link in links}
+    growth_by_link = {link: _grown_ms(before, after, link) for link in links}
     return [
         f"the round trip {name(link)} is still {grown_ms:.0f} ms longer"
-        for link, grown_ms in grown.items()
+        for link, grown_ms in growth_by_link.items()
         if grown_ms is not None and grown_ms >= DELAY_SHARE * _expected_ms(link, links, extra_ms)
     ]
 
 
 def shortened(facts: Facts, links: Sequence[Link], extra_ms: float) -> bool:
     """Return whether the round-trip time of at least one link fell by most of the delay when the delay was removed."""
-    grown = {link: _grown_ms(facts, facts, link) for link in links}
+    growth_by_link = {link: _grown_ms(facts, facts, link) for link in links}
     return any(
-        ms is not None and -ms >= DELAY_SHARE * _expected_ms(link, links, extra_ms)
-        for link, ms in grown.items()
+        grown_ms is not None and -grown_ms >= DELAY_SHARE * _expected_ms(link, links, extra_ms)
+        for link, grown_ms in growth_by_link.items()
     )
 
 
@@ -190,24 +204,26 @@ def not_harmed(facts: Facts, links: Sequence[Link], what: str, share: float | No
     With share=None, any share is accepted.
     """
     packets = sum(count(facts, link, "packets") for link in links)
-    harmed = sum(count(facts, link, what) for link in links)
-    if harmed == 0:
+    affected_count = sum(count(facts, link, what) for link in links)
+    if affected_count == 0:
         return [f"none of {packets} packets was {what}"]
-    expected = packets * (share or 0.0)
-    if expected >= MANY_PACKETS and not expected / 2 <= harmed <= 2 * expected:
-        return [f"{harmed} of {packets} packets were {what}; expected about {expected:.0f}"]
+    expected_count = packets * (share or 0.0)
+    if expected_count >= MANY_PACKETS and not expected_count / 2 <= affected_count <= 2 * expected_count:
+        return [f"{affected_count} of {packets} packets were {what}; expected about {expected_count:.0f}"]
     return []
 
 
 def _expected_ms(link: Link, links: Sequence[Link], extra_ms: float) -> float:
-    return extra_ms * (2 if (link[1], link[0]) in links else 1)
+    """Return the delay that a round trip should gain, which is twice as long if both directions are delayed."""
+    source, destination = link
+    return extra_ms * (2 if (destination, source) in links else 1)
 
 
 def _grown_ms(before: Facts, after: Facts, link: Link) -> float | None:
-    then = _fact(before, name(link), "rtt_before_ms")
-    now = _fact(after, name(link), "rtt_ms")
-    return None if then is None or now is None else float(now) - float(then)
+    before_ms = _fact(before, name(link), "rtt_before_ms")
+    after_ms = _fact(after, name(link), "rtt_ms")
+    return None if before_ms is None or after_ms is None else float(after_ms) - float(before_ms)
 
 
-def _fact(facts: Facts, of: str, what: str) -> Any:
-    return facts.get(of, {}).get(what)
+def _fact(facts: Facts, node_or_link: str, key: str) -> Any:
+    return facts.get(node_or_link, {}).get(key)

@@ -33,11 +33,12 @@ class InForce:
     now_ns: Callable[[], int] = field(default=lambda: 0, kw_only=True)
     # Counts the operations that have succeeded. The injector of a run sets it; a scripted test has no load.
     succeeded: Callable[[], int] | None = field(default=None, kw_only=True)
-    _open: dict[int, Facts] = field(default_factory=dict, kw_only=True)
+    _open_spans: dict[int, Facts] = field(default_factory=dict, kw_only=True)
     _silences: list[tuple[str, Silence]] = field(default_factory=list)
     _cuts: list[Link] = field(default_factory=list)
 
     def silence(self, nodes: Sequence[str], how: Silence) -> None:
+        """Record that a fault pauses or ends these nodes."""
         self.silenced |= dict.fromkeys(nodes, how)
         self._silences += [(node, how) for node in nodes]
 
@@ -61,11 +62,12 @@ class InForce:
         """
         self.end_span(step)
         span = {"step": step, "nodes": list(nodes), "state": state, "from_ns": from_ns or self.now_ns()}
-        self._open[step] = span
+        self._open_spans[step] = span
         self.spans.append(span)
 
     def end_span(self, step: int) -> None:
-        self._open.pop(step, {})["until_ns"] = self.now_ns()
+        span = self._open_spans.pop(step, {})
+        span["until_ns"] = self.now_ns()
 
     def sever(self, links: Sequence[Link]) -> None:
         """Note that one more fault cuts these links."""
@@ -82,20 +84,22 @@ class InForce:
 
         how: the states that count, "paused" or "down". If none is given, both count
         """
-        seen = list(self.silenced.items())
-        begun = len(self._silences)
-        return lambda: [node for node, way in (*seen, *self._silences[begun:]) if not how or way in how]
+        current = list(self.silenced.items())
+        history_start = len(self._silences)
+        return lambda: [
+            node for node, state in (*current, *self._silences[history_start:]) if not how or state in how
+        ]
 
     def watch_cuts(self) -> Callable[[], list[Link]]:
         """Return a function that lists the links that were cut at any time from now until it is called."""
-        seen = list(self.cut)
-        begun = len(self._cuts)
-        return lambda: seen + self._cuts[begun:]
+        current = list(self.cut)
+        history_start = len(self._cuts)
+        return lambda: current + self._cuts[history_start:]
 
 
-_ON: WeakKeyDictionary[Any, InForce] = WeakKeyDictionary()
+_BY_CLUSTER: WeakKeyDictionary[Any, InForce] = WeakKeyDictionary()
 
 
 def in_force(cluster: object) -> InForce:
     """Return the faults that are active on this cluster. Clusters are compared by identity."""
-    return _ON.setdefault(cluster, InForce())
+    return _BY_CLUSTER.setdefault(cluster, InForce())

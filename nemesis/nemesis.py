@@ -14,12 +14,12 @@ Link = tuple[str, str]
 Facts = dict[str, Any]
 # "packets": nothing passes from the first to the second, not even acknowledgements.
 # "messages": no message passes, but the connection's own acknowledgements and keepalives do.
-# "refused": as "packets", but the sender is told, by a reset or an ICMP error.
+# "refused": as "packets", but the sender learns of it, from a reset or an ICMP error.
 CutKind = Literal["packets", "messages", "refused"]
 Action = Literal["inject", "heal"]
 # The target of a step that stands for as many faults as fit between its inject and its heal (see Adaptive).
 SERIES = "series"
-# Waits at most so many seconds until clients are served anew; returns whether they are.
+# Waits at most the given number of seconds until the system serves clients again, and returns whether it does.
 Serves = Callable[[float], Awaitable[bool]]
 # Services that a cluster may run in addition to its nodes.
 SERVICES = ("gateway", "minio")
@@ -36,7 +36,7 @@ CAPABILITIES = (
     *("disk", "disk-log", "disk-files", "power", "points", "clock", "clock-jump", "wipe"),
     *SERVICES,
 )
-# Further capabilities, for more targets of `partition`. They change what a seed draws, so they are never assumed.
+# Further capabilities, for more targets of `partition`. They change what a seed draws, so they are not in the default.
 FURTHER_CUTS = ("refuse", "split", "cut-clients")
 
 
@@ -64,9 +64,9 @@ class Aimed(NamedTuple):
     aim: str
 
     @classmethod
-    def parse(cls, word: str) -> Aimed:
+    def parse(cls, spec: str) -> Aimed:
         """Split a fault as --nemesis names it, such as "kill:api"."""
-        name, _, aim = word.partition(":")
+        name, _, aim = spec.partition(":")
         return cls(name, aim)
 
 
@@ -117,10 +117,13 @@ class Step:
     @property
     def label(self) -> str:
         """Return the fault with its target, and its crash point if it has one."""
-        harm, point, phase = (self.options.get(name) for name in ("harm", "point", "phase"))
-        return f"{self.word} {self.target}" + (
-            f': {harm} at "{point}" during {phase}' if harm and point else ""
-        )
+        crash_kind = self.options.get("harm")
+        point = self.options.get("point")
+        phase = self.options.get("phase")
+        label = f"{self.word} {self.target}"
+        if crash_kind and point:
+            label += f': {crash_kind} at "{point}" during {phase}'
+        return label
 
 
 class Cluster(Protocol):
@@ -488,6 +491,7 @@ class Text:
 class Setting:
     """The inputs for a nemesis' plan: the processes to affect, the run's length, and the cluster's capabilities.
 
+    can:       the cluster's capabilities
     fail_over: whether the first fault should force a failover, if the nemesis is able to
     """
 
@@ -578,7 +582,10 @@ class Adaptive(Protocol):
     """
 
     async def begin(self, cluster: Any, tried: Sequence[Mapping[str, Any]]) -> None:
-        """Prepare for a run whose load begins now. tried: what earlier runs have tried"""
+        """Prepare for a run whose load begins now.
+
+        tried: the records of what earlier runs have tried, such as their counts of crash points
+        """
 
     def series(self, cluster: Any, step: Step) -> Iterator[Step]:
         """Yield the endless sequence of inject steps that a step with the target SERIES stands for."""

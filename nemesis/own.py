@@ -22,9 +22,9 @@ from crosswind.nemesis.targets import POLL_S, choose_nodes
 
 METHODS = ("inject", "heal", "proof")
 ARGUMENTS = ("node", "nodes", "rng", "restart")
-# A parameter `restart` with a default is the method's own.
+# These arguments are passed even if the parameter has a default. A `restart` that has a default keeps it.
 _EVEN_WITH_DEFAULT = ARGUMENTS[:-1]
-# How long a fault may take to show or to go, and how long one of its methods may take.
+# How long a fault may take to appear or to disappear, and how long one of its methods may take.
 EFFECT_S = 5.0
 CALL_S = 60.0
 
@@ -54,11 +54,14 @@ class OwnFault(BaseNemesis):
     def __init__(self, name: str, own: Any) -> None:
         """Wrap the user's object. Raises TypeError if one of its methods takes an unknown argument."""
         self.name = name
-        self._own = own
+        self._user_fault = own
         self.does = declared(own)
-        self._takes = {method: _takes(name, own, method) for method in METHODS if hasattr(own, method)}
-        self.lasts = "heal" in self._takes
-        self.targets = ("one" if any("node" in takes for takes in self._takes.values()) else "all",)
+        self._parameters = {
+            method: _parameter_names(name, own, method) for method in METHODS if hasattr(own, method)
+        }
+        self.lasts = "heal" in self._parameters
+        takes_node = any("node" in parameters for parameters in self._parameters.values())
+        self.targets = ("one" if takes_node else "all",)
 
     def plan(self, rng: Random, setting: Setting, first: int) -> list[Step]:
         windows = bursts(rng, setting.time_limit_s)
@@ -71,71 +74,80 @@ class OwnFault(BaseNemesis):
         chosen = await choose_nodes(cluster, step.target, step.options["pick"], aim=step.aim)
         if not chosen.nodes:
             return no_target(step.target, chosen.note)
-        force = in_force(cluster)
+        active_faults = in_force(cluster)
         node = chosen.nodes[0]
-        injected = force.injected
-        silenced = force.watch()
-        if not self.does.outage and any(_pid(cluster, it) for it in cluster.nodes):
-            watching = asyncio.create_task(_record_stops(cluster, step.number))
-            force.learned.setdefault(OwnFault, {})[step.number] = watching
-            await asyncio.sleep(0)  # its first look imports psutil, which may take as long as a short fault
-        injected[step.number] = conclude(chosen.nodes, {}, ["`inject` failed"], "")
-        shown = await self._call("inject", cluster, step, node)
-        lacking = f"`inject` returned {shown!r}; return what shows its effect, or add a method `proof`"
-        if "proof" in self._takes:
-            shown = await self._proof(cluster, step, node, wanted=True)
-            lacking = f"`proof` was not true within {EFFECT_S:g} s"
-        said = "`proof` was true" if shown is True else str(shown)[:200]
-        evidence = conclude(chosen.nodes, {"proof": said}, [] if shown else [lacking], said)
-        injected[step.number] = evidence
-        # `restart` has recorded its own span, and its node serves again.
-        if self.does.outage and (nodes := [it for it in chosen.nodes if it not in silenced()]):
-            force.begin_span(step.number, nodes, "down" if self.does.restarts else "paused")
+        list_silenced = active_faults.watch()
+
+        # A fault that declares no outage may still stop processes. That can be seen if the nodes are local.
+        if not self.does.outage and any(_pid(cluster, name) for name in cluster.nodes):
+            stop_recorders = active_faults.learned.setdefault(OwnFault, {})
+            stop_recorders[step.number] = asyncio.create_task(_record_stops(cluster, step.number))
+            # Let the task poll once now. That imports psutil, which may take as long as a short fault.
+            await asyncio.sleep(0)
+
+        active_faults.injected[step.number] = conclude(chosen.nodes, {}, ["`inject` failed"], "")
+        result = await self._call("inject", cluster, step, node)
+        complaint = f"`inject` returned {result!r}; return what shows its effect, or add a method `proof`"
+        if "proof" in self._parameters:
+            result = await self._wait_for_proof(cluster, step, node, wanted=True)
+            complaint = f"`proof` was not true within {EFFECT_S:g} s"
+        proof = "`proof` was true" if result is True else str(result)[:200]
+        evidence = conclude(chosen.nodes, {"proof": proof}, [] if result else [complaint], proof)
+        active_faults.injected[step.number] = evidence
+
+        if self.does.outage:
+            # Leave out a node that `restart` has restarted. That has recorded its own span, and the node serves again.
+            unavailable_nodes = [name for name in chosen.nodes if name not in list_silenced()]
+            if unavailable_nodes:
+                active_faults.begin_span(
+                    step.number, unavailable_nodes, "down" if self.does.restarts else "paused"
+                )
         return evidence
 
     async def heal(self, cluster: CanRunUserCode, step: Step) -> Evidence:
-        force = in_force(cluster)
-        if watching := force.learned.get(OwnFault, {}).pop(step.number, None):
-            watching.cancel()
-        begun: Evidence | None = force.injected.pop(step.number, None)
-        if begun is None or "heal" not in self._takes:
-            return begun or never_injected()
-        await self._call("heal", cluster, step, begun.nodes[0])
-        if "proof" in self._takes and await self._proof(cluster, step, begun.nodes[0], wanted=False):
+        active_faults = in_force(cluster)
+        if stop_recorder := active_faults.learned.get(OwnFault, {}).pop(step.number, None):
+            stop_recorder.cancel()
+        inject_evidence: Evidence | None = active_faults.injected.pop(step.number, None)
+        if inject_evidence is None or "heal" not in self._parameters:
+            return inject_evidence or never_injected()
+        await self._call("heal", cluster, step, inject_evidence.nodes[0])
+        if "proof" in self._parameters and await self._wait_for_proof(
+            cluster, step, inject_evidence.nodes[0], wanted=False
+        ):
             raise TimeoutError(f"`proof` is still true {EFFECT_S:g} s after `heal`")
-        return ended(begun, {}, [], "healed")
+        return ended(inject_evidence, {}, [], "healed")
 
-    async def _proof(self, cluster: CanRunUserCode, step: Step, node: str, *, wanted: bool) -> Any:
+    async def _wait_for_proof(self, cluster: CanRunUserCode, step: Step, node: str, *, wanted: bool) -> Any:
         """Call `proof` until its truth value is `wanted` or the time is up. Return its last result."""
-        ask = partial(self._call, "proof", cluster, step, node)
-        return await until(ask, EFFECT_S, POLL_S, lambda shown: bool(shown) == wanted)
+        call_proof = partial(self._call, "proof", cluster, step, node)
+        return await until(call_proof, EFFECT_S, POLL_S, lambda result: bool(result) == wanted)
 
     async def _call(self, method: str, cluster: CanRunUserCode, step: Step, node: str) -> Any:
         """Call a method of the user's fault, and return its result.
 
         If the method raises while another fault has paused or ended a node, retry once all nodes run again.
         """
-        force = in_force(cluster)
+        active_faults = in_force(cluster)
         restart = Restart(cluster, step.number)
         try:
             async with restart.within(CALL_S):
                 while True:
-                    silenced = force.watch()
+                    list_silenced = active_faults.watch()
                     restart.restarted.clear()
-                    given = {
+                    values = {
                         "node": cluster.node(node),
                         "nodes": [cluster.node(name) for name in cluster.nodes],
                         "rng": Random(step.options["seed"]),
                         "restart": restart,
                     }
                     try:
-                        return await cluster.call(
-                            getattr(self._own, method), *map(given.get, self._takes[method])
-                        )
+                        arguments = [values[parameter] for parameter in self._parameters[method]]
+                        return await cluster.call(getattr(self._user_fault, method), *arguments)
                     except Exception as error:
-                        if isinstance(error, NotRestarted) or not restart.others(silenced()):
+                        if isinstance(error, NotRestarted) or not restart.others(list_silenced()):
                             raise
-                    while force.silenced:
+                    while active_faults.silenced:
                         await asyncio.sleep(POLL_S)
         except Exception as error:
             raise RuntimeError(f"{self.name}.{method} raised {error!r}") from error
@@ -150,43 +162,57 @@ async def _record_stops(cluster: CanRunUserCode, step: int) -> None:
 
     A span is recorded when two polls in a row find the same nodes stopped, and those nodes have not run in between.
     """
-    force = in_force(cluster)
-    seen: dict[str, object] = {}
+    active_faults = in_force(cluster)
+    previous_counts: dict[str, object] = {}
     span: Facts = {}
     while True:
-        before_ns = force.now_ns()
-        stopped = {node: it for node in cluster.nodes if (it := _stopped(_pid(cluster, node)))}
-        if stopped != seen:
-            seen = stopped
-            span = {"step": step, "nodes": list(stopped), "state": "paused", "from_ns": force.now_ns()}
-        elif stopped:
+        poll_started_ns = active_faults.now_ns()
+        counts_by_node = {node: _switch_counts_if_stopped(_pid(cluster, node)) for node in cluster.nodes}
+        stopped_counts = {node: counts for node, counts in counts_by_node.items() if counts}
+        if stopped_counts != previous_counts:
+            previous_counts = stopped_counts
+            span = {
+                "step": step,
+                "nodes": list(stopped_counts),
+                "state": "paused",
+                "from_ns": active_faults.now_ns(),
+            }
+        elif stopped_counts:
             if "until_ns" not in span:
-                force.spans.append(span)
-            span["until_ns"] = before_ns
+                active_faults.spans.append(span)
+            span["until_ns"] = poll_started_ns
         await asyncio.sleep(POLL_S)
 
 
-def _stopped(pid: int | None) -> object:
+def _switch_counts_if_stopped(pid: int | None) -> object:
     """Return the context switch counts of a process and its descendants if all are stopped; otherwise None.
 
     The counts change as soon as one of the processes runs.
     """
     import psutil
 
+    if not pid:
+        return None
     with contextlib.suppress(psutil.Error):
-        if pid and (root := psutil.Process(pid)).status() == psutil.STATUS_STOPPED:
+        root = psutil.Process(pid)
+        if root.status() == psutil.STATUS_STOPPED:
             tree = [root, *root.children(recursive=True)]
-            if {it.status() for it in tree} <= {psutil.STATUS_STOPPED, psutil.STATUS_ZOMBIE}:
-                return {it.pid: it.num_ctx_switches() for it in tree}
+            if {process.status() for process in tree} <= {psutil.STATUS_STOPPED, psutil.STATUS_ZOMBIE}:
+                return {process.pid: process.num_ctx_switches() for process in tree}
     return None
 
 
-def _takes(name: str, own: Any, method: str) -> list[str]:
-    parameters = inspect.signature(getattr(own, method)).parameters.values()
-    takes = [one.name for one in parameters if one.name in _EVEN_WITH_DEFAULT or one.default is one.empty]
-    if others := [one for one in takes if one not in ARGUMENTS]:
+def _parameter_names(fault_name: str, user_fault: Any, method: str) -> list[str]:
+    """Return the parameters of a user's method that get an argument. Raises TypeError if one is unknown."""
+    parameters = inspect.signature(getattr(user_fault, method)).parameters.values()
+    names = [
+        parameter.name
+        for parameter in parameters
+        if parameter.name in _EVEN_WITH_DEFAULT or parameter.default is parameter.empty
+    ]
+    if unknown_names := [name for name in names if name not in ARGUMENTS]:
         raise TypeError(
-            f"{name}.{method} takes `{others[0]}`, which is not a known argument;"
+            f"{fault_name}.{method} takes `{unknown_names[0]}`, which is not a known argument;"
             f" it may take any of {', '.join(ARGUMENTS)}"
         )
-    return takes
+    return names

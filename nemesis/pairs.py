@@ -29,7 +29,7 @@ SAME = "same"
 OTHERS = "others"
 # After such a fault a node may lack data that it has acknowledged, so the system depends on a majority of the others.
 _FRAGILE = frozenset({"data", "members", "unknown"})
-_WHO = re.compile(r"\b(leader|follower|one|random|all|majority)$")
+_NODE_SUFFIX = re.compile(r"\b(leader|follower|one|random|all|majority)$")
 
 
 class Pair(NamedTuple):
@@ -44,28 +44,35 @@ class Pair(NamedTuple):
     on: str = ""
 
     def __str__(self) -> str:
-        return f"{self.second}-{self.when}-{self.first}" + (f"@{self.on}" if self.on else "")
+        name = f"{self.second}-{self.when}-{self.first}"
+        return f"{name}@{self.on}" if self.on else name
 
     @classmethod
-    def parse(cls, word: str) -> Pair | None:
-        """Parse the name of a pair. Return None if `word` names a single fault.
+    def parse(cls, spec: str) -> Pair | None:
+        """Parse the name of a pair. Return None if `spec` names a single fault.
 
         A user's fault counts as a single fault even if the name of its file looks like a pair.
         """
-        found = re.fullmatch(rf"(.+)-({DURING}|{AFTER})-(.+?)(?:@({SAME}|{OTHERS}))?", word)
-        file, _, name = word.partition(":")
-        if found is None or (file.endswith(".py") and Path(file).is_file() and not cls.parse(name)):
+        match = re.fullmatch(rf"(.+)-({DURING}|{AFTER})-(.+?)(?:@({SAME}|{OTHERS}))?", spec)
+        if match is None:
             return None
-        return cls(found[3], found[1], found[2], found[4] or "")
+        file, _, name = spec.partition(":")
+        if file.endswith(".py") and Path(file).is_file() and not cls.parse(name):
+            return None
+        second, when, first, on = match.groups()
+        return cls(first, second, when, on or "")
 
     def renamed(self, names: Mapping[str, str]) -> Pair:
         return self._replace(first=names[self.first], second=names[self.second])
 
 
-def kinds_in(words: Iterable[str]) -> tuple[str, ...]:
+def kinds_in(specs: Iterable[str]) -> tuple[str, ...]:
     """Return the kinds of fault that these single faults and pairs consist of."""
-    each = ((Pair.parse(word) or (word,))[:2] for word in words)
-    return tuple(dict.fromkeys(kind for kinds in each for kind in kinds))
+    kinds = []
+    for spec in specs:
+        pair = Pair.parse(spec)
+        kinds += [pair.first, pair.second] if pair else [spec]
+    return tuple(dict.fromkeys(kinds))
 
 
 def takes_away(does: Does) -> bool:
@@ -74,6 +81,7 @@ def takes_away(does: Does) -> bool:
 
 
 def is_fragile(*faults: Nemesis) -> bool:
+    """Return whether one of the faults may cost a node data that the node has acknowledged."""
     return any(declared(fault).harms & _FRAGILE for fault in faults)
 
 
@@ -93,61 +101,89 @@ def ways(pair: Pair, faults: Mapping[str, Nemesis], roles: Mapping[str, str]) ->
 
     faults: {name: nemesis}. roles: {node: role}
     """
-    is_placed = is_aimed(faults[Aimed.parse(pair.second).name])
-    places = [pair.on] if pair.on else [SAME, OTHERS] if is_placed else [""]
-    return [it for on in places if not why_not(it := pair._replace(on=on), faults, roles)]
+    second = faults[Aimed.parse(pair.second).name]
+    if pair.on:
+        placements = [pair.on]
+    elif is_aimed(second):
+        placements = [SAME, OTHERS]
+    else:
+        placements = [""]
+    variants = [pair._replace(on=placement) for placement in placements]
+    return [variant for variant in variants if not why_not(variant, faults, roles)]
 
 
 def why_not(pair: Pair, faults: Mapping[str, Nemesis], roles: Mapping[str, str]) -> str:
     """Return why the two faults cannot be combined as the pair asks, or "" if they can."""
-    first, second = (faults[Aimed.parse(word).name] for word in pair[:2])
-    return next(chain(_out_of_order(pair, first, second), _out_of_place(pair, first, second, roles)), "")
+    first = faults[Aimed.parse(pair.first).name]
+    second = faults[Aimed.parse(pair.second).name]
+    conflicts = chain(
+        _timing_conflicts(pair, first, second), _placement_conflicts(pair, first, second, roles)
+    )
+    return next(conflicts, "")
 
 
-def _out_of_order(pair: Pair, first: Nemesis, second: Nemesis) -> Iterator[str]:
-    one = declared(first)
-    two = declared(second)
+def _timing_conflicts(pair: Pair, first: Nemesis, second: Nemesis) -> Iterator[str]:
+    """Yield the reasons why the second fault cannot begin during or after the first, as the pair asks."""
+    first_does = declared(first)
+    second_does = declared(second)
     for fault in (first, second):
         if not _is_aimable(fault) or declared(fault).mixes:
             yield f"{fault.name} cannot be aimed at a node, so it joins no pair"
-    if one.at_points or (two.at_points and pair.when == AFTER):
+    if first_does.at_points or (second_does.at_points and pair.when == AFTER):
         yield "a crash point chooses its own moment, so it can only begin during another fault"
-    if pair.when == AFTER and not takes_away(one):
+    if pair.when == AFTER and not takes_away(first_does):
         yield f"no node has to recover from {first.name}"
-    if pair.when == DURING and (not one.harms or (isinstance(first, OwnFault) and not first.lasts)):
+    may_be_instant = not first_does.harms or (isinstance(first, OwnFault) and not first.lasts)
+    if pair.when == DURING and may_be_instant:
         yield f"{first.name} may be over at once, so a fault can only begin after it"
-    if one.harms == two.harms and not takes_away(one) and not takes_away(two):
+    if first_does.harms == second_does.harms and not takes_away(first_does) and not takes_away(second_does):
         yield "both disturb the same thing, so neither could be proven"
     if is_fragile(first) and is_fragile(second):
         yield "both may cost a node its data, and no system promises to survive that twice"
 
 
-def _out_of_place(pair: Pair, first: Nemesis, second: Nemesis, roles: Mapping[str, str]) -> Iterator[str]:
-    one = declared(first)
-    two = declared(second)
+def _placement_conflicts(
+    pair: Pair, first: Nemesis, second: Nemesis, roles: Mapping[str, str]
+) -> Iterator[str]:
+    """Yield the reasons why the second fault cannot hit the same node as the first, or others, as the pair asks."""
+    first_does = declared(first)
+    second_does = declared(second)
     if pair.on and not is_aimed(second):
         yield f"{second.name} chooses its own node; leave out @{pair.on}"
-    aims = (Aimed.parse(word).aim for word in pair[:2])
-    ones, twos = ({node for node in roles if aim in ("", node, roles[node])} for aim in aims)
-    if (pair.on == SAME and not ones & twos) or (pair.on == OTHERS and len(ones | twos) < 2):
+
+    first_nodes = _possible_nodes(pair.first, roles)
+    second_nodes = _possible_nodes(pair.second, roles)
+    lacks_common_node = pair.on == SAME and not first_nodes & second_nodes
+    lacks_other_node = pair.on == OTHERS and len(first_nodes | second_nodes) < 2
+    if lacks_common_node or lacks_other_node:
         yield "there is no such node"
-    if pair.on != SAME and takes_away(one) and takes_away(two) and is_fragile(first, second):
-        are_a_minority = min(Counter(roles.values()).values()) > 4 and is_aimed(first) and is_aimed(second)
+
+    may_take_two_nodes = pair.on != SAME and takes_away(first_does) and takes_away(second_does)
+    if may_take_two_nodes and is_fragile(first, second):
+        smallest_role_size = min(Counter(roles.values()).values())
+        are_a_minority = smallest_role_size >= 5 and is_aimed(first) and is_aimed(second)
         if not are_a_minority:
             yield "one may cost a node its data, so together they must leave a majority alone; that takes five nodes"
+
     may_hit_others = pair.on == OTHERS or (not pair.on and len(roles) > 1)
-    if pair.when == DURING and not may_hit_others and not _reaches(one, two):
+    if pair.when == DURING and not may_hit_others and not _can_affect_same_node(first_does, second_does):
         yield f"{second.name} can have no effect on a node under {first.name}"
 
 
-def _reaches(one: Does, two: Does) -> bool:
+def _possible_nodes(spec: str, roles: Mapping[str, str]) -> set[str]:
+    """Return the nodes that a fault, such as "kill" or "kill:api", may hit."""
+    aim = Aimed.parse(spec).aim
+    return {node for node in roles if aim in ("", node, roles[node])}
+
+
+def _can_affect_same_node(first_does: Does, second_does: Does) -> bool:
     """Return whether the second fault can affect a node on which the first fault is active."""
-    if one.restarts:
+    if first_does.restarts:
         return False
-    if one.outage:  # a paused node can only be killed
-        return two.outage and "unsynced" in two.harms
+    if first_does.outage:  # a paused node can only be killed
+        return second_does.outage and "unsynced" in second_does.harms
     # A node that is cut off has no traffic, and nothing to write.
-    return not (one.deposes and two.harms & {"links", "disks"})
+    return not (first_does.deposes and second_does.harms & {"links", "disks"})
 
 
 def wants_leader(step: Step) -> bool:
@@ -160,10 +196,14 @@ def narrowed(step: Step, fault: Nemesis, *, leads: bool) -> Step:
 
     The step then hits a similar node when it runs without the other fault of the pair.
     """
-    words = ["leader", "one"] if leads else ["one", "random"]
-    targets = (_WHO.sub(word, step.target) for word in words)
-    # A crash point remembers its nodes, but another node may lead in a replay.
-    options = {name: {"of": words[0], "nodes": ""}.get(name, it) for name, it in step.options.items()}
-    return replace(
-        step, target=next((it for it in targets if it in fault.targets), step.target), options=options
-    )
+    suffixes = ["leader", "one"] if leads else ["one", "random"]
+    possible_targets = [_NODE_SUFFIX.sub(suffix, step.target) for suffix in suffixes]
+    target = next((target for target in possible_targets if target in fault.targets), step.target)
+
+    options = dict(step.options)
+    if "of" in options:
+        options["of"] = "leader" if leads else "one"
+    if "nodes" in options:
+        # A crash point remembers its nodes, but another node may lead in a replay.
+        options["nodes"] = ""
+    return replace(step, target=target, options=options)

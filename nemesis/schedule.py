@@ -29,17 +29,18 @@ from crosswind.nemesis.pairs import AFTER, DURING, OTHERS, SAME
 from crosswind.nemesis.states import STATES
 
 Schedule = tuple[Step, ...]
-# {name: nemesis}: a run's own faults, and ours as its system has them. Reading a schedule never loads code.
+# {name: nemesis}: a run's user-defined faults, and the built-in ones as configured for its system.
+# The caller passes them in, so that reading a schedule never loads code.
 Known = Mapping[str, Nemesis]
-# Its name in a run directory.
+# The name of the schedule's file in a run directory.
 FILE = "schedule.json"
 # Within this time after a cut, two heartbeats have been held back.
 PROOF_S = 0.4
 _FIELDS = ("number", "at_s", "nemesis", "action", "target", "options")
-_OPTIONAL = ("when", "aim")
+_OPTIONAL_FIELDS = ("when", "aim")
 _FOLLOWS = "follows"
 # Options that are times which must fit how long the system takes to fail over.
-_PACED = ("after_ms", "for_ms", "while_ms", "before_ms", "late_ms", "down_ms")
+_PACED_OPTIONS = ("after_ms", "for_ms", "while_ms", "before_ms", "late_ms", "down_ms")
 
 
 class ScheduleError(ValueError):
@@ -66,46 +67,59 @@ def draw(
     """
     check_fit(names, nodes, workers, time_limit_s, capabilities=capabilities, known=known)
     steps: list[Step] = []
-    for word in dict.fromkeys(names):
-        name, aim = Aimed.parse(word)
+    for spec in dict.fromkeys(names):
+        name, aim = Aimed.parse(spec)
         nemesis = _resolve(name, known)
-        on = nodes if nemesis.on == "nodes" else workers
-        can = CAPABILITIES if capabilities is None else capabilities
-        setting = Setting(on, time_limit_s, can, fail_over=word in fail_over)
-        drawn = nemesis.plan(Random(f"{seed}/nemesis/{word}"), setting, len(steps) // 2)
-        steps += [replace(step, aim=aim) for step in drawn] if aim else drawn
-    return in_order(steps if "swarm" in names else _apart(steps))
+        setting = Setting(
+            nodes=nodes if nemesis.on == "nodes" else workers,
+            time_limit_s=time_limit_s,
+            can=CAPABILITIES if capabilities is None else capabilities,
+            fail_over=spec in fail_over,
+        )
+        first_number = len(steps) // 2  # each fault has two steps
+        new_steps = nemesis.plan(Random(f"{seed}/nemesis/{spec}"), setting, first_number)
+        if aim:
+            new_steps = [replace(step, aim=aim) for step in new_steps]
+        steps += new_steps
+    if "swarm" not in names:
+        steps = _delay_outages_after_cuts(steps)
+    return in_order(steps)
 
 
 def paced(schedule: Sequence[Step], pace: float) -> Schedule:
     """Stretch a schedule by the factor `pace`, for a system whose failover takes `pace` times as long as usual."""
 
-    def slower(step: Step) -> Step:
-        limits = NEMESES[step.nemesis].options if step.nemesis in NEMESES else {}
-        options = {
-            name: min(int(value * pace), getattr(limits[name], "high", value)) if name in _PACED else value
-            for name, value in step.options.items()
-        }
+    def stretched(step: Step) -> Step:
+        choices = NEMESES[step.nemesis].options if step.nemesis in NEMESES else {}
+        options = dict(step.options)
+        for name, value in step.options.items():
+            if name in _PACED_OPTIONS:
+                max_value = getattr(choices[name], "high", value)
+                options[name] = min(int(value * pace), max_value)
         return replace(step, at_s=round(step.at_s * pace, 3), options=options)
 
-    return tuple(map(slower, schedule)) if pace != 1.0 else tuple(schedule)
+    if pace == 1.0:
+        return tuple(schedule)
+    return tuple(map(stretched, schedule))
 
 
-def _apart(steps: Sequence[Step]) -> list[Step]:
+def _delay_outages_after_cuts(steps: Sequence[Step]) -> list[Step]:
     """Delay each outage that would begin less than PROOF_S after a partition begins.
 
     Nodes that are down send nothing that the partition could hold back, so the partition could not be proven.
     The faults of a swarm do not need such proof.
     """
-    cuts_s = [step.at_s for step in steps if step.nemesis == "partition" and step.action == "inject"]
-    outages = [name for name in having("outage") if NEMESES[name].on == "nodes"]
-    later_s = {
-        step.number: cut_s + PROOF_S - step.at_s
-        for step in steps
-        for cut_s in cuts_s
-        if step.nemesis in outages and step.action == "inject" and cut_s <= step.at_s < cut_s + PROOF_S
-    }
-    return [replace(step, at_s=round(step.at_s + later_s.get(step.number, 0.0), 3)) for step in steps]
+    injects = [step for step in steps if step.action == "inject"]
+    cut_times = [step.at_s for step in injects if step.nemesis == "partition"]
+    outage_names = [name for name in having("outage") if NEMESES[name].on == "nodes"]
+    delays_s = {}  # by step number, so that the heal is delayed too
+    for step in injects:
+        if step.nemesis not in outage_names:
+            continue
+        for cut_s in cut_times:
+            if cut_s <= step.at_s < cut_s + PROOF_S:
+                delays_s[step.number] = cut_s + PROOF_S - step.at_s
+    return [replace(step, at_s=round(step.at_s + delays_s.get(step.number, 0.0), 3)) for step in steps]
 
 
 def check_fit(
@@ -123,11 +137,11 @@ def check_fit(
     """
     for name in names:
         nemesis = _resolve(Aimed.parse(name).name, known)
-        have = len(nodes if nemesis.on == "nodes" else workers)
-        if have < nemesis.min_nodes:
-            what = "control-plane nodes" if nemesis.on == "nodes" else "workers"
+        process_count = len(nodes if nemesis.on == "nodes" else workers)
+        if process_count < nemesis.min_nodes:
+            process_kind = "control-plane nodes" if nemesis.on == "nodes" else "workers"
             raise ScheduleError(
-                f"nemesis {name} needs at least {nemesis.min_nodes} {what}; the cluster has {have}"
+                f"nemesis {name} needs at least {nemesis.min_nodes} {process_kind}; the cluster has {process_count}"
             )
         if time_limit_s < nemesis.min_time_s:
             raise ScheduleError(
@@ -148,20 +162,30 @@ def lacking(nemesis: Nemesis, capabilities: Collection[str] | None, target: str 
 
 def offers(capabilities: Sequence[str]) -> str:
     """Describe a cluster's capabilities in words, such as "supports kill, pause and has gateway"."""
-    verbs = ", ".join(word for word in capabilities if word not in SERVICES)
-    has = ", ".join(word for word in capabilities if word in SERVICES)
-    return " and ".join([*([f"supports {verbs}"] if verbs else []), *([f"has {has}"] if has else [])])
+    features = ", ".join(name for name in capabilities if name not in SERVICES)
+    services = ", ".join(name for name in capabilities if name in SERVICES)
+    phrases = []
+    if features:
+        phrases.append(f"supports {features}")
+    if services:
+        phrases.append(f"has {services}")
+    return " and ".join(phrases)
 
 
 def to_json(schedule: Sequence[Step]) -> list[dict[str, Any]]:
     """Return the schedule as a list of JSON objects, one per step. Empty `when`, `aim` and `follows` are omitted."""
-    return [
-        {field: getattr(step, field) for field in _FIELDS}
-        | {"options": dict(step.options)}
-        | {field: getattr(step, field) for field in _OPTIONAL if getattr(step, field)}
-        | ({_FOLLOWS: step.follows._asdict()} if step.follows else {})
-        for step in schedule
-    ]
+    return [_step_to_json(step) for step in schedule]
+
+
+def _step_to_json(step: Step) -> dict[str, Any]:
+    data = {field: getattr(step, field) for field in _FIELDS}
+    data["options"] = dict(step.options)
+    for field in _OPTIONAL_FIELDS:
+        if value := getattr(step, field):
+            data[field] = value
+    if step.follows:
+        data[_FOLLOWS] = step.follows._asdict()
+    return data
 
 
 def write(schedule: Sequence[Step], path: Path) -> None:
@@ -197,8 +221,8 @@ def from_json(data: Any, *, capabilities: Collection[str] | None = None, known: 
     With capabilities=None, all steps are supported.
     """
     if not isinstance(data, list):
-        raise ScheduleError(f"a schedule is a list of steps, not {_kind(data)}")
-    steps = [_step(position, item, known) for position, item in enumerate(data)]
+        raise ScheduleError(f"a schedule is a list of steps, not {_type_name(data)}")
+    steps = [_parse_step(position, item, known) for position, item in enumerate(data)]
     _check_pairs(steps)
     for step in steps:
         if missing := lacking(_resolve(step.nemesis, known), capabilities, step.target):
@@ -211,16 +235,18 @@ def from_json(data: Any, *, capabilities: Collection[str] | None = None, known: 
 
 def repeated(steps: Sequence[Step], times: int, gap_s: float) -> Schedule:
     """Return the schedule repeated `times` times. Each repetition gets new step numbers, offset by `stride`."""
-    size = stride(step.number for step in steps)
+    number_stride = stride(step.number for step in steps)
     period_s = steps[-1].at_s - steps[0].at_s + gap_s if steps else 0.0
 
-    def later(step: Step, turn: int) -> Step:
-        offset = turn * size
-        follows = step.follows and step.follows._replace(step=step.follows.step + offset)
+    def shifted(step: Step, turn: int) -> Step:
+        offset = turn * number_stride
+        follows = step.follows
+        if follows:
+            follows = follows._replace(step=follows.step + offset)
         at_s = round(step.at_s + turn * period_s, 3)
         return replace(step, number=step.number + offset, at_s=at_s, follows=follows)
 
-    return tuple(later(step, turn) for turn in range(times) for step in steps)
+    return tuple(shifted(step, turn) for turn in range(times) for step in steps)
 
 
 def stride(numbers: Iterable[int]) -> int:
@@ -232,18 +258,20 @@ def in_order(steps: Sequence[Step]) -> Schedule:
     return tuple(sorted(steps, key=lambda step: (step.at_s, step.action == "inject", step.number)))
 
 
-def _step(position: int, data: Any, known: Known) -> Step:
+def _parse_step(position: int, data: Any, known: Known) -> Step:
+    """Validate the JSON object of one step, and return the step. Raises ScheduleError."""
     where = f"schedule step at position {position}"
     if not isinstance(data, dict):
-        raise ScheduleError(f"{where}: expected an object, not {_kind(data)}")
+        raise ScheduleError(f"{where}: expected an object, not {_type_name(data)}")
     for field in _FIELDS:
         if field not in data:
             raise ScheduleError(f"{where}: '{field}' is missing")
     for field in data:
-        if field not in (*_FIELDS, *_OPTIONAL, _FOLLOWS):
+        if field not in (*_FIELDS, *_OPTIONAL_FIELDS, _FOLLOWS):
             raise ScheduleError(
                 f"{where}: unknown field '{field}'; a step has {', '.join(_FIELDS)}, when, aim, {_FOLLOWS}"
             )
+
     number = data["number"]
     at_s = data["at_s"]
     action = data["action"]
@@ -254,6 +282,7 @@ def _step(position: int, data: Any, known: Known) -> Step:
         raise ScheduleError(f"{where}: at_s is {at_s!r}, expected a number of seconds, 0 or more")
     if action not in ("inject", "heal"):
         raise ScheduleError(f"{where}: action is {action!r}, expected inject or heal")
+
     nemesis = _resolve(data["nemesis"], known, where)
     if data["target"] not in nemesis.targets:
         targets = ", ".join(nemesis.targets) or "none"
@@ -261,21 +290,21 @@ def _step(position: int, data: Any, known: Known) -> Step:
     if isinstance(options, Mapping):
         options = {**_defaults(nemesis, data["target"]), **options}
     _check_options(where, nemesis, options)
+
     when = data.get("when", "")
     if when and when not in STATES:
         raise ScheduleError(f"{where}: when is {when!r}, expected {' or '.join(STATES)}")
     step = Step(number, at_s, nemesis.name, action, data["target"], options, when, str(data.get("aim", "")))
-    return replace(step, follows=_follows(where, data[_FOLLOWS])) if _FOLLOWS in data else step
+    if _FOLLOWS in data:
+        step = replace(step, follows=_parse_follows(where, data[_FOLLOWS]))
+    return step
 
 
-def _follows(where: str, data: Any) -> Follows:
+def _parse_follows(where: str, data: Any) -> Follows:
     match data:
-        case {"step": int(step), "when": when, "on": on} if when in (DURING, AFTER) and on in (
-            SAME,
-            OTHERS,
-            "",
-        ):
-            return Follows(step, when, on)
+        case {"step": int(step), "when": when, "on": on}:
+            if when in (DURING, AFTER) and on in (SAME, OTHERS, ""):
+                return Follows(step, when, on)
     raise ScheduleError(
         f'{where}: {_FOLLOWS} is {data!r}, expected an object such as {{"step": 0, "when": "{DURING}", "on":'
         f' "{SAME}"}}; "when" may also be "{AFTER}", and "on" may also be "{OTHERS}"'
@@ -287,13 +316,19 @@ def _defaults(nemesis: Nemesis, target: str) -> dict[str, Any]:
 
     A step may leave out `pick`, boolean options, and options that have no effect on its target.
     """
-    optional = ("pick", *(nemesis.ignored(target) if isinstance(nemesis, IgnoresOptions) else ()))
-    return {
-        name: choices.low if isinstance(choices, Range) else choices[0]
-        for name, choices in nemesis.options.items()
-        if not isinstance(choices, Text)
-        and (name in optional or (not isinstance(choices, Range) and choices[0] is False))
-    }
+    optional_names = {"pick"}
+    if isinstance(nemesis, IgnoresOptions):
+        optional_names.update(nemesis.ignored(target))
+    defaults: dict[str, Any] = {}
+    for name, choices in nemesis.options.items():
+        if isinstance(choices, Text):
+            continue
+        if isinstance(choices, Range):
+            if name in optional_names:
+                defaults[name] = choices.low
+        elif name in optional_names or choices[0] is False:
+            defaults[name] = choices[0]
+    return defaults
 
 
 def _check_options(where: str, nemesis: Nemesis, options: Any) -> None:
@@ -303,9 +338,9 @@ def _check_options(where: str, nemesis: Nemesis, options: Any) -> None:
             f"{where}: option {name} of {nemesis.name} is missing; add it: {_describe(nemesis.options[name])}"
         )
     if not isinstance(options, Mapping) or sorted(options) != sorted(nemesis.options):
-        said = f"{', '.join(sorted(options))}" if isinstance(options, Mapping) else _kind(options)
+        actual = ", ".join(sorted(options)) if isinstance(options, Mapping) else _type_name(options)
         raise ScheduleError(
-            f"{where}: options of {nemesis.name} are {', '.join(nemesis.options)}, not {said or 'none'}"
+            f"{where}: options of {nemesis.name} are {', '.join(nemesis.options)}, not {actual or 'none'}"
         )
     for name, choices in nemesis.options.items():
         if not _fits(options[name], choices):
@@ -361,5 +396,5 @@ def _is_number(value: Any) -> bool:
     return isinstance(value, (int, float)) and not isinstance(value, bool) and math.isfinite(value)
 
 
-def _kind(value: Any) -> str:
+def _type_name(value: Any) -> str:
     return type(value).__name__

@@ -7,7 +7,7 @@ from collections.abc import Callable, Mapping
 from typing import Any, Protocol
 
 POLL_S = 0.02
-# A system serves once so many operations have succeeded; under a light load, two that are SERVED_FOR_S apart.
+# A system serves once SERVED operations have succeeded. Under a light load, two that are SERVED_FOR_S apart are enough.
 SERVED = 15
 SERVED_FOR_S = 2.0
 
@@ -19,17 +19,17 @@ class CanTellStatuses(Protocol):
     async def statuses(self) -> Statuses: ...
 
 
-def _leading_term(said: Statuses) -> int:
+def _leading_term(statuses: Statuses) -> int:
     """Return the highest term in which a node leads, or 0."""
-    return max((int(status["term"]) for status in said.values() if status["role"] == "leader"), default=0)
+    return max((int(status["term"]) for status in statuses.values() if status["role"] == "leader"), default=0)
 
 
-def _is_behind(said: Statuses) -> bool:
-    committed = max((int(status.get("commit_index", 0)) for status in said.values()), default=0)
-    return any(int(status.get("applied_index", 0)) < committed for status in said.values())
+def _is_behind(statuses: Statuses) -> bool:
+    commit_index = max((int(status.get("commit_index", 0)) for status in statuses.values()), default=0)
+    return any(int(status.get("applied_index", 0)) < commit_index for status in statuses.values())
 
 
-# {name: whether it is reached, by what the nodes said when the waiting began and what they say now}
+# {state: a function that tells whether it is reached, from the statuses when the wait began and the current ones}
 STATES: dict[str, Callable[[Statuses, Statuses], bool]] = {
     "leader": lambda before, now: _leading_term(now) > 0,
     "no-leader": lambda before, now: _leading_term(now) == 0,
@@ -56,15 +56,16 @@ async def serving(succeeded: Callable[[], int], within_s: float) -> bool:
     succeeded: a function that returns the number of operations that have succeeded so far
     """
     now = asyncio.get_running_loop().time
-    before = last = succeeded()
-    until_s = now() + within_s
-    first_s = None
-    while now() < until_s:
+    initial_count = succeeded()
+    last_count = initial_count
+    deadline_s = now() + within_s
+    first_success_s = None
+    while now() < deadline_s:
         await asyncio.sleep(POLL_S)
         count = succeeded()
-        if count > last:
-            last = count
-            first_s = first_s or now()
-            if count - before >= SERVED or now() - first_s >= SERVED_FOR_S:
+        if count > last_count:
+            last_count = count
+            first_success_s = first_success_s or now()
+            if count - initial_count >= SERVED or now() - first_success_s >= SERVED_FOR_S:
                 return True
     return False

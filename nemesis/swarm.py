@@ -39,13 +39,13 @@ MEMBERS: tuple[tuple[Nemesis, int], ...] = (
     *((Partition(), 4), (Kill(), 4), (Pause(), 3), (Stop(), 1), (Cloud(), 1)),
     *((Latency(), 1), (LOSS, 1), (REORDER, 2), (DUPLICATE, 1), (Disk(), 3), (Clock(), 1)),
 )
-# Faults that find bugs alone, in rapid succession, which a mixture hides.
+# The faults that find bugs when they come alone and in rapid succession. A mixture would hide those bugs.
 ALONE: tuple[tuple[Nemesis, int], ...] = (
     *((Churn(), 2), (Trigger(), 3), (Deposed(), 2), (SlowAck(), 5)),
     *((BareMajority(), 3), (Disk(), 2)),
 )
 ALONE_SHARE = 0.5
-# With these, the simulator runs the real code of the log. A further one would change what a seed does.
+# With these faults, the simulator runs the real code of the log. Adding another one would change what a seed does.
 OF_DISKS = frozenset({Disk.name, Kill.name})
 NOISE: tuple[PacketNemesis, ...] = (LOSS, DUPLICATE, REORDER)
 NOISE_SHARE = 0.5
@@ -55,8 +55,8 @@ KINDS = (2, 4)
 # The share of a nemesis' planned faults that is kept.
 KEPT = (0.3, 1.0)
 MOST_FAULTS = 10
-# In this share of the seeds the most varied of several drafts is used: that finds bugs of crashes and disks
-# sooner. The other seeds keep what variety drives out: one kind of fault, again and again.
+# In this share of the seeds, the most varied of several drafts is used, which finds bugs of crashes and disks sooner.
+# The other seeds keep the schedules that this choice would drop, in which one kind of fault repeats again and again.
 VARIED_SHARE = 0.5
 DRAFTS = 8
 
@@ -72,24 +72,27 @@ class Swarm(Peace):
 
     def plan(self, rng: Random, setting: Setting, first: int) -> list[Step]:
         """Draw steps from the nemeses that the swarm mixes. Each step names the nemesis that injects it."""
-        drafts = DRAFTS if rng.random() < VARIED_SHARE else 1
-        faults = max((self._draft(rng, setting) for _ in range(drafts)), key=_variety)
+        draft_count = DRAFTS if rng.random() < VARIED_SHARE else 1
+        faults = max((self._draft(rng, setting) for _ in range(draft_count)), key=_variety)
         numbered = enumerate(faults, first)
         return [replace(step, number=number) for number, fault in numbered for step in fault]
 
     def _draft(self, rng: Random, setting: Setting) -> list[Fault]:
+        """Draw the faults of one candidate schedule: those of one nemesis or of a mixture, and perhaps packet noise."""
         if rng.random() < ALONE_SHARE:
-            chosen = _choose(rng, ALONE, 1)
-            faults = pairs(chosen[0].plan(rng, setting, 0))
+            members = _choose(rng, ALONE, 1)
+            faults = pairs(members[0].plan(rng, setting, 0))
         else:
-            chosen = _choose(rng, MEMBERS, rng.randint(*KINDS))
-            faults = [fault for member in chosen for fault in _thinned(rng, member.plan(rng, setting, 0))]
+            members = _choose(rng, MEMBERS, rng.randint(*KINDS))
+            faults = [fault for member in members for fault in _thinned(rng, member.plan(rng, setting, 0))]
         while len(faults) > MOST_FAULTS:
             del faults[rng.randrange(len(faults))]
         if rng.random() < NOISE_SHARE:
-            quiet = [noise for noise in NOISE if noise not in chosen]
-            for one in rng.sample(quiet, min(len(quiet), rng.randint(1, len(NOISE)))):
-                faults.append(_noise(rng, one, setting))
+            unused_noises = [noise for noise in NOISE if noise not in members]
+            for noise_nemesis in rng.sample(
+                unused_noises, min(len(unused_noises), rng.randint(1, len(NOISE)))
+            ):
+                faults.append(_noise(rng, noise_nemesis, setting))
         return faults
 
 
@@ -100,26 +103,27 @@ def _variety(faults: Sequence[Fault]) -> int:
     return len(set(kinds)) + len(set(pairwise(kinds)))
 
 
-def _choose(rng: Random, among: Sequence[tuple[Nemesis, int]], count: int) -> list[Nemesis]:
+def _choose(rng: Random, weighted_nemeses: Sequence[tuple[Nemesis, int]], count: int) -> list[Nemesis]:
     """Draw `count` different nemeses, by weight."""
-    left = list(among)
-    chosen = []
+    remaining = list(weighted_nemeses)
+    nemeses = []
     for _ in range(count):
-        place = rng.choices(range(len(left)), [weight for _, weight in left])[0]
-        chosen.append(left.pop(place)[0])
-    return chosen
+        (index,) = rng.choices(range(len(remaining)), [weight for _, weight in remaining])
+        nemesis, _weight = remaining.pop(index)
+        nemeses.append(nemesis)
+    return nemeses
 
 
 def _thinned(rng: Random, steps: Sequence[Step]) -> list[Fault]:
     """Keep a random share of the faults, but at least one."""
     faults = pairs(steps)
     rate = rng.uniform(*KEPT)
-    kept = [fault for fault in faults if rng.random() < rate]
-    return kept or faults[:1]
+    kept_faults = [fault for fault in faults if rng.random() < rate]
+    return kept_faults or faults[:1]
 
 
-def _noise(rng: Random, harm: PacketNemesis, setting: Setting) -> Fault:
+def _noise(rng: Random, nemesis: PacketNemesis, setting: Setting) -> Fault:
     """Disturb a few packets on all links, from the beginning of the load to the end."""
-    options = {"pick": draw_pick(rng), harm.how: round(rng.uniform(*NOISE_AMOUNT), 3)}
-    inject = Step(0, NOISE_FROM_S, harm.name, "inject", "all", options)
+    options = {"pick": draw_pick(rng), nemesis.how: round(rng.uniform(*NOISE_AMOUNT), 3)}
+    inject = Step(0, NOISE_FROM_S, nemesis.name, "inject", "all", options)
     return inject, replace(inject, at_s=round(setting.time_limit_s - CALM_AT_END_S, 3), action="heal")

@@ -11,7 +11,7 @@ from crosswind.nemesis.in_force import Silence, in_force
 from crosswind.nemesis.nemesis import Cluster, HasSeveralLeaders, Link
 
 LEADER_DEADLINE_S = 2.0
-# As long as a cluster gives a node to start: on a busy host that takes many times longer than usual.
+# This is as long as a cluster gives a node to start. On a busy host, a start takes many times longer than usual.
 FREE_DEADLINE_S = 60.0
 POLL_S = 0.05
 ANY_SILENCE: tuple[Silence, ...] = ("paused", "down")
@@ -40,15 +40,19 @@ async def choose_nodes(
     time, `pick` selects a node, and the result's note says so.
     """
     nodes = aimed_at(cluster, aim)
-    if target in ("leader", "follower") and not (aim and len(nodes) == 1):
+    is_aimed_at_one_node = bool(aim) and len(nodes) == 1
+    if target in ("leader", "follower") and not is_aimed_at_one_node:
         leader = await find_leader(cluster, nodes if aim else ())
         if target == "leader" and leader is not None and leader in nodes:
             return Chosen((leader,))
-        others = [node for node in nodes if node != leader] or nodes
-        return Chosen(drawn(await free(cluster, others, avoid), pick, 1), "" if leader else _unled(cluster))
-    among = await free(cluster, nodes, avoid)
-    count = {"majority": len(nodes) // 2 + 1, "all": len(among)}.get(target, 1)
-    return Chosen(drawn(among, pick, count))
+        followers = [node for node in nodes if node != leader] or nodes
+        candidates = await free(cluster, followers, avoid)
+        note = "" if leader else _no_leader_note(cluster)
+        return Chosen(drawn(candidates, pick, 1), note)
+
+    candidates = await free(cluster, nodes, avoid)
+    count = {"majority": len(nodes) // 2 + 1, "all": len(candidates)}.get(target, 1)
+    return Chosen(drawn(candidates, pick, count))
 
 
 async def find_leader(cluster: Cluster, among: Sequence[str] = ()) -> str | None:
@@ -58,14 +62,14 @@ async def find_leader(cluster: Cluster, among: Sequence[str] = ()) -> str | None
     """
     silenced = in_force(cluster).silenced
 
-    async def ask() -> str | None:
+    async def running_leader() -> str | None:
         if among and isinstance(cluster, HasSeveralLeaders):
             leader = await cluster.leader_among(among)
         else:
             leader = await cluster.leader()
         return None if leader in silenced else leader
 
-    return await until(ask, _leader_deadline_s(cluster), POLL_S)
+    return await until(running_leader, _leader_deadline_s(cluster), POLL_S)
 
 
 def _leader_deadline_s(cluster: Cluster) -> float:
@@ -73,14 +77,16 @@ def _leader_deadline_s(cluster: Cluster) -> float:
     return float(getattr(cluster, "leader_deadline_s", LEADER_DEADLINE_S))
 
 
-def _unled(cluster: Cluster) -> str:
+def _no_leader_note(cluster: Cluster) -> str:
     return f"no leader was known within {_leader_deadline_s(cluster):g} s, so the node was chosen at random"
 
 
 async def free(cluster: Cluster, names: Sequence[str], avoid: Sequence[Silence] = ANY_SILENCE) -> list[str]:
     """Wait until at least one of these processes is neither paused nor down. Return all that are running."""
     silenced = in_force(cluster).silenced
-    return await until(lambda: [it for it in names if silenced.get(it) not in avoid], FREE_DEADLINE_S, POLL_S)
+    return await until(
+        lambda: [name for name in names if silenced.get(name) not in avoid], FREE_DEADLINE_S, POLL_S
+    )
 
 
 def drawn(among: Sequence[str], pick: float, count: int) -> tuple[str, ...]:
@@ -89,8 +95,8 @@ def drawn(among: Sequence[str], pick: float, count: int) -> tuple[str, ...]:
     pick: a number in [0, 1) that selects the first node
     """
     start = int(pick * len(among))
-    taken = [*among[start:], *among[:start]][:count]
-    return tuple(node for node in among if node in taken)
+    drawn_nodes = [*among[start:], *among[:start]][:count]
+    return tuple(node for node in among if node in drawn_nodes)
 
 
 def drawn_pair(nodes: Sequence[str], pick: float, touching: Sequence[str] = ()) -> Link:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import itertools
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from random import Random
@@ -15,19 +14,19 @@ from crosswind.nemesis.network.splits import SPLITS
 from crosswind.nemesis.pairs import SAME, Pair, is_fragile, kinds_in, takes_away
 from crosswind.nemesis.process.clock import JUMP, JUMP_WEIGHTS, Clock
 
-# Draws a schedule of one kind of fault: (its word, a seed, whether to begin with a failover).
+# Draws a schedule of one kind of fault. The arguments are its name, a seed, and whether to begin with a failover.
 Draw = Callable[[str, int, bool], Sequence[Step]]
-# The length of such a schedule, before the system's pace. It has room for every kind.
+# The length of such a schedule, called a draft, before the system's pace stretches it. It has room for every kind.
 DRAFT_S = 20.0
-# So many more are drawn for a kind's first turn, while all faults are poor examples of it.
+# How many more drafts may be drawn for a kind's first turn, as long as all faults in them are weak (`_is_weak`).
 FURTHER_DRAFTS = 4
-# So many faults are drawn for a half of a pair, at most.
-_MOST_DRAWS = 50
+# The maximum number of draws for each of the two faults of a pair.
+_MAX_DRAWS = 50
 # After the first round, this share of the faults lasts as long as usual: some bugs need a lease or a session to end.
 LONG_SHARE = 0.25
-LONGEST_S = max(high for _, _, high in LENGTHS)
-# A clock that is set back so far is still behind after a restart, and shows times that the node has already used,
-# if the load has run for PAST_S.
+LONGEST_S = max(longest_s for _, _, longest_s in LENGTHS)
+# A clock that is set back by this much is still behind after a restart. If the load has run for PAST_S, the clock then
+# shows times that the node has already used.
 BACK_MS = (4_000, 5_500)
 PAST_S = 3.5
 
@@ -57,8 +56,10 @@ class Turns:
         self.words = tuple(words)
         self._longest_s = LONGEST_S * pace
         self._rng = Random(f"{seed}/turns")
-        self._faults = {word: _faults(word, seed, draw, word == fail_over) for word in kinds_in(words)}
-        self._were_set_back: list[Pair] = []
+        self._faults = {
+            kind: _endless_faults(kind, seed, draw, kind == fail_over) for kind in kinds_in(words)
+        }
+        self._pairs_with_clock_set_back: list[Pair] = []
 
     def rounds(self) -> Iterator[list[str]]:
         """Yield the list of fault kinds for each round, forever. Every round after the first is shuffled."""
@@ -87,34 +88,47 @@ class Turns:
         long:   for each of the two faults, whether it lasts for its full planned time
         nodes:  how many nodes the pair visits in a row
         """
-        halves = []
-        for at, word in enumerate(pair[:2]):
-            drawn = [self.next(word, long=long[at])]
-            while len(drawn) < _MOST_DRAWS and _is_poor_half(drawn[-1].inject, pair, faults, is_first=not at):
-                drawn.append(self.next(word, long=long[at]))
-            halves.append(drawn[-1])
-        first = halves[0].inject
-        # Few drawn jumps go back, and fewer by the right time. So a restart or a cut meets such a jump first.
-        is_away = pair.on == SAME and takes_away(declared(faults[1]))
-        if is_away and first.target.startswith(JUMP) and self._were_set_back.count(pair) < nodes:
-            self._were_set_back.append(pair)
-            options = {**first.options, "jump_ms": -self._rng.randint(*BACK_MS)}
-            back = replace(first, target=f"{JUMP}leader", options=options)  # the leader holds the leases
-            halves[0] = replace(halves[0], inject=back, earliest_s=PAST_S)
-        return halves
+        turns = []
+        for index, kind in enumerate((pair.first, pair.second)):
+            turn = self.next(kind, long=long[index])
+            for _ in range(_MAX_DRAWS - 1):
+                if not _is_unsuitable_for_pair(turn.inject, pair, faults, is_first=index == 0):
+                    break
+                turn = self.next(kind, long=long[index])
+            turns.append(turn)
+
+        # Few drawn clock jumps go back, and fewer still by the right amount. So if a restart or a partition follows a
+        # jump on the same node, the pair's first jumps are replaced with such a jump.
+        first_step = turns[0].inject
+        takes_same_node_away = pair.on == SAME and takes_away(declared(faults[1]))
+        is_jump = first_step.target.startswith(JUMP)
+        if takes_same_node_away and is_jump and self._pairs_with_clock_set_back.count(pair) < nodes:
+            self._pairs_with_clock_set_back.append(pair)
+            options = {**first_step.options, "jump_ms": -self._rng.randint(*BACK_MS)}
+            jump_back = replace(
+                first_step, target=f"{JUMP}leader", options=options
+            )  # the leader holds the leases
+            turns[0] = replace(turns[0], inject=jump_back, earliest_s=PAST_S)
+        return turns
 
 
-def _faults(word: str, seed: int, draw: Draw, fail_over: bool) -> Iterator[tuple[Step, Step]]:
-    seeds = Random(f"{seed}/turns/{word}")
-    drafts = (pairs(draw(word, seeds.getrandbits(63), fail_over and not at)) for at in itertools.count())
-    first = list(next(drafts))
+def _endless_faults(kind: str, seed: int, draw: Draw, fail_over: bool) -> Iterator[tuple[Step, Step]]:
+    """Yield the (inject, heal) steps of one kind of fault, draft after draft. Weak faults come last in each draft."""
+    seeds = Random(f"{seed}/turns/{kind}")
+
+    def next_draft(*, with_failover: bool = False) -> list[tuple[Step, Step]]:
+        return pairs(draw(kind, seeds.getrandbits(63), with_failover))
+
+    draft = next_draft(with_failover=fail_over)
     for _ in range(FURTHER_DRAFTS):
-        first += next(drafts) if all(map(_is_weak, first)) else ()
-    for draft in itertools.chain([first], drafts):
+        if all(map(_is_weak, draft)):
+            draft += next_draft()
+    while True:
         yield from sorted(draft, key=_is_weak)
+        draft = next_draft()
 
 
-def _is_poor_half(inject: Step, pair: Pair, faults: Sequence[Nemesis], *, is_first: bool) -> bool:
+def _is_unsuitable_for_pair(inject: Step, pair: Pair, faults: Sequence[Nemesis], *, is_first: bool) -> bool:
     """Return whether a drawn fault is unsuitable for its pair, and should be drawn again.
 
     Examples are a fault with little effect (`_is_weak`), and a partition that could leave no working majority while
@@ -122,9 +136,12 @@ def _is_poor_half(inject: Step, pair: Pair, faults: Sequence[Nemesis], *, is_fir
     """
     if inject.nemesis == Clock.name and is_first and takes_away(declared(faults[1])):
         return not inject.target.startswith(JUMP)
-    is_minority = inject.target == "halves" and is_first and pair.on == SAME
-    is_wide = inject.target in (*SPLITS, "cut-one-link") and not is_minority
-    return _is_weak((inject, inject)) or inject.target == "all-isolated" or (is_wide and is_fragile(*faults))
+    if _is_weak((inject, inject)) or inject.target == "all-isolated":
+        return True
+    # "halves" affects the nodes of the minority, so a second fault on the same node leaves the majority alone.
+    spares_majority = inject.target == "halves" and is_first and pair.on == SAME
+    may_break_majority = inject.target in (*SPLITS, "cut-one-link") and not spares_majority
+    return may_break_majority and is_fragile(*faults)
 
 
 def _is_weak(fault: tuple[Step, Step]) -> bool:

@@ -41,12 +41,14 @@ class BitRot(BaseNemesis):
     targets = (*WEIGHTS, *lasting_rot.WEIGHTS)
 
     def plan(self, rng: Random, setting: Setting, first: int) -> list[Step]:
-        lasts = "user-code" in setting.can and len(setting.nodes) >= BitRot.min_nodes
-        if lasts:
+        can_damage_permanently = "user-code" in setting.can and len(setting.nodes) >= BitRot.min_nodes
+        if can_damage_permanently:
             windows = bursts(rng, setting.time_limit_s, lasting_rot.LENGTHS, lasting_rot.GAP_S)
+            weights = lasting_rot.WEIGHTS
         else:
             windows = bursts(rng, setting.time_limit_s, gap_s=GAP_S)
-        targets = choose(rng, lasting_rot.WEIGHTS if lasts else WEIGHTS, len(windows))
+            weights = WEIGHTS
+        targets = choose(rng, weights, len(windows))
         return steps(self.name, first, windows, targets, lambda: {"pick": draw_pick(rng)})
 
     async def inject(self, cluster: CanDamage, step: Step) -> Evidence:
@@ -57,19 +59,21 @@ class BitRot(BaseNemesis):
         if not chosen.nodes:
             return no_target(step.target, chosen.note)
         (node,) = chosen.nodes
-        force = in_force(cluster)
-        force.injected[step.number] = conclude([node], {}, ["the fault was not complete"], "")
-        force.silence([node], "down")
-        facts = await cluster.rot(node, step.options["pick"])
-        complaints = not_gone(facts, [node])
+
+        active_faults = in_force(cluster)
+        active_faults.injected[step.number] = conclude([node], {}, ["the fault was not complete"], "")
+        active_faults.silence([node], "down")
+        flip_facts = await cluster.rot(node, step.options["pick"])
+
+        complaints = not_gone(flip_facts, [node])
         proof = ""
-        match facts[node]:
+        match flip_facts[node]:
             case {"file": file, "offset": offset, "bit": bit}:
                 proof = f"flipped bit {bit} of byte {offset:,} in {file} of {node}"
             case _:
                 complaints.append(f"{node} had no data to change")
-        evidence = conclude([node], {"flipped": facts}, complaints, proof, chosen.note)
-        force.injected[step.number] = evidence
+        evidence = conclude([node], {"flipped": flip_facts}, complaints, proof, chosen.note)
+        active_faults.injected[step.number] = evidence
         return evidence
 
     async def heal(self, cluster: CanDamage, step: Step) -> Evidence:
@@ -77,24 +81,25 @@ class BitRot(BaseNemesis):
 
         The fault is proven only if the node has read the damaged data, since otherwise it cannot notice the damage.
         """
-        force = in_force(cluster)
-        rot: Evidence | Damage | None = force.injected.get(step.number)
-        if rot is None:
+        active_faults = in_force(cluster)
+        fault: Evidence | Damage | None = active_faults.injected.get(step.number)
+        if fault is None:
             return never_injected()
-        if isinstance(rot, Damage):
-            return await lasting_rot.heal(cluster, step, rot)
-        (node,) = rot.nodes
+        if isinstance(fault, Damage):
+            return await lasting_rot.heal(cluster, step, fault)
+
+        (node,) = fault.nodes
         restored = await cluster.unrot(node)
         started = await cluster.start_nodes([node])
-        force.hear([node], "down")
-        del force.injected[step.number]
-        return _conclude(rot, {"restored": restored, "started": started})
+        active_faults.hear([node], "down")
+        del active_faults.injected[step.number]
+        return _conclude(fault, {"restored": restored, "started": started})
 
 
-def _conclude(rot: Evidence, facts: dict[str, Any]) -> Evidence:
-    (node,) = rot.nodes
-    said = facts["restored"][node]
-    complaints = [] if said.get("was_read") else [f"{node} did not read it"]
+def _conclude(inject_evidence: Evidence, facts: dict[str, Any]) -> Evidence:
+    (node,) = inject_evidence.nodes
+    node_facts = facts["restored"][node]
+    complaints = [] if node_facts.get("was_read") else [f"{node} did not read it"]
     complaints += not_replaced(facts["restored"], facts["started"], [node])
-    end = "ended by itself" if said["ended"] else "went on running"
-    return ended(rot, facts, complaints, f"the node read it, and {end}; flipped back")
+    outcome = "ended by itself" if node_facts["ended"] else "went on running"
+    return ended(inject_evidence, facts, complaints, f"the node read it, and {outcome}; flipped back")

@@ -38,12 +38,13 @@ from crosswind.nemesis.nemesis import (
 )
 
 FIRST_S = 0.8
-# Clients notice lost data only if most nodes lose it.
+# The share of crashes that hit all replicas together. Clients notice lost data only if most nodes lose it.
 TOGETHER = 0.8
-# Nodes start again at once after a crash. A stall, or the time after an error, lasts for a failover, up to a limit.
+# Nodes start again at once after a crash. A stall or an I/O error lasts as long as a failover, but at most LONGEST_S.
 DOWN_S = 0.05
 LONGEST_S = 5.0
-_OPEN = {"phase": LOAD, "point": "", "nodes": "", "harm": "", "torn": False}
+# The options of a planned step. The run chooses the empty ones.
+_UNDECIDED_OPTIONS = {"phase": LOAD, "point": "", "nodes": "", "harm": "", "torn": False}
 _DOES = Does({"processes", "unsynced", "disks"}, restarts=True, at_points=True)
 _ABOUT = {
     "": "holds nodes at a disk call, the least tried first, and does one of the next four there",
@@ -52,7 +53,8 @@ _ABOUT = {
     STALL: "lets the disk stand still there",
     ERROR: "fails that call with EIO",
 }
-# {harm: (the fault of which it is a well-timed one, its weight)}. A power loss loses most, and so finds soonest.
+# {kind of crash: (the ordinary fault that it counts as in a hunt's findings, its weight in hunts)}
+# A power loss discards the most data, so it finds bugs soonest.
 _IN_HUNTS = {
     "": ("", 3),
     POWER: ("power-off", 13),
@@ -78,20 +80,22 @@ class CrashPoint(BaseNemesis):
         self.about = About(_ABOUT[harm], "the disk stood at the call")
         counts_as, weight = _IN_HUNTS[harm]
         self.does = replace(_DOES, mixes=not harm, counts_as=counts_as, hunt_weight=weight)
-        self._harms = (harm,) if harm else tuple(HARMS)
-        # The run chooses what is "". nodes: separated by spaces
+        self._crash_kinds = (harm,) if harm else tuple(HARMS)
+        # An option that is "" is chosen during the run. The names in "nodes" are separated by spaces.
         self.options: Mapping[str, Choices] = {
             "phase": tuple(phase for phase in PHASES if phase != FIRST_START),
             "point": Text(rf"|{NOWHERE}|(before|after) \w+ .+", "after rename dump.tmp"),
             "nodes": Text(".*", "node-1 node-2"),
-            "harm": ("", *self._harms),
+            "harm": ("", *self._crash_kinds),
             "torn": (False, True),
             "pick": PICK,
         }
 
     def plan(self, rng: Random, setting: Setting, first: int) -> list[Step]:
         window = (FIRST_S, round(setting.time_limit_s - CALM_AT_END_S, 3))
-        return steps(self.name, first, [window], [SERIES], lambda: _OPEN | {"pick": draw_pick(rng)})
+        return steps(
+            self.name, first, [window], [SERIES], lambda: _UNDECIDED_OPTIONS | {"pick": draw_pick(rng)}
+        )
 
     async def begin(self, cluster: CanCrashAtPoints, tried: Sequence[Row]) -> None:
         chooser = in_force(cluster).learned.setdefault(Chooser, Chooser(tried))
@@ -105,14 +109,20 @@ class CrashPoint(BaseNemesis):
         rng = Random(step.options["pick"])
         for number in itertools.count():
             phase = step.options["phase"] if step.options["point"] else _chooser(cluster).phase()
-            # A torn record may keep a node from starting, which would hide a plain loss. So the first is not torn.
-            drawn = {"phase": phase, "torn": rng.random() < TORN and number > 0, "pick": draw_pick(rng)}
+            # A torn record may keep a node from starting, which would hide a plain loss of data.
+            # So the first crash is never torn.
+            drawn_options = {
+                "phase": phase,
+                "torn": rng.random() < TORN and number > 0,
+                "pick": draw_pick(rng),
+            }
             target = "all" if rng.random() < TOGETHER else "one"
-            yield replace(step, target=target, options={**step.options, **drawn})
+            yield replace(step, target=target, options={**step.options, **drawn_options})
 
     async def approach(self, cluster: CanCrashAtPoints, step: Step, serves: Serves, within_s: float) -> bool:
-        crash = Crash(cluster, step, _chooser(cluster), self._harms, serves)
-        if is_due := await crash.approach(within_s):
+        crash = Crash(cluster, step, _chooser(cluster), self._crash_kinds, serves)
+        is_due = await crash.approach(within_s)
+        if is_due:
             in_force(cluster).injected[step.number] = crash
         return is_due
 
@@ -122,14 +132,16 @@ class CrashPoint(BaseNemesis):
 
     def resolved(self, cluster: CanCrashAtPoints, step: Step, evidence: Evidence) -> tuple[Step, float]:
         facts = evidence.facts
-        asked = step.options
-        happened = {
-            "point": facts.get("point", asked["point"] or NOWHERE),
-            "nodes": " ".join(facts.get("at", evidence.nodes)) or asked["nodes"],
-            "harm": facts.get("harm", asked["harm"]),
+        planned_options = step.options
+        actual_options = {
+            "point": facts.get("point", planned_options["point"] or NOWHERE),
+            "nodes": " ".join(facts.get("at", evidence.nodes)) or planned_options["nodes"],
+            "harm": facts.get("harm", planned_options["harm"]),
         }
-        lasts_s = min(LONGEST_S, cluster.leader_deadline_s) if facts.get("harm") in (STALL, ERROR) else DOWN_S
-        return replace(step, options={**asked, **happened}), lasts_s
+        duration_s = DOWN_S
+        if facts.get("harm") in (STALL, ERROR):
+            duration_s = min(LONGEST_S, cluster.leader_deadline_s)
+        return replace(step, options={**planned_options, **actual_options}), duration_s
 
     async def heal(self, cluster: CanCrashAtPoints, step: Step) -> Evidence:
         crash: Crash | None = in_force(cluster).injected.pop(step.number, None)

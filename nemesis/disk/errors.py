@@ -14,7 +14,7 @@ from crosswind.nemesis.in_force import in_force
 from crosswind.nemesis.nemesis import CanHarmDisks, CanHarmFiles, Evidence, Facts, Range, Setting, Step
 from crosswind.nemesis.targets import choose_nodes
 
-# fail: one sync of the log fails, which must end the node. errors: everything that changes the disk fails
+# With "fail", one sync of the log fails, which must end the node. With "errors", all calls that change the disk fail.
 WEIGHTS = {"slow": 3, "fail": 3, "flip": 2, "errors": 2, "full": 2}
 _LOG = frozenset({"disk-log"})
 _FILES = frozenset({"disk-files"})
@@ -52,16 +52,19 @@ class Disk(BaseNemesis):
         "errors": _FILES,
         "full": _FILES,
     }
-    min_nodes = 3  # the others must go on
+    min_nodes = 3  # the other nodes must keep serving
     targets = tuple(WEIGHTS)
-    # times: for slow disks only.
+    # "of" says how to choose the node. "times" is the factor by which a slow disk is slower.
     options = {"pick": PICK, "of": OF, "times": Range(1, 1000)}
 
     def plan(self, rng: Random, setting: Setting, first: int) -> list[Step]:
         windows = bursts(rng, setting.time_limit_s, LENGTHS, GAP_S, SHORTEST_S)
-        needs = self.target_needs
-        can = set(setting.can)
-        weights = {of: weight for of, weight in WEIGHTS.items() if needs.get(of, frozenset()) <= can}
+        capabilities = set(setting.can)
+        weights = {
+            target: weight
+            for target, weight in WEIGHTS.items()
+            if self.target_needs.get(target, frozenset()) <= capabilities
+        }
         targets = choose(rng, weights, len(windows))
         return steps(self.name, first, windows, targets, lambda: _options(rng))
 
@@ -73,40 +76,42 @@ class Disk(BaseNemesis):
         if not chosen.nodes:
             return no_target(step.target, chosen.note)
         (node,) = chosen.nodes
-        force = in_force(cluster)
-        force.injected[step.number] = incomplete([node])
+
+        active_faults = in_force(cluster)
+        active_faults.injected[step.number] = incomplete([node])
         if step.target != "slow":
-            force.silence([node], "down")
-        harms: dict[str, Inject] = {
+            active_faults.silence([node], "down")
+        injectors: dict[str, Inject] = {
             "slow": _slow,
             "fail": _fail,
             "flip": _flip,
             "errors": _refuse,
             "full": _refuse,
         }
-        facts, complaints, proof = await harms[step.target](cluster, step, node)
+        facts, complaints, proof = await injectors[step.target](cluster, step, node)
         evidence = conclude([node], facts, complaints, proof, chosen.note)
-        force.injected[step.number] = evidence
+        active_faults.injected[step.number] = evidence
         return evidence
 
     async def undo(self, cluster: _HasDisks, step: Step, begun: Evidence) -> Evidence:
-        force = in_force(cluster)
+        active_faults = in_force(cluster)
         (node,) = begun.nodes
         # After errors, many systems wait for their operator to start them again.
         killed = await cluster.kill([node], lose_unsynced=False) if step.target in REFUSING else {}
         mended = await cluster.mend_disk(node)
+
         if step.target == "slow":
             evidence = _was_slow(begun, mended)
         elif killed:
             started = await cluster.start_nodes([node])
-            force.hear([node], "down")
+            active_faults.hear([node], "down")
             evidence = _was_refused(step, begun, killed, mended, started)
-        else:
+        else:  # "fail" or "flip": the node has been down since the inject
             frame = begun.facts.get("flipped", {}).get(node, {}).get("frame")
             if frame is not None:
                 await cluster.restore_disk(node, frame)
             started = await cluster.start_nodes([node])
-            force.hear([node], "down")
+            active_faults.hear([node], "down")
             complaints = not_replaced(begun.facts.get("ended", {}), started, [node])
             evidence = ended(begun, {"started": started}, complaints, "started again")
         return evidence
@@ -122,30 +127,36 @@ async def _slow(cluster: CanHarmDisks, step: Step, node: str) -> tuple[Facts, li
     return {"slow": facts}, [], f"the disk of {node} is {times:g} times as slow"
 
 
-def _was_slow(begun: Evidence, mended: Facts) -> Evidence:
+def _was_slow(inject_evidence: Evidence, mended: Facts) -> Evidence:
     """Return the final evidence of a slow disk. The fault is proven if at least one write or sync was slow."""
-    (node,) = begun.nodes
+    (node,) = inject_evidence.nodes
     slow_syncs = mended.get(node, {}).get("slow_syncs", 0)
     complaints = [] if slow_syncs else [f"{node} wrote nothing while its disk was slow"]
-    return ended(begun, {"mended": mended}, complaints, f"{slow_syncs:,} writes and syncs were slow")
+    return ended(
+        inject_evidence, {"mended": mended}, complaints, f"{slow_syncs:,} writes and syncs were slow"
+    )
 
 
 async def _refuse(cluster: CanHarmFiles, step: Step, node: str) -> tuple[Facts, list[str], str]:
     await cluster.harm_disk(node, step.target)
-    return {}, [], f"the disk of {node} {REFUSING[step.target]}"  # for the report, which is read afterwards
+    # The proof is in the past tense, because it appears in the report.
+    return {}, [], f"the disk of {node} {REFUSING[step.target]}"
 
 
-def _was_refused(step: Step, begun: Evidence, killed: Facts, mended: Facts, started: Facts) -> Evidence:
+def _was_refused(
+    step: Step, inject_evidence: Evidence, killed: Facts, mended: Facts, started: Facts
+) -> Evidence:
     """Return the final evidence of a failing or full disk.
 
     The fault is proven if the disk has refused at least one request, and the node has restarted.
     """
-    (node,) = begun.nodes
-    refused = mended.get(node, {}).get("refused", 0)
-    complaints = [] if refused else [f"{node} wrote nothing while its disk {REFUSING[step.target]}"]
+    (node,) = inject_evidence.nodes
+    refused_count = mended.get(node, {}).get("refused", 0)
+    complaints = [] if refused_count else [f"{node} wrote nothing while its disk {REFUSING[step.target]}"]
     facts = {"killed": killed, "mended": mended, "started": started}
-    how = f"it refused {refused:,} request{('s' if refused != 1 else '')}; {node} started again"
-    return ended(begun, facts, [*complaints, *not_replaced(killed, started, [node])], how)
+    plural = "s" if refused_count != 1 else ""
+    outcome = f"it refused {refused_count:,} request{plural}; {node} started again"
+    return ended(inject_evidence, facts, [*complaints, *not_replaced(killed, started, [node])], outcome)
 
 
 async def _fail(cluster: CanHarmDisks, step: Step, node: str) -> tuple[Facts, list[str], str]:
@@ -156,17 +167,18 @@ async def _fail(cluster: CanHarmDisks, step: Step, node: str) -> tuple[Facts, li
 
 async def _flip(cluster: CanHarmDisks, step: Step, node: str) -> tuple[Facts, list[str], str]:
     """Kill a node and flip a bit in its log or snapshot. The fault is proven if the node then refuses to start."""
-    gone = await cluster.kill([node], lose_unsynced=False)
+    killed = await cluster.kill([node], lose_unsynced=False)
     flipped = await cluster.flip_bit(node, step.options["pick"])
     frame = flipped.get(node, {}).get("frame")
-    facts = {"ended": gone, "flipped": flipped}
+    facts = {"ended": killed, "flipped": flipped}
     if frame is None:
         return facts, [f"{node} had no synced record to change"], ""
-    refused = await cluster.start_nodes([node])
-    facts["refused"] = refused
-    said = refused.get(node, {})
-    started = said.get("pid") != said.get("was_pid")
-    complaints = [f"{node} started although a bit of its files was flipped"] if started else []
+
+    start_facts = await cluster.start_nodes([node])
+    facts["refused"] = start_facts
+    node_facts = start_facts.get(node, {})
+    has_started = node_facts.get("pid") != node_facts.get("was_pid")
+    complaints = [f"{node} started although a bit of its files was flipped"] if has_started else []
     return (
         facts,
         complaints,

@@ -17,10 +17,10 @@ from crosswind.nemesis.nemesis import CanRot, CanTellElections, Cluster, Evidenc
 from crosswind.nemesis.targets import aimed_at, drawn, find_leader, free
 
 WEIGHTS = {"flip-lead": 4, "cut-lead": 2, "flip": 1, "cut": 1}
-# Short, since a heal waits for an election by itself.
+# The bursts are short, because the heal itself waits for an election.
 LENGTHS = ((1, 0.6, 0.9),)
 GAP_S = (0.5, 0.9)
-# How long clients are served without the nodes that fall behind, and by the bare majority.
+# How long the system serves clients without the nodes that fall behind, and later with only the bare majority.
 SERVE_S = 0.5
 
 
@@ -58,53 +58,74 @@ class Damage:
 
 
 def has_minority(cluster: CanDamage, aim: str) -> bool:
+    """Return whether one of the nodes has enough peers that a minority of them can be damaged."""
     return any(len(_peers(cluster, node)) > 2 for node in aimed_at(cluster, aim))
 
 
 def candidates(cluster: KnowsDamage, aim: str) -> list[str]:
     """Return the nodes that may be damaged next. In each role, the damaged nodes must remain a minority."""
-    damaged = cluster.damaged_nodes()
-    return [
-        node
-        for node in aimed_at(cluster, aim)
-        if 2 * len((damaged | {node}).intersection(peers := _peers(cluster, node))) < len(peers)
-    ]
+    damaged_nodes = cluster.damaged_nodes()
+    allowed_nodes = []
+    for node in aimed_at(cluster, aim):
+        peers = _peers(cluster, node)
+        damaged_peers = (damaged_nodes | {node}).intersection(peers)
+        if 2 * len(damaged_peers) < len(peers):
+            allowed_nodes.append(node)
+    return allowed_nodes
 
 
 async def inject(cluster: CanDamage, step: Step) -> Evidence:
-    force = in_force(cluster)
+    """End one node, damage one of its files, and start it again.
+
+    With a target `…-lead`, restart it in a bare majority with nodes that have fallen behind.
+    """
+    active_faults = in_force(cluster)
     pick = step.options["pick"]
-    how, _, leads = step.target.partition("-")
+    damage_kind, _, lead_suffix = step.target.partition("-")
     leader = await find_leader(cluster)
-    among = candidates(cluster, step.aim)
-    if not among or not (among := await free(cluster, among)):
+    candidate_nodes = candidates(cluster, step.aim)
+    if candidate_nodes:
+        candidate_nodes = await free(cluster, candidate_nodes)
+    if not candidate_nodes:
         return no_target(step.target, "only a minority may be damaged")
-    (node,) = drawn(among, pick, 1)
-    fault = force.injected[step.number] = Damage(
-        node, conclude([node], {}, ["the fault was not complete"], "")
-    )
-    force.silence([node], "down")
+    (node,) = drawn(candidate_nodes, pick, 1)
+    fault = Damage(node, conclude([node], {}, ["the fault was not complete"], ""))
+    active_faults.injected[step.number] = fault
+    active_faults.silence([node], "down")
+
+    # Kill a minority of the peers first, so that they fall behind while the others serve.
     peers = _peers(cluster, node)
-    if leads and all(peer == node or peer not in force.silenced for peer in peers):
-        fault.down = sorted((peer for peer in peers if peer != node), key=lambda peer: peer == leader)
-        force.silence(fault.down, "down")
-        await cluster.kill(fault.down[: (len(peers) - 1) // 2], lose_unsynced=False)
+    other_peers = [peer for peer in peers if peer != node]
+    minority_size = (len(peers) - 1) // 2
+    if lead_suffix and all(peer not in active_faults.silenced for peer in other_peers):
+        fault.down = sorted(other_peers, key=lambda peer: peer == leader)  # the leader goes last
+        active_faults.silence(fault.down, "down")
+        await cluster.kill(fault.down[:minority_size], lose_unsynced=False)
         await asyncio.sleep(SERVE_S)
+
     # A node that was killed rebuilds its state from its files. One that has shut down trusts its snapshots.
+    # So three faults in four kill the node, and one shuts it down.
     seed = round(pick * 1000)
-    gone = await (cluster.kill([node], lose_unsynced=False) if seed % 4 else cluster.stop_nodes([node]))
+    if seed % 4:
+        exit_facts = await cluster.kill([node], lose_unsynced=False)
+    else:
+        exit_facts = await cluster.stop_nodes([node])
     if fault.down:
-        await cluster.kill(fault.down[(len(peers) - 1) // 2 :], lose_unsynced=False)
-    complaints = not_gone(gone, [node])
-    done = {} if complaints else await cluster.damage(node, how, seed)
+        await cluster.kill(fault.down[minority_size:], lose_unsynced=False)
+
+    complaints = not_gone(exit_facts, [node])
+    damage = {} if complaints else await cluster.damage(node, damage_kind, seed)
     fault.begun = fault.down[: len(peers) // 2]
     await cluster.begin_nodes([node, *fault.begun])
-    force.hear(fault.begun, "down")
+    active_faults.hear(fault.begun, "down")
+
+    if not complaints and not damage:
+        complaints = [f"{node} had no data to change"]
     fault.evidence = conclude(
         [node],
-        {"damaged": {node: done}, "excused": ([node] if done else []), "also_down": fault.down},
-        complaints or ([] if done else [f"{node} had no data to change"]),
-        _describe(node, done) if done else "",
+        {"damaged": {node: damage}, "excused": [node] if damage else [], "also_down": fault.down},
+        complaints,
+        _describe(node, damage) if damage else "",
         f"started it with only {', '.join(fault.begun)}, which had fallen behind" if fault.begun else "",
     )
     return fault.evidence
@@ -115,34 +136,43 @@ async def heal(cluster: CanDamage, step: Step, fault: Damage) -> Evidence:
 
     The fault is proven if the damaged node has read the damaged data, or has refused to start.
     """
-    force = in_force(cluster)
+    active_faults = in_force(cluster)
     node = fault.node
-    elected = await cluster.elected(0, SERVE_S) if "elections" in cluster.capabilities else None
-    led = elected is not None and elected[0] == node
+    has_led = False
+    if "elections" in cluster.capabilities:
+        election = await cluster.elected(0, SERVE_S)
+        if election is not None:
+            leader, _term = election
+            has_led = leader == node
     await asyncio.sleep(SERVE_S)
-    rest = [other for other in fault.down if other not in fault.begun]
-    if others := [*rest, *(other for other in fault.begun if other not in force.silenced)]:
-        await cluster.start_nodes(others)
-    force.hear(rest, "down")
-    kept = await cluster.keep_damage(node)
-    if kept["runs"]:
-        force.hear([node], "down")
-    del force.injected[step.number]
-    if not kept["refused"]:
-        how = f"the node read it, and {'led' if led else 'went on running'}; the damage stays"
+
+    still_down = [peer for peer in fault.down if peer not in fault.begun]
+    nodes_to_start = still_down + [peer for peer in fault.begun if peer not in active_faults.silenced]
+    if nodes_to_start:
+        await cluster.start_nodes(nodes_to_start)
+    active_faults.hear(still_down, "down")
+    reaction = await cluster.keep_damage(node)
+    if reaction["runs"]:
+        active_faults.hear([node], "down")
+    del active_faults.injected[step.number]
+
+    if not reaction["refused"]:
+        outcome = f"the node read it, and {'led' if has_led else 'went on running'}; the damage stays"
     else:
-        how = f"the node refused it, and {'runs again' if kept['runs'] else 'stays down'}"
-    unread = fault.evidence.took_effect and not (kept["was_read"] or kept["refused"])
-    complaints = [f"{fault.evidence.summary}; but {node} did not read the damage"] * unread
-    evidence = ended(fault.evidence, {"kept": kept, "led": led}, complaints, how)
-    return replace(evidence, is_last=not kept["runs"])  # one more node down could be one too many
+        outcome = f"the node refused it, and {'runs again' if reaction['runs'] else 'stays down'}"
+    complaints = []
+    if fault.evidence.took_effect and not (reaction["was_read"] or reaction["refused"]):
+        complaints.append(f"{fault.evidence.summary}; but {node} did not read the damage")
+    evidence = ended(fault.evidence, {"kept": reaction, "led": has_led}, complaints, outcome)
+    # If the node stays down, no fault may follow, because one more node down could be one too many.
+    return replace(evidence, is_last=not reaction["runs"])
 
 
 def _peers(cluster: Cluster, node: str) -> list[str]:
     return [other for other in cluster.nodes if cluster.roles[other] == cluster.roles[node]]
 
 
-def _describe(node: str, done: Facts) -> str:
-    if "bit" in done:
-        return f"flipped bit {done['bit']} of byte {done['offset']:,} in {done['file']} of {node}"
-    return f"cut {done['file']} of {node} from {done['size_bytes']:,} to {done['offset']:,} bytes"
+def _describe(node: str, damage: Facts) -> str:
+    if "bit" in damage:
+        return f"flipped bit {damage['bit']} of byte {damage['offset']:,} in {damage['file']} of {node}"
+    return f"cut {damage['file']} of {node} from {damage['size_bytes']:,} to {damage['offset']:,} bytes"

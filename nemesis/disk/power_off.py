@@ -16,8 +16,9 @@ from crosswind.nemesis.process.kill import GAP_S, LENGTHS, SINGLE
 from crosswind.nemesis.process.outages import start_again, take_down
 from crosswind.nemesis.targets import choose_nodes
 
-# What a majority has acknowledged is lost only if most nodes lose it.
+# Data that a majority has acknowledged is lost only if most nodes lose it.
 WEIGHTS = {"all": 3, "majority": 3, "leader": 1, "one": 1}
+# The probabilities that the option "torn" is True, and that it is "zeros".
 TORN = 0.25
 ZEROS = 0.125
 
@@ -32,14 +33,16 @@ class PowerOff(BaseNemesis):
     needs = frozenset({"kill", "power"})
     aimable = True
     targets = tuple(WEIGHTS)
-    # torn: a part of the data that was not synced has reached the disk nevertheless, sector by sector.
-    # "zeros": new files and appends have their full length, and hold only zeros.
+    # With torn=True, some sectors of the unsynced data have reached the disk anyway.
+    # With torn="zeros", new files and appends have their full length, but hold only zeros.
     options = {"pick": PICK, "torn": (False, True, "zeros")}
 
     def plan(self, rng: Random, setting: Setting, first: int) -> list[Step]:
         windows = bursts(rng, setting.time_limit_s, LENGTHS, GAP_S)
-        many = len(setting.nodes) > 1
-        targets = choose(rng, WEIGHTS if many else SINGLE, len(windows), ("all",) if many else ())
+        if len(setting.nodes) > 1:
+            targets = choose(rng, WEIGHTS, len(windows), always=("all",))
+        else:
+            targets = choose(rng, SINGLE, len(windows))
         return steps(
             self.name,
             first,
@@ -51,7 +54,9 @@ class PowerOff(BaseNemesis):
     async def inject(self, cluster: CanLosePower, step: Step) -> Evidence:
         pick = step.options["pick"]
         chosen = await choose_nodes(cluster, step.target, pick, avoid=("down",), aim=step.aim)
-        torn = round(pick * 1000) if step.options["torn"] is True else step.options["torn"] or None
+        torn = step.options["torn"] or None
+        if torn is True:
+            torn = round(pick * 1000)  # the seed that chooses the surviving sectors
         return await take_down(
             cluster,
             step,
@@ -66,17 +71,26 @@ class PowerOff(BaseNemesis):
 
 
 def _draw_torn(rng: Random) -> bool | str:
-    drawn = rng.random()
-    return "zeros" if TORN <= drawn < TORN + ZEROS else drawn < TORN
+    draw = rng.random()
+    if draw < TORN:
+        return True
+    if draw < TORN + ZEROS:
+        return "zeros"
+    return False
 
 
 def tell_lost(facts: Facts) -> str:
     """Describe the unsynced data that the nodes lost. A system that syncs before it answers loses none."""
-    lost_bytes, files, entries = (
-        sum(fact[what] for fact in facts.values()) for what in ("lost_bytes", "lost_files", "lost_entries")
-    )
-    if not files and not entries:
+    lost_bytes = sum(node_facts["lost_bytes"] for node_facts in facts.values())
+    lost_files = sum(node_facts["lost_files"] for node_facts in facts.values())
+    lost_entries = sum(node_facts["lost_entries"] for node_facts in facts.values())
+    if not lost_files and not lost_entries:
         return "everything was synced, so nothing was lost"
-    lost = [f"{lost_bytes:,} unsynced bytes of {files:,} file{('s' if files != 1 else '')}"] if files else []
-    lost += [f"{entries:,} unsynced change{('s' if entries != 1 else '')} of directories"] if entries else []
-    return f"lost {' and '.join(lost)}"
+    losses = []
+    if lost_files:
+        plural = "s" if lost_files != 1 else ""
+        losses.append(f"{lost_bytes:,} unsynced bytes of {lost_files:,} file{plural}")
+    if lost_entries:
+        plural = "s" if lost_entries != 1 else ""
+        losses.append(f"{lost_entries:,} unsynced change{plural} of directories")
+    return f"lost {' and '.join(losses)}"

@@ -29,10 +29,10 @@ class CanRestart(CanCut, CanKill, CanTellElections, Protocol):
 
 @dataclass(frozen=True, slots=True)
 class _Down:
-    """The state of one step. `left` holds the nodes that are currently down."""
+    """The state of one step: its evidence so far, and the nodes that are currently down."""
 
     evidence: Evidence
-    left: tuple[str, ...]
+    down_nodes: tuple[str, ...]
 
 
 class BareMajority(BaseNemesis):
@@ -56,45 +56,55 @@ class BareMajority(BaseNemesis):
         chosen = await choose_nodes(cluster, "leader", step.options["pick"])
         if not chosen.nodes:
             return no_target(step.target, chosen.note)
-        force = in_force(cluster)
-        everyone = tuple(cluster.nodes)
-        (old,) = chosen.nodes
-        links = links_of(old, everyone)
-        before = await cluster.elected(0, 0.0)
-        force.sever(links)
+        active_faults = in_force(cluster)
+        all_nodes = tuple(cluster.nodes)
+        (old_leader,) = chosen.nodes
+
+        # Isolate the leader until another node has replaced it.
+        links = links_of(old_leader, all_nodes)
+        _, old_term = await cluster.elected(0, 0.0) or (None, 0)
+        active_faults.sever(links)
         await cluster.cut(links, "packets")
-        won = await cluster.elected(before[1] if before else 0, ELECTED_WITHIN_S)
+        new_leader, _ = await cluster.elected(old_term, ELECTED_WITHIN_S) or (None, 0)
+
         # Nodes that another fault has ended are started by that fault's heal.
-        victims = tuple(node for node in everyone if force.silenced.get(node) != "down")
-        force.silence(victims, "down")
-        force.injected[step.number] = _Down(incomplete(everyone), victims)
+        victims = tuple(node for node in all_nodes if active_faults.silenced.get(node) != "down")
+        active_faults.silence(victims, "down")
+        active_faults.injected[step.number] = _Down(incomplete(all_nodes), victims)
         killed = await cluster.kill(victims, lose_unsynced=False)
-        force.mend(links)
+        active_faults.mend(links)
         mended = await cluster.mend(links)
-        new = won[0] if won is not None else None
-        up = _bare_majority(victims, len(everyone) // 2 + 1, (old, new), step.options["pick"])
-        started = await cluster.start_nodes(up)
-        force.hear(up, "down")
-        left = tuple(node for node in victims if node not in up)
-        force.begin_span(step.number, left, "dead")
-        complaints = not_gone(killed, victims) + not_replaced(killed, started, up) + doubted(mended, links)
-        if victims != everyone:
+
+        quorum = len(all_nodes) // 2 + 1
+        majority = _bare_majority(victims, quorum, (old_leader, new_leader), step.options["pick"])
+        started = await cluster.start_nodes(majority)
+        active_faults.hear(majority, "down")
+        down_nodes = tuple(node for node in victims if node not in majority)
+        active_faults.begin_span(step.number, down_nodes, "dead")
+
+        complaints = (
+            not_gone(killed, victims) + not_replaced(killed, started, majority) + doubted(mended, links)
+        )
+        if victims != all_nodes:
             complaints.append("not all nodes were up to be killed")
-        if won is None:
-            complaints.append(f"no new leader replaced {old}")
-        proof = f"isolated {old} until a new leader was elected, killed all nodes, restarted {', '.join(up)}"
-        evidence = conclude(everyone, {"killed": killed, "back": started}, complaints, proof, chosen.note)
-        force.injected[step.number] = _Down(evidence, left)
+        if new_leader is None:
+            complaints.append(f"no new leader replaced {old_leader}")
+        restarted = ", ".join(majority)
+        proof = (
+            f"isolated {old_leader} until a new leader was elected, killed all nodes, restarted {restarted}"
+        )
+        evidence = conclude(all_nodes, {"killed": killed, "back": started}, complaints, proof, chosen.note)
+        active_faults.injected[step.number] = _Down(evidence, down_nodes)
         return evidence
 
     async def undo(self, cluster: CanRestart, step: Step, down: _Down) -> Evidence:
-        facts: Facts = await cluster.start_nodes(down.left)
-        in_force(cluster).hear(down.left, "down")
+        started: Facts = await cluster.start_nodes(down.down_nodes)
+        in_force(cluster).hear(down.down_nodes, "down")
         killed: dict[str, Any] = down.evidence.facts.get("killed", {})
         return ended(
             down.evidence,
-            {"started": facts},
-            not_replaced(killed, facts, down.left),
+            {"started": started},
+            not_replaced(killed, started, down.down_nodes),
             "all nodes started again",
         )
 
@@ -103,6 +113,6 @@ def _bare_majority(
     nodes: tuple[str, ...], quorum: int, leaders: tuple[str, str | None], pick: float
 ) -> tuple[str, ...]:
     """Return the old leader, the new one, and enough other nodes for a majority."""
-    first = [node for node in nodes if node in leaders]
-    others = [node for node in nodes if node not in first]
-    return (*first, *drawn(others, pick, max(0, quorum - len(first))))
+    leader_nodes = [node for node in nodes if node in leaders]
+    others = [node for node in nodes if node not in leader_nodes]
+    return (*leader_nodes, *drawn(others, pick, max(0, quorum - len(leader_nodes))))

@@ -42,8 +42,8 @@ class _Churn:
     cut_off: for each term, the leader that was isolated
     """
 
-    following: asyncio.Task[None] | None = None
-    lifting: list[asyncio.Task[None]] = field(default_factory=list)
+    follow_task: asyncio.Task[None] | None = None
+    cut_tasks: list[asyncio.Task[None]] = field(default_factory=list)
     cuts: dict[int, tuple[Link, ...]] = field(default_factory=dict)
     cut_off: list[dict[str, Any]] = field(default_factory=list)
 
@@ -65,20 +65,20 @@ class Churn(BaseNemesis):
         """Start isolating leaders. Return when the first one is isolated, or if none was elected in time."""
         churn = _Churn()
         in_force(cluster).injected[step.number] = churn
-        begun = asyncio.Event()
-        churn.following = asyncio.create_task(_follow(cluster, step, churn, begun))
+        first_cut = asyncio.Event()
+        churn.follow_task = asyncio.create_task(_follow(cluster, step, churn, first_cut))
         with suppress(TimeoutError):
             async with asyncio.timeout(WIN_WITHIN_S):
-                await begun.wait()
+                await first_cut.wait()
         return _evidence(churn)
 
     async def undo(self, cluster: CanChurn, step: Step, churn: _Churn) -> Evidence:
-        tasks = [task for task in (churn.following, *churn.lifting) if task is not None]
+        tasks = [task for task in (churn.follow_task, *churn.cut_tasks) if task is not None]
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
         for term in list(churn.cuts):
-            await _lift(cluster, churn, term)
+            await _mend_cut(cluster, churn, term)
         return _evidence(churn)
 
 
@@ -86,35 +86,37 @@ def _options(rng: Random) -> dict[str, int]:
     return {"after_ms": rng.randint(*AFTER_MS), "for_ms": rng.randint(*FOR_MS)}
 
 
-async def _follow(cluster: CanChurn, step: Step, churn: _Churn, begun: asyncio.Event) -> None:
+async def _follow(cluster: CanChurn, step: Step, churn: _Churn, first_cut: asyncio.Event) -> None:
     """Isolate each newly elected leader, for the duration given in the step's options."""
     after_s = step.options["after_ms"] / 1e3
     for_s = step.options["for_ms"] / 1e3
-    last = 0
+    term = 0
     while True:
-        won = await cluster.elected(last, WIN_WITHIN_S)
-        if won is None:
+        election = await cluster.elected(term, WIN_WITHIN_S)
+        if election is None:
             continue
-        node, last = won
+        node, term = election
         await asyncio.sleep(after_s)
         links = links_of(node, cluster.nodes)
-        churn.cuts[last] = links
-        churn.cut_off.append({"node": node, "term": last, "held_bytes": 0, "shown": False})
+        churn.cuts[term] = links
+        churn.cut_off.append({"node": node, "term": term, "held_bytes": 0, "shown": False})
         in_force(cluster).sever(links)
-        churn.lifting.append(asyncio.create_task(_cut_for(cluster, churn, last, for_s)))
-        begun.set()
+        churn.cut_tasks.append(asyncio.create_task(_cut_for(cluster, churn, term, for_s)))
+        first_cut.set()
 
 
 async def _cut_for(cluster: CanChurn, churn: _Churn, term: int, for_s: float) -> None:
-    cutting = asyncio.create_task(cluster.cut(churn.cuts[term], "packets"))
+    cut_task = asyncio.create_task(cluster.cut(churn.cuts[term], "packets"))
     try:
         await asyncio.sleep(for_s)
     finally:
-        cutting.cancel()  # the links are cut; it only waits for the proof
-    await _lift(cluster, churn, term)
+        # The links are cut already. The task only waits for the proof.
+        cut_task.cancel()
+    await _mend_cut(cluster, churn, term)
 
 
-async def _lift(cluster: CanChurn, churn: _Churn, term: int) -> None:
+async def _mend_cut(cluster: CanChurn, churn: _Churn, term: int) -> None:
+    """Restore the links of a term's leader, and record what the cut has held back."""
     links = churn.cuts.pop(term)
     in_force(cluster).mend(links)
     facts = await cluster.mend(links)
@@ -130,9 +132,11 @@ def _evidence(churn: _Churn) -> Evidence:
     cut_off = churn.cut_off
     nodes = list(dict.fromkeys(cut["node"] for cut in cut_off))
     held_bytes = sum(cut["held_bytes"] for cut in cut_off)
-    said = ", ".join(f"{cut['node']} in term {cut['term']}" for cut in cut_off)
-    proven = held_bytes or any(cut["shown"] for cut in cut_off)
-    complaints = [] if proven else ["no byte from any new leader was held back"]
+    description = ", ".join(f"{cut['node']} in term {cut['term']}" for cut in cut_off)
+    is_proven = held_bytes or any(cut["shown"] for cut in cut_off)
+    complaints = [] if is_proven else ["no byte from any new leader was held back"]
     complaints += sorted({doubt for cut in cut_off for doubt in cut.get("doubts", ())})
-    proof = f"{len(cut_off)} leaders isolated after their election, {held_bytes} bytes held back: {said}"
+    proof = (
+        f"{len(cut_off)} leaders isolated after their election, {held_bytes} bytes held back: {description}"
+    )
     return conclude(nodes, {"cut_off": [dict(cut) for cut in cut_off]}, complaints, proof)

@@ -31,7 +31,7 @@ WEIGHTS = {"old": 3, "new": 3}
 # How long the killed node stays down.
 LENGTHS: tuple[Length, ...] = ((3, 0.05, 0.5), (2, 0.5, 1.5))
 SHORTEST_S = 0.05
-# The isolation takes another second or more.
+# The gaps can be short, because the isolation takes another second or more.
 GAP_S = (0.6, 1.4)
 WHILE_MS = (0, 400)
 ELECTED_WITHIN_S = 3.0
@@ -46,13 +46,13 @@ class CanDepose(CanCut, CanKill, CanTellElections, Protocol):
 class _Deposed:
     """The state of one step.
 
-    links:   the links that are currently cut
-    crashed: the node that is currently down
+    links:      the links that are currently cut
+    down_nodes: the node that is currently down, if any
     """
 
     evidence: Evidence
     links: tuple[Link, ...] = ()
-    crashed: tuple[str, ...] = ()
+    down_nodes: tuple[str, ...] = ()
 
 
 class Deposed(BaseNemesis):
@@ -87,43 +87,52 @@ class Deposed(BaseNemesis):
         chosen = await choose_nodes(cluster, "leader", step.options["pick"])
         if not chosen.nodes:
             return no_target(step.target, chosen.note)
-        force = in_force(cluster)
-        (old,) = chosen.nodes
-        links = links_of(old, cluster.nodes)
-        cut = _Deposed(incomplete([old]), links)
-        force.injected[step.number] = cut
-        force.sever(links)
-        silenced = force.watch()
-        before = await cluster.elected(0, 0.0)
+        active_faults = in_force(cluster)
+        (old_leader,) = chosen.nodes
+
+        # Isolate the leader until another node has replaced it.
+        links = links_of(old_leader, cluster.nodes)
+        state = _Deposed(incomplete([old_leader]), links)
+        active_faults.injected[step.number] = state
+        active_faults.sever(links)
+        list_silenced = active_faults.watch()
+        _, old_term = await cluster.elected(0, 0.0) or (None, 0)
         await cluster.cut(links, "packets")
-        won = await cluster.elected(before[1] if before else 0, ELECTED_WITHIN_S)
-        if won is not None:
+        election = await cluster.elected(old_term, ELECTED_WITHIN_S)
+        new_leader = old_leader
+        if election is not None:
+            new_leader, _ = election
             await asyncio.sleep(step.options["while_ms"] / 1e3)
-        new = won[0] if won is not None else old
-        victims = (old if step.target == "old" else new,)
-        force.injected[step.number] = replace(cut, crashed=victims)
-        force.silence(victims, "down")
+
+        # Kill one of the two leaders, and restore the network.
+        victim = old_leader if step.target == "old" else new_leader
+        victims = (victim,)
+        active_faults.injected[step.number] = replace(state, down_nodes=victims)
+        active_faults.silence(victims, "down")
         killed = await cluster.kill(victims, lose_unsynced=step.options["lose_unsynced"])
-        force.begin_span(step.number, victims, "dead")
-        force.mend(links)
-        facts = await cluster.mend(links)
-        quiet = [link for link in links if link[0] in silenced() or link[0] == victims[0]]
-        complaints = not_gone(killed, victims) + not_held(facts, links, quiet)
-        if won is None:
-            complaints.append(f"no new leader replaced {old}")
-        held_bytes = sum(count(facts, link, "held_bytes") for link in links)
-        proof = f"isolated {old} ({held_bytes} bytes held back) until {new} led, then killed {victims[0]}"
-        said: dict[str, Any] = {"links": facts, "killed": killed, "old": old, "new": new}
-        evidence = conclude(list(dict.fromkeys((old, new))), said, complaints, proof, chosen.note)
-        force.injected[step.number] = _Deposed(evidence, (), victims)
+        active_faults.begin_span(step.number, victims, "dead")
+        active_faults.mend(links)
+        link_facts = await cluster.mend(links)
+
+        # A node that was paused or down may have sent nothing that the cut could hold back.
+        may_be_quiet = [(src, dst) for src, dst in links if src in list_silenced() or src == victim]
+        complaints = not_gone(killed, victims) + not_held(link_facts, links, may_be_quiet)
+        if election is None:
+            complaints.append(f"no new leader replaced {old_leader}")
+        held_bytes = sum(count(link_facts, link, "held_bytes") for link in links)
+        proof = f"isolated {old_leader} ({held_bytes} bytes held back) until {new_leader} led, then killed {victim}"
+        facts: dict[str, Any] = {"links": link_facts, "killed": killed, "old": old_leader, "new": new_leader}
+        leaders = list(dict.fromkeys((old_leader, new_leader)))
+        evidence = conclude(leaders, facts, complaints, proof, chosen.note)
+        active_faults.injected[step.number] = _Deposed(evidence, (), victims)
         return evidence
 
     async def undo(self, cluster: CanDepose, step: Step, deposed: _Deposed) -> Evidence:
-        force = in_force(cluster)
+        active_faults = in_force(cluster)
         if deposed.links:
             await cluster.mend(deposed.links)
-            force.mend(deposed.links)
-        facts = await cluster.start_nodes(deposed.crashed)
-        force.hear(deposed.crashed, "down")
-        complaints = not_replaced(deposed.evidence.facts.get("killed", {}), facts, deposed.crashed)
-        return ended(deposed.evidence, {"started": facts}, complaints, "started again")
+            active_faults.mend(deposed.links)
+        started = await cluster.start_nodes(deposed.down_nodes)
+        active_faults.hear(deposed.down_nodes, "down")
+        complaints = not_replaced(deposed.evidence.facts.get("killed", {}), started, deposed.down_nodes)
+        return ended(deposed.evidence, {"started": started}, complaints, "started again")

@@ -27,10 +27,15 @@ MAJORITIES = 3
 
 @dataclass(slots=True)
 class _Rotation:
+    """The state of one step.
+
+    ring: the replicas in the order in which the majorities are taken from them. The leader is the last one
+    """
+
     serves: Serves
     evidence: Evidence
     ring: Sequence[str] = ()
-    up: Sequence[str] = ()
+    running_nodes: Sequence[str] = ()
 
 
 class Rotate(BaseNemesis):
@@ -41,7 +46,8 @@ class Rotate(BaseNemesis):
         "at least two of them served",
     )
     does = Does({"processes", "unsynced"}, restarts=True, hunt_weight=8)
-    needs = frozenset({"kill", "elections", "points"})  # clusters with points can start a part of their nodes
+    # "points" is needed because the clusters that have crash points can start only some of their nodes.
+    needs = frozenset({"kill", "elections", "points"})
     min_nodes = 3
     targets = (SERIES, "all")
 
@@ -63,61 +69,73 @@ class Rotate(BaseNemesis):
 
     async def inject(self, cluster: CanCrashAtPoints, step: Step) -> Evidence:
         """Kill a minority that includes the leader, so that the rest is the first majority. Then rotate majorities."""
-        force = in_force(cluster)
-        rotation: _Rotation = force.injected[step.number]
+        active_faults = in_force(cluster)
+        rotation: _Rotation = active_faults.injected[step.number]
         chosen = await choose_nodes(cluster, "leader", step.options["pick"])
-        others = [node for one in chosen.nodes for node in cluster.replicas(one) if node != one]
-        if len(others) < 2 or force.silenced:
+        followers = []
+        for leader in chosen.nodes:
+            followers += [node for node in cluster.replicas(leader) if node != leader]
+        if len(followers) < 2 or active_faults.silenced:
             rotation.evidence = no_target(
                 step.target, "it needs a leader with two replicas, and all nodes up"
             )
             return rotation.evidence
-        Random(step.options["pick"]).shuffle(others)
-        ring = rotation.ring = rotation.up = [*others, *chosen.nodes]
-        served = []
+        Random(step.options["pick"]).shuffle(followers)
+        ring = [*followers, *chosen.nodes]
+        rotation.ring = ring
+        rotation.running_nodes = ring
+
+        served_majorities = []
         complaints = []
         half = len(ring) // 2
         for turn in range(MAJORITIES):
-            majority = sorted(ring[(turn * half + at) % len(ring)] for at in range(half + 1))
-            victims = [node for node in rotation.up if turn or node not in majority]
-            rotation.up = ()
-            force.silence(victims, "down")
-            complaints += not_gone(await cluster.kill(victims, lose_unsynced=False), victims)
-            if turn:
-                force.begin_span(step.number, ring, "dead")
-                await asyncio.sleep(DOWN_S)  # a client that is served now shows that the kills missed
-                force.end_span(step.number)
+            # Each majority begins at the ring position at which the previous one ends.
+            majority = sorted(ring[(turn * half + offset) % len(ring)] for offset in range(half + 1))
+            # The first majority just keeps running. Each later one starts after all nodes have been killed.
+            is_first = turn == 0
+            victims = [node for node in rotation.running_nodes if not (is_first and node in majority)]
+            rotation.running_nodes = ()
+            active_faults.silence(victims, "down")
+            killed = await cluster.kill(victims, lose_unsynced=False)
+            complaints += not_gone(killed, victims)
+            if not is_first:
+                # If a client is served during this span, the kills have missed the processes that serve.
+                active_faults.begin_span(step.number, ring, "dead")
+                await asyncio.sleep(DOWN_S)
+                active_faults.end_span(step.number)
                 await cluster.launch(majority)
-                force.hear(majority, "down")
-            rotation.up = majority
-            force.begin_span(step.number, sorted(set(ring) - set(majority)), "dead")
+                active_faults.hear(majority, "down")
+            rotation.running_nodes = majority
+            active_faults.begin_span(step.number, sorted(set(ring) - set(majority)), "dead")
             if not await rotation.serves(START_S + 2 * cluster.leader_deadline_s):
                 break
-            served.append(" and ".join(majority))
-        if len(served) < 2:
-            complaints.append(f"{' and '.join(rotation.up)} did not serve alone")
-        proof = f"served alone, with kills in between: {', then '.join(served)}"
-        rotation.evidence = conclude(sorted(ring), {"served": served}, complaints, proof, chosen.note)
+            served_majorities.append(" and ".join(majority))
+
+        if len(served_majorities) < 2:
+            complaints.append(f"{' and '.join(rotation.running_nodes)} did not serve alone")
+        proof = f"served alone, with kills in between: {', then '.join(served_majorities)}"
+        rotation.evidence = conclude(
+            sorted(ring), {"served": served_majorities}, complaints, proof, chosen.note
+        )
         return rotation.evidence
 
     def resolved(self, cluster: CanCrashAtPoints, step: Step, evidence: Evidence) -> tuple[Step, float]:
         return step, DOWN_S
 
     async def heal(self, cluster: CanCrashAtPoints, step: Step) -> Evidence:
-        force = in_force(cluster)
-        rotation: _Rotation | None = force.injected.pop(step.number, None)
+        active_faults = in_force(cluster)
+        rotation: _Rotation | None = active_faults.injected.pop(step.number, None)
         if rotation is None:
             return never_injected()
-        down = [node for node in rotation.ring if node not in rotation.up]
-        await cluster.kill(
-            down, lose_unsynced=False
-        )  # the inject may have been cancelled while it started them
-        await cluster.launch(down)
-        refused = await cluster.refusals(rotation.ring)
-        force.hear(down, "down")
-        force.silence(list(refused), "down")
-        how = "; ".join(refused.values()) or "all nodes started again"
-        return replace(ended(rotation.evidence, {"refused": refused}, [], how), is_last=bool(refused))
+        down_nodes = [node for node in rotation.ring if node not in rotation.running_nodes]
+        # Kill them first, because the inject may have been cancelled while it was starting them.
+        await cluster.kill(down_nodes, lose_unsynced=False)
+        await cluster.launch(down_nodes)
+        refusals = await cluster.refusals(rotation.ring)
+        active_faults.hear(down_nodes, "down")
+        active_faults.silence(list(refusals), "down")
+        outcome = "; ".join(refusals.values()) or "all nodes started again"
+        return replace(ended(rotation.evidence, {"refused": refusals}, [], outcome), is_last=bool(refusals))
 
     def facts(self, cluster: CanCrashAtPoints) -> Facts:
         return {}

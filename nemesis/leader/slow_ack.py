@@ -41,15 +41,15 @@ class CanHoldAnswers(CanHold, CanCut, CanTellElections, Protocol):
 class _Held:
     """The state of one step.
 
-    to:    the links to the leader
-    of:    the links from the leader
+    node:  the leader
+    note:  a remark about the choice of that node, for the evidence
     facts: what the cluster reported when it released the acknowledgements
     """
 
     node: str
     note: str
-    to: tuple[Link, ...]
-    of: tuple[Link, ...]
+    inbound_links: tuple[Link, ...]
+    outbound_links: tuple[Link, ...]
     isolated: bool = False
     released: bool = False
     facts: Facts = field(default_factory=dict)
@@ -91,17 +91,21 @@ class SlowAck(BaseNemesis):
             return no_target(step.target, chosen.note)
         (node,) = chosen.nodes
         links = links_of(node, cluster.nodes)
-        to, of = (tuple(link for link in links if link[end] == node) for end in (1, 0))
-        held = _Held(node, chosen.note, to, of)
+        inbound_links = tuple((src, dst) for src, dst in links if dst == node)
+        outbound_links = tuple((src, dst) for src, dst in links if src == node)
+        held = _Held(node, chosen.note, inbound_links, outbound_links)
         in_force(cluster).injected[step.number] = held
-        leads = await cluster.elected(0, 0.0)
-        await cluster.hold(to, ACKNOWLEDGEMENTS)
+
+        _, old_term = await cluster.elected(0, 0.0) or (None, 0)
+        await cluster.hold(inbound_links, ACKNOWLEDGEMENTS)
         await asyncio.sleep(step.options["before_ms"] / 1e3)
         if step.target == "isolated":
             await _isolate(cluster, held)
-        won = await cluster.elected(leads[1] if leads else 0, ELECTED_WITHIN_S)
-        if won is not None:
-            held.facts["elected"] = {"node": won[0], "term": won[1]}
+
+        election = await cluster.elected(old_term, ELECTED_WITHIN_S)
+        if election is not None:
+            new_leader, new_term = election
+            held.facts["elected"] = {"node": new_leader, "term": new_term}
             await asyncio.sleep(step.options["late_ms"] / 1e3)
         await _release(cluster, held)
         return _evidence(step, held)
@@ -110,35 +114,35 @@ class SlowAck(BaseNemesis):
         if not held.released:
             await _release(cluster, held)
         if held.isolated:
-            await cluster.release(held.to, OTHERS)
-            await cluster.mend(held.of)
-            in_force(cluster).mend((*held.to, *held.of))
+            await cluster.release(held.inbound_links, OTHERS)
+            await cluster.mend(held.outbound_links)
+            in_force(cluster).mend((*held.inbound_links, *held.outbound_links))
         return _evidence(step, held)
 
 
 async def _isolate(cluster: CanHoldAnswers, held: _Held) -> None:
     held.isolated = True
-    in_force(cluster).sever((*held.to, *held.of))
-    await cluster.hold(held.to, OTHERS)
-    await cluster.cut(held.of, "messages")
+    in_force(cluster).sever((*held.inbound_links, *held.outbound_links))
+    await cluster.hold(held.inbound_links, OTHERS)
+    await cluster.cut(held.outbound_links, "messages")
 
 
 async def _release(cluster: CanHoldAnswers, held: _Held) -> None:
     held.released = True
-    held.facts["links"] = await cluster.release(held.to, ACKNOWLEDGEMENTS)
+    held.facts["links"] = await cluster.release(held.inbound_links, ACKNOWLEDGEMENTS)
 
 
 def _evidence(step: Step, held: _Held) -> Evidence:
     """Return the fault's evidence, which is the number of bytes of acknowledgements held back from the leader."""
-    links = held.facts.get("links", {})
-    held_bytes = sum(count(links, link, "held_bytes") for link in held.to)
-    complaints = (
-        [] if held_bytes else [f"no acknowledgement was held back on {', '.join(map(name, held.to))}"]
-    )
-    complaints += doubted(links, held.to)
-    won = held.facts.get("elected")
-    if won is None and step.target == "isolated":
+    link_facts = held.facts.get("links", {})
+    held_bytes = sum(count(link_facts, link, "held_bytes") for link in held.inbound_links)
+    complaints = []
+    if not held_bytes:
+        complaints.append(f"no acknowledgement was held back on {', '.join(map(name, held.inbound_links))}")
+    complaints += doubted(link_facts, held.inbound_links)
+    election = held.facts.get("elected")
+    if election is None and step.target == "isolated":
         complaints.append(f"no new leader replaced {held.node}")
-    until = f"until {won['node']} led term {won['term']}" if won else "for a while"
-    proof = f"{step.target} {held.node}: {held_bytes} bytes to it held back {until}"
+    duration = f"until {election['node']} led term {election['term']}" if election else "for a while"
+    proof = f"{step.target} {held.node}: {held_bytes} bytes to it held back {duration}"
     return conclude([held.node], held.facts, complaints, proof, held.note)

@@ -14,9 +14,12 @@ from crosswind.nemesis.in_force import in_force
 from crosswind.nemesis.nemesis import CanClose, Evidence, Link, Range, Step
 from crosswind.nemesis.network.calls import WEIGHTS, calls, counted
 
-# Half that of lose-reply, since each exchange has two messages.
+# The share is half that of lose-reply, since each exchange has two messages.
 SHARE = (0.05, 0.2)
-_PROOF = ("closed_connections", "no request crossed the links; callers must dial node.address")
+_COUNTER_AND_COMPLAINT = (
+    "closed_connections",
+    "no request crossed the links; callers must dial node.address",
+)
 
 
 class Close(BaseNemesis):
@@ -34,8 +37,10 @@ class Close(BaseNemesis):
         return {"share": round(rng.uniform(*SHARE), 2)}
 
     async def inject(self, cluster: CanClose, step: Step) -> Evidence:
-        links = in_force(cluster).injected[step.number] = calls(cluster, step)
-        return counted(await cluster.close_connections(links, step.options["share"]), links, *_PROOF)
+        links = calls(cluster, step)
+        in_force(cluster).injected[step.number] = links
+        facts = await cluster.close_connections(links, step.options["share"])
+        return counted(facts, links, *_COUNTER_AND_COMPLAINT)
 
     async def undo(self, cluster: CanClose, step: Step, links: tuple[Link, ...]) -> Evidence:
-        return counted(await cluster.keep_connections(links), links, *_PROOF)
+        return counted(await cluster.keep_connections(links), links, *_COUNTER_AND_COMPLAINT)

@@ -15,7 +15,10 @@ from crosswind.nemesis.network.calls import WEIGHTS, calls, counted
 SHARE = (0.05, 0.3)
 # Long enough for another caller's whole transaction, and below the usual timeouts.
 MAX_MS = (20, 200)
-_PROOF = ("delayed_requests", "no request was delayed on the links; callers must dial node.address")
+_COUNTER_AND_COMPLAINT = (
+    "delayed_requests",
+    "no request was delayed on the links; callers must dial node.address",
+)
 
 
 class DelayRequest(BaseNemesis):
@@ -35,9 +38,10 @@ class DelayRequest(BaseNemesis):
         return {"share": round(rng.uniform(*SHARE), 2), "max_ms": rng.randint(*MAX_MS)}
 
     async def inject(self, cluster: CanDelayRequests, step: Step) -> Evidence:
-        links = in_force(cluster).injected[step.number] = calls(cluster, step)
+        links = calls(cluster, step)
+        in_force(cluster).injected[step.number] = links
         facts = await cluster.delay_requests(links, step.options["share"], step.options["max_ms"])
-        return counted(facts, links, *_PROOF)
+        return counted(facts, links, *_COUNTER_AND_COMPLAINT)
 
     async def undo(self, cluster: CanDelayRequests, step: Step, links: tuple[Link, ...]) -> Evidence:
-        return counted(await cluster.undelay_requests(links), links, *_PROOF)
+        return counted(await cluster.undelay_requests(links), links, *_COUNTER_AND_COMPLAINT)

@@ -43,14 +43,14 @@ class _Delay:
     """The state of one step that delays links.
 
     proof: the text for the evidence, used once the delay is proven
-    blind: whether no round trip could be measured when the delay began, because of other faults. In that case, the
-        round trips that are measured at the end of the step must prove the delay
+    was_unmeasurable: whether no round trip could be measured when the delay began, because of other faults. In that
+        case, the round trips that are measured at the end of the step must prove the delay
     """
 
     links: tuple[Link, ...]
     evidence: Evidence
     proof: str = ""
-    blind: bool = False
+    was_unmeasurable: bool = False
 
 
 class Latency(BaseNemesis):
@@ -83,54 +83,58 @@ class Latency(BaseNemesis):
         nodes, links, note = await _select(cluster, step)
         if not links:
             return no_target(step.target, note)
-        force = in_force(cluster)
-        force.injected[step.number] = _Delay(links, conclude(nodes, {}, ["the delay failed"], ""))
+        active_faults = in_force(cluster)
+        active_faults.injected[step.number] = _Delay(links, conclude(nodes, {}, ["the delay failed"], ""))
+
         extra_ms = step.options["extra_ms"]
         jitter_ms = step.options["jitter_ms"]
-        silenced = force.watch()
-        cut = force.watch_cuts()
+        list_silenced = active_faults.watch()
+        list_cut_links = active_faults.watch_cuts()
         facts = await cluster.delay(links, extra_ms, jitter_ms)
-        unmeasurable = _unmeasurable(links, cut(), silenced())
-        complaints = not_delayed(facts, links, extra_ms, unmeasurable)
+
+        unmeasurable_links = _unmeasurable(links, list_cut_links(), list_silenced())
+        complaints = not_delayed(facts, links, extra_ms, unmeasurable_links)
         proof = (
             f"{step.target} {', '.join(nodes)}: {extra_ms:g} ± {jitter_ms:g} ms more on {len(links)} links"
         )
         evidence = conclude(nodes, {"delayed": facts}, complaints, proof, note)
-        blind = all(link in unmeasurable for link in links)
-        force.injected[step.number] = _Delay(links, evidence, proof, blind)
-        # The system may yet send something, so the heal decides about its bytes anew.
+        was_unmeasurable = all(link in unmeasurable_links for link in links)
+        active_faults.injected[step.number] = _Delay(links, evidence, proof, was_unmeasurable)
+        # The stored evidence has no complaint about missing traffic, because the system may still send something.
+        # The heal checks the traffic again.
         return conclude(nodes, evidence.facts, complaints + not_slowed(facts, links), proof, note)
 
     async def undo(self, cluster: CanDelay, step: Step, delay: _Delay) -> Evidence:
         facts = await cluster.undelay(delay.links)
-        begun = delay.evidence
-        if delay.blind and shortened(facts, delay.links, step.options["extra_ms"]):
-            begun = replace(begun, took_effect=True, summary=delay.proof)
-        before = begun.facts.get("delayed", {})
-        complaints = still_delayed(before, facts, delay.links, step.options["extra_ms"])
+        inject_evidence = delay.evidence
+        if delay.was_unmeasurable and shortened(facts, delay.links, step.options["extra_ms"]):
+            inject_evidence = replace(inject_evidence, took_effect=True, summary=delay.proof)
+        delayed_facts = inject_evidence.facts.get("delayed", {})
+        complaints = still_delayed(delayed_facts, facts, delay.links, step.options["extra_ms"])
         delayed_bytes = sum(count(facts, link, "delayed_bytes") for link in delay.links)
-        how = "the delay ended" + (f" after {delayed_bytes} bytes of the system" if delayed_bytes else "")
-        return ended(begun, {"undelayed": facts}, complaints + not_slowed(facts, delay.links), how)
+        outcome = "the delay ended"
+        if delayed_bytes:
+            outcome += f" after {delayed_bytes} bytes of the system"
+        return ended(
+            inject_evidence, {"undelayed": facts}, complaints + not_slowed(facts, delay.links), outcome
+        )
 
 
 async def _select(cluster: CanDelay, step: Step) -> tuple[tuple[str, ...], tuple[Link, ...], str]:
     """Choose what a step delays. Return the nodes, the links in both directions, and a note for the evidence."""
     if step.links:
         return ends_of(step.links), step.links, ""
-    everyone = tuple(cluster.nodes)
+    all_nodes = tuple(cluster.nodes)
     pick = step.options["pick"]
-    aimed = aimed_at(cluster, step.aim)
+    aimed_nodes = aimed_at(cluster, step.aim)
     if step.target == "all":
-        return aimed, links_touching(aimed, everyone), ""
+        return aimed_nodes, links_touching(aimed_nodes, all_nodes), ""
     if step.target == "one-link":
-        pair = drawn_pair(everyone, pick, aimed)
+        pair = drawn_pair(all_nodes, pick, aimed_nodes)
         return pair, links_among(pair), ""
     chosen = await choose_nodes(cluster, step.target, pick, aim=step.aim)
-    return (
-        chosen.nodes,
-        tuple(link for node in chosen.nodes for link in links_of(node, everyone)),
-        chosen.note,
-    )
+    links = tuple(link for node in chosen.nodes for link in links_of(node, all_nodes))
+    return chosen.nodes, links, chosen.note
 
 
 def _unmeasurable(links: Sequence[Link], cut: Sequence[Link], silenced: Sequence[str]) -> list[Link]:

@@ -14,7 +14,7 @@ from crosswind.nemesis.network.calls import WEIGHTS, calls, counted
 
 # Low enough for a new connection to get through its handshake.
 SHARE = (0.1, 0.4)
-_PROOF = ("lost_replies", "no reply crossed the links; callers must dial node.address")
+_COUNTER_AND_COMPLAINT = ("lost_replies", "no reply crossed the links; callers must dial node.address")
 
 
 class LoseReply(BaseNemesis):
@@ -39,15 +39,21 @@ class LoseReply(BaseNemesis):
         windows = bursts(rng, setting.time_limit_s)
         targets = choose(rng, WEIGHTS, len(windows))
         if len(setting.nodes) > 1:
-            targets = ["peers" if at % 2 else drawn if at else "all" for at, drawn in enumerate(targets)]
+            for index in range(len(targets)):
+                if index == 0:
+                    targets[index] = "all"
+                elif index % 2 == 1:
+                    targets[index] = "peers"
         return steps(self.name, first, windows, targets, lambda: self.draw_options(rng))
 
     def draw_options(self, rng: Random) -> dict[str, Any]:
         return {"share": round(rng.uniform(*SHARE), 2)}
 
     async def inject(self, cluster: CanLoseReplies, step: Step) -> Evidence:
-        links = in_force(cluster).injected[step.number] = calls(cluster, step)
-        return counted(await cluster.lose_replies(links, step.options["share"]), links, *_PROOF)
+        links = calls(cluster, step)
+        in_force(cluster).injected[step.number] = links
+        facts = await cluster.lose_replies(links, step.options["share"])
+        return counted(facts, links, *_COUNTER_AND_COMPLAINT)
 
     async def undo(self, cluster: CanLoseReplies, step: Step, links: tuple[Link, ...]) -> Evidence:
-        return counted(await cluster.keep_replies(links), links, *_PROOF)
+        return counted(await cluster.keep_replies(links), links, *_COUNTER_AND_COMPLAINT)

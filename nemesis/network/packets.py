@@ -33,7 +33,9 @@ LENGTHS: tuple[Length, ...] = ((2, SHORTEST_S, 1.2), (7, 1.2, 2.0), (2, 2.0, 3.0
 
 
 @dataclass(frozen=True, slots=True)
-class _Harm:
+class _Selection:
+    """The nodes and links that one step disturbs, and a note about their choice for the evidence."""
+
     nodes: tuple[str, ...]
     links: tuple[Link, ...]
     note: str
@@ -60,7 +62,8 @@ class PacketNemesis:
     min_time_s: float = 3.0
     targets: tuple[str, ...] = (*WEIGHTS, "one")
     checkers: tuple[str, ...] = ()
-    does: Does = field(default=Does({"links"}, hunt_weight=1.5), compare=False)  # TCP hides most of it
+    # The weight in hunts is low, because TCP hides most effects of packet faults.
+    does: Does = field(default=Does({"links"}, hunt_weight=1.5), compare=False)
     about: About = field(default=About(), compare=False)
     aimable = True
 
@@ -78,20 +81,21 @@ class PacketNemesis:
         return steps(self.name, first, windows, targets, lambda: self._drawn_options(rng))
 
     async def inject(self, cluster: CanShape, step: Step) -> Evidence:
-        harm = await _select(cluster, step)
-        if not harm.links:
-            return no_target(step.target, harm.note)
-        in_force(cluster).injected[step.number] = harm
-        return self._evidence(step, harm, await cluster.shape(harm.links, {self.how: step.options[self.how]}))
+        selection = await _select(cluster, step)
+        if not selection.links:
+            return no_target(step.target, selection.note)
+        in_force(cluster).injected[step.number] = selection
+        facts = await cluster.shape(selection.links, {self.how: step.options[self.how]})
+        return self._evidence(step, selection, facts)
 
     async def heal(self, cluster: CanShape, step: Step) -> Evidence:
         injected = in_force(cluster).injected
-        harm: _Harm | None = injected.get(step.number)
-        if harm is None:
+        selection: _Selection | None = injected.get(step.number)
+        if selection is None:
             return never_injected()
-        facts = await cluster.unshape(harm.links, [self.how])
+        facts = await cluster.unshape(selection.links, [self.how])
         del injected[step.number]
-        return self._evidence(step, harm, facts)
+        return self._evidence(step, selection, facts)
 
     @property
     def _is_rate(self) -> bool:
@@ -102,43 +106,45 @@ class PacketNemesis:
         amount = round(drawn_amount) if self._is_rate else round(drawn_amount, 2)
         return {"pick": draw_pick(rng), self.how: amount}
 
-    def _evidence(self, step: Step, harm: _Harm, facts: Facts) -> Evidence:
+    def _evidence(self, step: Step, selection: _Selection, facts: Facts) -> Evidence:
         """Return the fault's evidence, which is the number of affected packets.
 
         The packets of all links are added up, since some links carry only a few.
         """
         amount = step.options[self.how]
-        packets = sum(count(facts, link, "packets") for link in harm.links)
-        harmed = sum(count(facts, link, self.counted) for link in harm.links)
-        asked = f"{amount:g} bytes/s" if self._is_rate else f"{amount:.0%}"
+        packets = sum(count(facts, link, "packets") for link in selection.links)
+        affected_count = sum(count(facts, link, self.counted) for link in selection.links)
+        amount_text = f"{amount:g} bytes/s" if self._is_rate else f"{amount:.0%}"
         proof = (
-            f"{step.target} {', '.join(harm.nodes)}: {harmed} of {packets} packets {self.counted} on"
-            f" {len(harm.links)} links ({asked})"
+            f"{step.target} {', '.join(selection.nodes)}: {affected_count} of {packets} packets {self.counted} on"
+            f" {len(selection.links)} links ({amount_text})"
         )
-        complaints = not_harmed(facts, harm.links, self.counted, None if self._is_rate else amount)
-        return conclude(harm.nodes, {"links": facts, self.how: amount}, complaints, proof, harm.note)
+        complaints = not_harmed(facts, selection.links, self.counted, None if self._is_rate else amount)
+        return conclude(
+            selection.nodes, {"links": facts, self.how: amount}, complaints, proof, selection.note
+        )
 
 
-async def _select(cluster: CanShape, step: Step) -> _Harm:
+async def _select(cluster: CanShape, step: Step) -> _Selection:
     """Choose the links to disturb, in both directions.
 
     Depending on the target, these are all links, the links of one node or of the leader, or one link of the leader.
     """
     if step.links:
-        return _Harm(ends_of(step.links), step.links, "")
-    everyone = tuple(cluster.nodes)
+        return _Selection(ends_of(step.links), step.links, "")
+    all_nodes = tuple(cluster.nodes)
     pick = step.options["pick"]
     if step.target == "all":
-        aimed = aimed_at(cluster, step.aim)
-        return _Harm(aimed, links_touching(aimed, everyone), "")
+        aimed_nodes = aimed_at(cluster, step.aim)
+        return _Selection(aimed_nodes, links_touching(aimed_nodes, all_nodes), "")
     chosen = await choose_nodes(cluster, "one" if step.target == "one" else "leader", pick, aim=step.aim)
     if step.target != "one-link":
-        links = tuple(link for node in chosen.nodes for link in links_of(node, everyone))
-        return _Harm(chosen.nodes, links, chosen.note)
-    # Few packets pass between two followers.
-    peers = [node for node in everyone if node not in chosen.nodes]
+        links = tuple(link for node in chosen.nodes for link in links_of(node, all_nodes))
+        return _Selection(chosen.nodes, links, chosen.note)
+    # The link is one of the leader's, because few packets pass between two followers.
+    peers = [node for node in all_nodes if node not in chosen.nodes]
     pair = (*chosen.nodes, *drawn(peers, pick, 1)) if chosen.nodes else ()
-    return _Harm(pair, links_among(pair), chosen.note)
+    return _Selection(pair, links_among(pair), chosen.note)
 
 
 # TCP sends dropped packets again, and everything behind them is late.

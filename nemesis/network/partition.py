@@ -97,21 +97,30 @@ class Partition(BaseNemesis):
     target_needs = NEEDS
     min_nodes = 2
     targets = tuple(WEIGHTS)
-    # of: which node is cut off, unless the target says so. cannot: for one-way targets, send (speak) or receive (hear).
+    # "of" says which node is cut off, unless the target names it.
+    # "cannot" says whether that node cannot send ("speak") or receive ("hear"). Only one-way targets use it.
     options = {"pick": PICK, "of": ("leader", "one"), "cannot": ("speak", "hear")}
 
     def plan(self, rng: Random, setting: Setting, first: int) -> list[Step]:
         windows = bursts(
             rng, setting.time_limit_s, LENGTHS, shortest_s=SHORTEST_S, fail_over=setting.fail_over
         )
-        can = set(setting.can) - ({"split"} if len(setting.nodes) < LEAST_NODES else set())
-        weights = {of: n for of, n in WEIGHTS.items() if NEEDS.get(of, frozenset()) <= can}
-        chosen = choose(rng, weights, len(windows), ("isolate-leader",))
+        capabilities = set(setting.can)
+        if len(setting.nodes) < LEAST_NODES:
+            capabilities.discard("split")
+        weights = {
+            target: weight
+            for target, weight in WEIGHTS.items()
+            if NEEDS.get(target, frozenset()) <= capabilities
+        }
+        drawn_targets = choose(rng, weights, len(windows), always=("isolate-leader",))
+        if setting.fail_over:
+            drawn_targets = leader_first(drawn_targets, "isolate-leader")
         return steps(
             self.name,
             first,
             windows,
-            leader_first(chosen, "isolate-leader") if setting.fail_over else chosen,
+            drawn_targets,
             lambda: {
                 "pick": draw_pick(rng),
                 "of": rng.choices(("leader", "one"), (2, 1))[0],
@@ -120,27 +129,32 @@ class Partition(BaseNemesis):
         )
 
     def ignored(self, target: str) -> list[str]:
-        names_its_nodes = target in ("isolate-leader", "isolate-random", "all-isolated", "cut-one-link")
-        return ["of"] * names_its_nodes + (["cannot"] if not target.startswith("one-way-") else [])
+        ignored_options = []
+        if target in ("isolate-leader", "isolate-random", "all-isolated", "cut-one-link"):
+            ignored_options.append("of")  # these targets name their nodes
+        if not target.startswith("one-way-"):
+            ignored_options.append("cannot")
+        return ignored_options
 
     async def inject(self, cluster: CanCut, step: Step) -> Evidence:
         cut = await _select_in_use(cluster, step)
         if not cut.links:
             return no_target(step.target, cut.note)
-        force = in_force(cluster)
-        cut = replace(cut, silenced=force.watch(), down=force.watch("down"))
-        force.injected[step.number] = cut
-        force.sever(cut.links)
-        return await _evidence(cluster, step, cut, await cluster.cut(cut.links, cut.kind))
+        active_faults = in_force(cluster)
+        cut = replace(cut, silenced=active_faults.watch(), down=active_faults.watch("down"))
+        active_faults.injected[step.number] = cut
+        active_faults.sever(cut.links)
+        facts = await cluster.cut(cut.links, cut.kind)
+        return await _evidence(cluster, step, cut, facts)
 
     async def heal(self, cluster: CanCut, step: Step) -> Evidence:
-        force = in_force(cluster)
-        cut: _Cut | None = force.injected.get(step.number)
+        active_faults = in_force(cluster)
+        cut: _Cut | None = active_faults.injected.get(step.number)
         if cut is None:
             return never_injected()
         facts = await cluster.mend(cut.links)
-        del force.injected[step.number]
-        force.mend(cut.links)
+        del active_faults.injected[step.number]
+        active_faults.mend(cut.links)
         return await _evidence(cluster, step, cut, facts)
 
 
@@ -151,11 +165,11 @@ async def _select_in_use(cluster: CanCut, step: Step) -> _Cut:
     """
     silenced = in_force(cluster).silenced
 
-    def will_do(cut: _Cut) -> bool:
-        in_use = any(src not in silenced and silenced.get(dst) != "down" for src, dst in cut.links)
-        return in_use or bool(step.links) or not cut.links
+    def is_usable(cut: _Cut) -> bool:
+        is_in_use = any(src not in silenced and silenced.get(dst) != "down" for src, dst in cut.links)
+        return is_in_use or bool(step.links) or not cut.links
 
-    return await until(lambda: _select(cluster, step), targets.FREE_DEADLINE_S, targets.POLL_S, will_do)
+    return await until(lambda: _select(cluster, step), targets.FREE_DEADLINE_S, targets.POLL_S, is_usable)
 
 
 async def _select(cluster: CanCut, step: Step) -> _Cut:
@@ -163,34 +177,44 @@ async def _select(cluster: CanCut, step: Step) -> _Cut:
     kind: CutKind = "refused" if step.target.endswith("refused") else "packets"
     if step.links:
         return _Cut(ends_of(step.links), step.links, kind)
-    everyone = tuple(cluster.nodes)
+    all_nodes = tuple(cluster.nodes)
     pick = step.options["pick"]
-    aimed = aimed_at(cluster, step.aim)
+    aimed_nodes = aimed_at(cluster, step.aim)
     if step.target == "all-isolated":
-        return _Cut(aimed, links_touching(aimed, everyone), "packets")
+        return _Cut(aimed_nodes, links_touching(aimed_nodes, all_nodes), "packets")
     if step.target == "cut-one-link":
-        up = [node for node in everyone if in_force(cluster).silenced.get(node) != "down"]
-        pair = drawn_pair(up if len(up) > 1 else everyone, pick, aimed)
+        live_nodes = [node for node in all_nodes if in_force(cluster).silenced.get(node) != "down"]
+        pair = drawn_pair(live_nodes if len(live_nodes) > 1 else all_nodes, pick, aimed_nodes)
         return _Cut(pair, links_among(pair), "packets")
-    which = {"isolate-leader": "leader", "isolate-random": "one"}.get(step.target, step.options["of"])
-    chosen = await choose_nodes(cluster, which, pick, aim=step.aim)
+
+    # All other targets are built around one node.
+    node_target = {"isolate-leader": "leader", "isolate-random": "one"}.get(step.target, step.options["of"])
+    chosen = await choose_nodes(cluster, node_target, pick, aim=step.aim)
     nodes = chosen.nodes
-    peers = everyone
     if step.target in SPLITS and nodes:
-        order = _shuffled(aimed if len(aimed) >= LEAST_NODES else everyone, nodes[0], pick)
-        hit = order[: len(order) // 2] if step.target == "halves" else order
-        return _Cut(hit, SPLITS[step.target](order), kind, note=chosen.note)
+        members = aimed_nodes if len(aimed_nodes) >= LEAST_NODES else all_nodes
+        order = _shuffled(members, nodes[0], pick)
+        affected_nodes = order[: len(order) // 2] if step.target == "halves" else order
+        return _Cut(affected_nodes, SPLITS[step.target](order), kind, note=chosen.note)
+
+    peers = all_nodes
     if "clients" in step.target:
-        layout = getattr(cluster, "layout", None)  # of a user's system, whose clients may use only some nodes
-        served = [node for node in aimed if layout is None or node in layout.served]
-        nodes = nodes if set(nodes) <= set(served) else drawn(served, pick, 1) or nodes
         peers = (CLIENT,)
+        # Only a user's system has a layout. Its clients may use only some of the nodes.
+        layout = getattr(cluster, "layout", None)
+        nodes_with_clients = [node for node in aimed_nodes if layout is None or node in layout.served]
+        if not set(nodes) <= set(nodes_with_clients):
+            nodes = drawn(nodes_with_clients, pick, 1) or nodes
     links = tuple(link for node in nodes for link in links_of(node, peers))
+
     if step.target.startswith("one-way-"):
-        end = 0 if step.options["cannot"] == "speak" else 1
-        links = tuple(link for link in links if link[end] in nodes)
+        if step.options["cannot"] == "speak":
+            links = tuple((src, dst) for src, dst in links if src in nodes)
+        else:
+            links = tuple((src, dst) for src, dst in links if dst in nodes)
     if step.target == "one-way-messages":
-        return _Cut(nodes, links, "messages", await _without_leader(cluster, links), chosen.note)
+        may_be_quiet = await _without_leader(cluster, links)
+        return _Cut(nodes, links, "messages", may_be_quiet, chosen.note)
     return _Cut(nodes, links, kind, note=chosen.note)
 
 
@@ -210,29 +234,32 @@ async def _evidence(cluster: CanCut, step: Step, cut: _Cut, facts: Facts) -> Evi
 
     If the cut stops only messages, the opposite direction must also still carry messages.
     """
-    silenced = cut.silenced()
-    down = cut.down()
-    quiet = [link for link in cut.links if link in cut.may_be_quiet or link[0] in silenced or link[1] in down]
-    if getattr(cluster, "may_be_quiet", False):  # not every system's nodes all talk to each other
-        quiet = list(cut.links)
-    complaints = not_held(facts, cut.links, quiet)
+    silenced_nodes = cut.silenced()
+    down_nodes = cut.down()
+    may_be_quiet = [
+        (src, dst)
+        for src, dst in cut.links
+        if (src, dst) in cut.may_be_quiet or src in silenced_nodes or dst in down_nodes
+    ]
+    if getattr(cluster, "may_be_quiet", False):  # in some systems, not all nodes talk to each other
+        may_be_quiet = list(cut.links)
+    complaints = not_held(facts, cut.links, may_be_quiet)
     if cut.kind == "messages":
-        complaints += not_passing(facts, await _open_ways(cluster, cut, facts))
+        complaints += not_passing(facts, await _links_still_open(cluster, cut, facts))
+
     held_bytes = sum(count(facts, link, "held_bytes") for link in cut.links)
-    who = ", ".join(cut.nodes)
+    proof = f"{step.target} {', '.join(cut.nodes)}"
     if step.target.startswith("one-way-"):
-        who += " cannot send" if step.options["cannot"] == "speak" else " cannot receive"
-    links = f"{len(cut.links)} links"
-    how = (
-        f"{links} cut, as commands show"
-        if shown(facts, cut.links)
-        else f"{held_bytes} bytes held back on {links}"
-    )
-    said = {"kind": cut.kind, "cut": [name(link) for link in cut.links], "links": facts}
-    return conclude(cut.nodes, said, complaints, f"{step.target} {who}: {how}", cut.note)
+        proof += " cannot send" if step.options["cannot"] == "speak" else " cannot receive"
+    if shown(facts, cut.links):
+        proof += f": {len(cut.links)} links cut, as commands show"
+    else:
+        proof += f": {held_bytes} bytes held back on {len(cut.links)} links"
+    cut_facts = {"kind": cut.kind, "cut": [name(link) for link in cut.links], "links": facts}
+    return conclude(cut.nodes, cut_facts, complaints, proof, cut.note)
 
 
-async def _open_ways(cluster: CanCut, cut: _Cut, facts: Facts) -> list[Link]:
+async def _links_still_open(cluster: CanCut, cut: _Cut, facts: Facts) -> list[Link]:
     """Return the links that must still carry messages during a one-way cut, in the direction that is not cut.
 
     A node that cannot send still receives from the current leader, but not from followers. A node that cannot
@@ -240,8 +267,8 @@ async def _open_ways(cluster: CanCut, cut: _Cut, facts: Facts) -> list[Link]:
     requesting votes. In that case, return only the link with the most recent message.
     """
     silenced = cut.silenced()
-    ways = [(dst, src) for src, dst in cut.links if src not in silenced and dst not in silenced]
+    reverse_links = [(dst, src) for src, dst in cut.links if src not in silenced and dst not in silenced]
     leader = await cluster.leader()
-    if ways and (leader is None or leader in cut.nodes):
-        return [min(ways, key=lambda way: count(facts, way, "quiet_ms"))]
-    return [way for way in ways if leader in way]
+    if reverse_links and (leader is None or leader in cut.nodes):
+        return [min(reverse_links, key=lambda link: count(facts, link, "quiet_ms"))]
+    return [link for link in reverse_links if leader in link]

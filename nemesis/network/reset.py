@@ -16,7 +16,7 @@ from crosswind.nemesis.network.calls import WEIGHTS, calls, counted
 
 EVERY_MS = (50, 250)
 HIT_WITHIN_S = 2.0
-# Until a connection is open. Some last for one request only.
+# The interval between attempts while no connection is open. It is short, because some connections carry one request.
 LOOK_AGAIN_S = 0.005
 
 
@@ -31,23 +31,24 @@ class Reset(BaseNemesis):
     needs = frozenset({"reset"})
     aimable = True
     weights = WEIGHTS
-    # every_ms: the pause between two resets; 0: there is only one
+    # "every_ms" is the pause between two resets. With 0, there is only one reset.
     options = {"every_ms": Range(0, 60_000)}
 
     def draw_options(self, rng: Random) -> dict[str, Any]:
         return {"every_ms": rng.randint(*EVERY_MS)}
 
     async def inject(self, cluster: CanReset, step: Step) -> Evidence:
-        resets = in_force(cluster).injected[step.number] = _Resets(cluster, step)
-        # A script causes its traffic only after this has returned.
-        await resets.wait_for(resets.tried if step.links else resets.hit)
+        resets = _Resets(cluster, step)
+        in_force(cluster).injected[step.number] = resets
+        # A scripted test, which names the links, causes its traffic only after this method has returned.
+        await resets.wait_for(resets.first_attempt if step.links else resets.first_reset)
         return resets.evidence()
 
     async def heal(self, cluster: CanReset, step: Step) -> Evidence:
         resets: _Resets | None = in_force(cluster).injected.pop(step.number, None)
         if resets is None:
             return never_injected()
-        await resets.wait_for(resets.hit)
+        await resets.wait_for(resets.first_reset)
         resets.ended.set_result(None)
         await resets.task
         return resets.evidence()
@@ -57,20 +58,26 @@ class _Resets:
     """The repeated connection resets of one step. They continue until the future `ended` is done."""
 
     def __init__(self, cluster: CanReset, step: Step) -> None:
+        # One direction of each link is enough, because a reset hits the connections that either side has opened.
         self._links = list({frozenset(link): link for link in calls(cluster, step)}.values())
         self._counts: Counter[Link] = Counter()
-        self.tried, self.hit, self.ended = (asyncio.Future[None]() for _ in range(3))
-        self.task = asyncio.create_task(self._repeat(cluster, step.options["every_ms"] / 1e3 or None))
+        self.first_attempt = asyncio.Future[None]()
+        self.first_reset = asyncio.Future[None]()
+        self.ended = asyncio.Future[None]()
+        every_s = step.options["every_ms"] / 1e3 or None
+        self.task = asyncio.create_task(self._repeat(cluster, every_s))
 
     async def _repeat(self, cluster: CanReset, every_s: float | None) -> None:
         while not self.ended.done():
             facts = await cluster.reset(self._links)
-            now = Counter({link: count(facts, link, "reset_connections") for link in self._links})
-            self._counts += now
-            for reached in (self.tried, self.hit) if now.total() else (self.tried,):
-                if not reached.done():
-                    reached.set_result(None)
-            await asyncio.wait([self.ended], timeout=every_s if now.total() else LOOK_AGAIN_S)
+            new_counts = Counter({link: count(facts, link, "reset_connections") for link in self._links})
+            self._counts += new_counts
+            has_reset = new_counts.total() > 0
+            if not self.first_attempt.done():
+                self.first_attempt.set_result(None)
+            if has_reset and not self.first_reset.done():
+                self.first_reset.set_result(None)
+            await asyncio.wait([self.ended], timeout=every_s if has_reset else LOOK_AGAIN_S)
 
     async def wait_for(self, state: asyncio.Future[None]) -> None:
         await asyncio.wait([state, self.task], timeout=HIT_WITHIN_S, return_when=asyncio.FIRST_COMPLETED)

@@ -12,8 +12,8 @@ LEAST_NODES = 5
 
 def halves(nodes: Sequence[str]) -> tuple[Link, ...]:
     """Separate the first half of the nodes, which is not a majority, from the rest."""
-    first = nodes[: len(nodes) // 2]
-    return tuple((a, b) for a, b in links_among(nodes) if (a in first) != (b in first))
+    first_half = nodes[: len(nodes) // 2]
+    return tuple((src, dst) for src, dst in links_among(nodes) if (src in first_half) != (dst in first_half))
 
 
 def bridge(nodes: Sequence[str]) -> tuple[Link, ...]:
@@ -26,11 +26,11 @@ def ring(nodes: Sequence[str]) -> tuple[Link, ...]:
 
     Each node then sees a majority, and no two nodes see the same majority.
     """
-    reach = (len(nodes) // 2 + 1) // 2
+    neighbours_per_side = (len(nodes) // 2 + 1) // 2
     return tuple(
-        (a, b)
-        for a, b in links_among(nodes)
-        if reach < abs(nodes.index(a) - nodes.index(b)) < len(nodes) - reach
+        (src, dst)
+        for src, dst in links_among(nodes)
+        if neighbours_per_side < abs(nodes.index(src) - nodes.index(dst)) < len(nodes) - neighbours_per_side
     )
 
 

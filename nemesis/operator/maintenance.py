@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import itertools
 import traceback
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from functools import partial
@@ -21,10 +20,10 @@ from crosswind.nemesis.operator.restart import NotRestarted, Restart
 from crosswind.nemesis.own import CanRunUserCode
 from crosswind.nemesis.targets import aimed_at, drawn
 
-# Several actions for each other fault, so that some of them are interrupted.
+# The bursts are short, so that several actions run for each other fault, and some of them are interrupted.
 LENGTHS = ((1, 0.05, 0.15),)
 GAP_S = (0.02, 0.1)
-# An action that restarts a node is followed by as much time as a kill is.
+# The pause after an action that restarts a node. It is as long as the pause after a kill.
 RESTART_GAP_S = 2.0
 ACTION_S = 30.0
 # The number of each step that runs in the background of a run's schedule.
@@ -55,7 +54,7 @@ class Maintenance(BaseNemesis):
     does = Does(set(), restarts=True, hunt_weight=5)
     needs = frozenset({"maintenance"})
     aimable = True
-    # action: "" stands for the system's actions in turn
+    # If "action" is "", the system's actions take turns.
     options = {"action": Text(), "pick": PICK, "seed": Range(0, 2**32)}
 
     def __init__(
@@ -70,13 +69,11 @@ class Maintenance(BaseNemesis):
 
     def plan(self, rng: Random, setting: Setting, first: int) -> list[Step]:
         windows = bursts(rng, setting.time_limit_s, LENGTHS, GAP_S)
-        names: Iterator[str] = (
-            name for _ in itertools.count() for name in rng.sample(self._actions, len(self._actions))
-        )
+        names = self._shuffled_forever(rng)
         if self._restarting:
-            turns = dict(self._spaced(windows, names))
-            windows = list(turns)
-            names = iter(turns.values())
+            action_by_window = dict(self._spaced(windows, names))
+            windows = list(action_by_window)
+            names = iter(action_by_window.values())
         return steps(
             self.name,
             first,
@@ -85,96 +82,126 @@ class Maintenance(BaseNemesis):
             lambda: {"action": next(names), "pick": draw_pick(rng), "seed": rng.randrange(2**32)},
         )
 
+    def _shuffled_forever(self, rng: Random) -> Iterator[str]:
+        """Yield the names of all actions again and again, each time in a new random order."""
+        while True:
+            yield from rng.sample(self._actions, len(self._actions))
+
     def _spaced(self, windows: Sequence[Window], names: Iterator[str]) -> Iterator[tuple[Window, str]]:
         """Assign an action to each time window, skipping the windows that come right after a restart."""
-        free_s = 0.0
-        for window in windows:
-            if window[0] >= free_s:
-                yield window, (name := next(names))
-                free_s = window[1] + RESTART_GAP_S * (name in self._restarting)
+        earliest_s = 0.0
+        for start_s, end_s in windows:
+            if start_s < earliest_s:
+                continue
+            name = next(names)
+            yield (start_s, end_s), name
+            earliest_s = end_s
+            if name in self._restarting:
+                earliest_s += RESTART_GAP_S
 
     async def inject(self, cluster: CanMaintain, step: Step) -> Evidence:
+        """Start the step's action as a task. If the action cannot run, store and return evidence that says why."""
+        active_faults = in_force(cluster)
         # Actions never overlap, not even with one that runs in the background.
-        if step.number != BACKGROUND and isinstance(
-            other := in_force(cluster).injected.get(BACKGROUND), asyncio.Task
-        ):
-            await asyncio.wait([other])
+        background_action = active_faults.injected.get(BACKGROUND)
+        if step.number != BACKGROUND and isinstance(background_action, asyncio.Task):
+            await asyncio.wait([background_action])
+
         actions = cluster.actions()
         name = step.options["action"] or list(actions)[step.number % len(actions)]
-        force = in_force(cluster)
         if name not in actions:
-            said = f"the system has no action {name}; it has {', '.join(actions)}"
-            force.injected[step.number] = evidence = Evidence(False, (), said, {"action": name, "bug": said})
+            message = f"the system has no action {name}; it has {', '.join(actions)}"
+            evidence = Evidence(False, (), message, {"action": name, "bug": message})
+            active_faults.injected[step.number] = evidence
             return evidence
-        function, takes = actions[name]
-        chosen = await _choose(cluster, step, takes, self._roles.get(name, ()))
-        if lacking := [word for word, nodes in chosen.items() if not nodes]:
-            said = f"{name} was skipped: no {lacking[0]} was available for it"
-            force.injected[step.number] = evidence = Evidence(False, (), said, {"action": name})
+
+        function, parameters = actions[name]
+        nodes_by_parameter = await _choose(cluster, step, parameters, self._roles.get(name, ()))
+        unfilled_parameters = [parameter for parameter, nodes in nodes_by_parameter.items() if not nodes]
+        if unfilled_parameters:
+            message = f"{name} was skipped: no {unfilled_parameters[0]} was available for it"
+            evidence = Evidence(False, (), message, {"action": name})
+            active_faults.injected[step.number] = evidence
             return evidence
-        given = {word: cluster.node(nodes[0]) for word, nodes in chosen.items()}
-        given |= {"nodes": list(map(cluster.node, cluster.nodes)), "rng": Random(step.options["seed"])}
-        given["restart"] = restart = Restart(cluster, step.number)
-        hit = tuple(nodes[0] for nodes in chosen.values()) or tuple(cluster.nodes)
-        action = partial(function, **{word: given[word] for word in takes})
-        force.injected[step.number] = asyncio.create_task(_run(cluster, name, action, hit, restart))
-        return Evidence(False, hit, f"{name} has started", {"action": name})
+
+        restart = Restart(cluster, step.number)
+        arguments = {parameter: cluster.node(nodes[0]) for parameter, nodes in nodes_by_parameter.items()}
+        arguments["nodes"] = [cluster.node(node) for node in cluster.nodes]
+        arguments["rng"] = Random(step.options["seed"])
+        arguments["restart"] = restart
+        action = partial(function, **{parameter: arguments[parameter] for parameter in parameters})
+        affected_nodes = tuple(nodes[0] for nodes in nodes_by_parameter.values()) or tuple(cluster.nodes)
+        active_faults.injected[step.number] = asyncio.create_task(
+            _run(cluster, name, action, affected_nodes, restart)
+        )
+        return Evidence(False, affected_nodes, f"{name} has started", {"action": name})
 
     async def heal(self, cluster: CanMaintain, step: Step) -> Evidence:
-        begun: Evidence | asyncio.Task[Evidence]
-        begun = in_force(cluster).injected.get(step.number, never_injected())
+        """Wait for the step's action to end, if one was started, and return its evidence."""
+        injected = in_force(cluster).injected
+        result: Evidence | asyncio.Task[Evidence] = injected.get(step.number, never_injected())
         try:
-            return begun if isinstance(begun, Evidence) else await begun
+            return result if isinstance(result, Evidence) else await result
         finally:
-            in_force(cluster).injected.pop(step.number, None)
+            injected.pop(step.number, None)
 
 
 def in_background(actions: Mapping[str, tuple[object, Sequence[str]]]) -> list[str]:
     """Return the actions that may leave the system serving: all but restarts and handovers from the leader."""
     return [
         name
-        for name, (_, takes) in actions.items()
-        if "restart" not in takes and not {"leader", "node"} <= set(takes)
+        for name, (_, parameters) in actions.items()
+        if "restart" not in parameters and not {"leader", "node"} <= set(parameters)
     ]
 
 
 async def _choose(
-    cluster: CanMaintain, step: Step, takes: Sequence[str], roles: Collection[str]
+    cluster: CanMaintain, step: Step, parameters: Sequence[str], roles: Collection[str]
 ) -> dict[str, tuple[str, ...]]:
     """Choose the nodes for the action's parameters `leader` and `node`, if the action has them.
 
     Do not wait for a suitable node, since waiting would delay other faults.
     """
-    leader = await cluster.leader() if "leader" in takes else None
-    absent = {*in_force(cluster).silenced, leader}
-    absent |= {node for node in cluster.nodes if roles and cluster.roles[node] not in roles}
-    others = [node for node in aimed_at(cluster, step.aim) if node not in absent]
-    chosen = {"leader": (leader,) if leader else (), "node": drawn(others, step.options["pick"], 1)}
-    return {word: nodes for word, nodes in chosen.items() if word in takes}
+    leader = await cluster.leader() if "leader" in parameters else None
+    excluded_nodes = {*in_force(cluster).silenced, leader}
+    if roles:
+        excluded_nodes |= {node for node in cluster.nodes if cluster.roles[node] not in roles}
+    candidates = [node for node in aimed_at(cluster, step.aim) if node not in excluded_nodes]
+    nodes_by_parameter = {
+        "leader": (leader,) if leader else (),
+        "node": drawn(candidates, step.options["pick"], 1),
+    }
+    return {parameter: nodes for parameter, nodes in nodes_by_parameter.items() if parameter in parameters}
 
 
 async def _run(
     cluster: CanMaintain, name: str, action: Callable[[], Any], nodes: tuple[str, ...], restart: Restart
 ) -> Evidence:
+    """Run an action, and return its evidence.
+
+    An exception counts as a bug of the action, unless the system has refused or another fault has hit one of `nodes`.
+    """
     facts: Facts = {"action": name}
-    silenced = in_force(cluster).watch()
+    list_silenced = in_force(cluster).watch()
     try:
         async with restart.within(ACTION_S):
             result = await cluster.call(action)
     except NotRestarted:
         raise
     except Exception as error:
-        kind = type(error).__name__
-        why = " ".join(f"{kind}: {error}".split())[:200].removesuffix(":")
-        if cluster.is_refusal(error) or set(nodes) & set(restart.others(silenced())):
-            return Evidence(False, nodes, f"{name} did not succeed: {why}", facts)
+        error_type = type(error).__name__
+        reason = " ".join(f"{error_type}: {error}".split())[:200].removesuffix(":")
+        if cluster.is_refusal(error) or set(nodes) & set(restart.others(list_silenced())):
+            return Evidence(False, nodes, f"{name} did not succeed: {reason}", facts)
+        # Name a line in the action's own function if possible, and otherwise the line that raised.
         frames = traceback.extract_tb(error.__traceback__)
         frame = next((frame for frame in frames if frame.name == name), frames[-1])
-        said = (
-            f"the action {name} raised {why} ({Path(frame.filename).name}, line {frame.lineno}); correct it or,"
-            f" if the system only refused, add {kind} to `uncertain`"
+        message = (
+            f"the action {name} raised {reason} ({Path(frame.filename).name}, line {frame.lineno}); correct it or,"
+            f" if the system only refused, add {error_type} to `uncertain`"
         )
-        return Evidence(False, nodes, said, facts | {"bug": said})
+        return Evidence(False, nodes, message, facts | {"bug": message})
+
     if result is False:
         return Evidence(False, nodes, f"{name} returned False", facts)
     detail = f": {result:.200}" if isinstance(result, str) and result else ""

@@ -37,7 +37,7 @@ from crosswind.nemesis.targets import Chosen, choose_nodes, drawn, links_among
 WEIGHTS = {"leader": 2, "one": 1}
 # How long the node is away, besides the time that its removal and its return take.
 LENGTHS: tuple[Length, ...] = ((2, 0.2, 0.7), (2, 0.7, 2.0))
-# After a partition, a removed node runs on for so long, so that the others hear from it.
+# After a partition, a removed node keeps running for this long, so that the others hear from it.
 LINGERS_S = 0.5
 UNWELL = "other faults never left all nodes alone that a majority needs"
 
@@ -47,7 +47,7 @@ class _CanSplit(CanChangeMembers, CanCut, Protocol):
 
 
 @dataclass(slots=True)
-class _Apart:
+class _PartitionedChange:
     """The state of a membership change during a partition.
 
     leaving: the nodes whose removal was requested
@@ -75,40 +75,53 @@ class Membership(BaseNemesis):
     gap_s = GAP_S
 
     async def inject(self, cluster: _CanSplit, step: Step) -> Evidence:
-        force = in_force(cluster)
+        active_faults = in_force(cluster)
         chosen = Chosen((), UNWELL)
         if await _wait(lambda: can_spare(cluster, step.aim) and bool(_majority(cluster))):
             chosen = await choose_nodes(cluster, step.target, step.options["pick"], aim=step.aim)
         if not chosen.nodes:
             return no_target(step.target, chosen.note)
-        if 0 < len(majority := _majority(cluster)) < len(cluster.nodes):
-            fault = force.injected[step.number] = _Apart(incomplete(chosen.nodes))
-            return await _remove_apart(cluster, fault, chosen.nodes[0], majority)
+
+        majority = _majority(cluster)
+        is_partitioned = 0 < len(majority) < len(cluster.nodes)  # by another fault
+        if is_partitioned:
+            fault = _PartitionedChange(incomplete(chosen.nodes))
+            active_faults.injected[step.number] = fault
+            return await _remove_in_partition(cluster, fault, chosen.nodes[0], majority)
 
         async def remove(nodes: tuple[str, ...]) -> Facts:
             return await cluster.remove_node(nodes[0], _disturbed(cluster, step))
 
-        return await take_down(cluster, step, chosen, "removed", remove, _not_removed, _tell)
+        return await take_down(cluster, step, chosen, "removed", remove, _not_removed, _describe_members)
 
-    async def undo(self, cluster: _CanSplit, step: Step, begun: Evidence | _Apart) -> Evidence:
-        force = in_force(cluster)
-        if isinstance(begun, _Apart):
-            leaving = begun.leaving
-            begun = await _reunite(cluster, begun)
+    async def undo(self, cluster: _CanSplit, step: Step, begun: Evidence | _PartitionedChange) -> Evidence:
+        """Add the removed nodes again, as new members without data."""
+        active_faults = in_force(cluster)
+        if isinstance(begun, _PartitionedChange):
+            removed_nodes = begun.leaving
+            inject_evidence = await _end_partition(cluster, begun)
         else:
-            leaving = list(begun.nodes)
-        facts: Facts = {}
-        for node in leaving:
-            force.silence([node], "down")
-            facts |= await cluster.add_node(node, _disturbed(cluster, step))
-            force.hear([node], "down")
-        removed = begun.facts.get("removed", {})
-        found = [it for said in (*removed.values(), *facts.values()) for it in said.get("disagreements", ())]
-        last = dict(list(facts.items())[-1:])
-        complaints = not_replaced(removed, facts, list(removed)) + _not_added(last, cluster.nodes)
-        how = f"added again, without data; {_tell(last)}"
-        evidence = ended(begun, {"added": facts, "disagreements": found}, complaints, how)
-        return replace(evidence, is_last=bool(found))
+            removed_nodes = list(begun.nodes)
+            inject_evidence = begun
+
+        added: Facts = {}
+        for node in removed_nodes:
+            active_faults.silence([node], "down")
+            added |= await cluster.add_node(node, _disturbed(cluster, step))
+            active_faults.hear([node], "down")
+
+        removed = inject_evidence.facts.get("removed", {})
+        disagreements = []
+        for node_facts in (*removed.values(), *added.values()):
+            disagreements.extend(node_facts.get("disagreements", ()))
+        # The lists of members are complete only after the last node has been added.
+        last_added = dict(list(added.items())[-1:])
+        complaints = not_replaced(removed, added, list(removed)) + _not_added(last_added, cluster.nodes)
+        outcome = f"added again, without data; {_describe_members(last_added)}"
+        evidence = ended(
+            inject_evidence, {"added": added, "disagreements": disagreements}, complaints, outcome
+        )
+        return replace(evidence, is_last=bool(disagreements))
 
 
 class MembershipInPartition(Membership):
@@ -128,123 +141,148 @@ class MembershipInPartition(Membership):
     weights = {"minority": 1, "majority": 1}
 
     async def inject(self, cluster: _CanSplit, step: Step) -> Evidence:
-        force = in_force(cluster)
+        active_faults = in_force(cluster)
         pick = step.options["pick"]
         chosen = Chosen((), UNWELL)
-        if await _wait(lambda: not (force.silenced or force.cut)):
+        if await _wait(lambda: not (active_faults.silenced or active_faults.cut)):
             chosen = await choose_nodes(cluster, "leader", pick)
         if not chosen.nodes:
             return no_target(step.target, chosen.note)
-        others = [node for node in cluster.nodes if node not in chosen.nodes]
-        majority = drawn(others, pick, len(cluster.nodes) // 2 + 1)
-        links = [(a, b) for a, b in links_among(cluster.nodes) if (a in majority) != (b in majority)]
-        fault = force.injected[step.number] = _Apart(incomplete(chosen.nodes), cut=links)
-        force.sever(links)
+
+        followers = [node for node in cluster.nodes if node not in chosen.nodes]
+        majority = drawn(followers, pick, len(cluster.nodes) // 2 + 1)
+        links = [
+            (src, dst) for src, dst in links_among(cluster.nodes) if (src in majority) != (dst in majority)
+        ]
+        fault = _PartitionedChange(incomplete(chosen.nodes), cut=links)
+        active_faults.injected[step.number] = fault
+        active_faults.sever(links)
         await cluster.cut(links, "packets")
+
         (node,) = chosen.nodes if step.target == "minority" else drawn(majority, pick, 1)
-        return await _remove_apart(cluster, fault, node, majority)
+        return await _remove_in_partition(cluster, fault, node, majority)
 
 
-async def _remove_apart(cluster: _CanSplit, fault: _Apart, node: str, majority: Sequence[str]) -> Evidence:
+async def _remove_in_partition(
+    cluster: _CanSplit, fault: _PartitionedChange, node: str, majority: Sequence[str]
+) -> Evidence:
     """Request the removal of a node. Send the request to the side of the partition that does not contain the node.
 
     If that side is the majority, retry until it has had time to elect a leader. If that side is the minority and it
     agrees, ask it to remove further nodes, until it would be a majority of the remaining members.
     """
     minority = [other for other in cluster.nodes if other not in majority]
-    answers: dict[str, str] = {}
+    refusals: dict[str, str] = {}  # {node to remove: why its removal was refused, or "" if it was accepted}
 
-    async def agrees(asked: Sequence[str], leaving: str) -> bool:
-        fault.leaving += [] if leaving in fault.leaving else [leaving]
-        answers[leaving] = await cluster.ask_to_remove(leaving, asked)
-        return not answers[leaving]
+    async def request_removal(side: Sequence[str], leaving_node: str) -> bool:
+        if leaving_node not in fault.leaving:
+            fault.leaving.append(leaving_node)
+        refusals[leaving_node] = await cluster.ask_to_remove(leaving_node, side)
+        return not refusals[leaving_node]
 
     if node in minority:
         within_s = 2 * cluster.leader_deadline_s
-        _: bool = await until(lambda: agrees(majority, node), within_s, targets.POLL_S)
+        _: bool = await until(lambda: request_removal(majority, node), within_s, targets.POLL_S)
     else:
-        for leaving in sorted(majority, key=lambda it: it != node)[: len(majority) - len(minority) + 1]:
-            if not await agrees(minority, leaving):
+        removal_order = sorted(majority, key=lambda other: other != node)  # `node` goes first
+        removals_needed = len(majority) - len(minority) + 1
+        for leaving_node in removal_order[:removals_needed]:
+            if not await request_removal(minority, leaving_node):
                 break
-    said = ", ".join(f"{it} ({f'refused: {why}' if why else 'agreed'})" for it, why in answers.items())
-    side = "majority" if node in minority else "minority"
-    proof = f"with {' and '.join(minority)} cut off, the {side} was asked to remove {said}"
-    fault.evidence = conclude(minority, {"asked": answers}, [], proof)
+
+    answers = []
+    for leaving_node, reason in refusals.items():
+        answer = f"refused: {reason}" if reason else "agreed"
+        answers.append(f"{leaving_node} ({answer})")
+    side_name = "majority" if node in minority else "minority"
+    proof = f"with {' and '.join(minority)} cut off, the {side_name} was asked to remove {', '.join(answers)}"
+    fault.evidence = conclude(minority, {"asked": refusals}, [], proof)
     return fault.evidence
 
 
-async def _reunite(cluster: _CanSplit, fault: _Apart) -> Evidence:
+async def _end_partition(cluster: _CanSplit, fault: _PartitionedChange) -> Evidence:
     """End this fault's partition and prove that it took effect. Then wait for other faults' partitions to end."""
-    force = in_force(cluster)
+    active_faults = in_force(cluster)
     evidence = fault.evidence
     if links := fault.cut:
         facts = await cluster.mend(links)
-        force.mend(links)
+        active_faults.mend(links)
         fault.cut = ()
-        held = f"{sum(count(facts, link, 'held_bytes') for link in links)} bytes held back"
-        evidence = fault.evidence = ended(evidence, {"links": facts}, not_held(facts, links, links), held)
+        held_bytes = sum(count(facts, link, "held_bytes") for link in links)
+        complaints = not_held(facts, links, may_be_quiet=links)
+        evidence = ended(evidence, {"links": facts}, complaints, f"{held_bytes} bytes held back")
+        fault.evidence = evidence
     await _wait(lambda: len(_majority(cluster)) == len(cluster.nodes))
     await asyncio.sleep(LINGERS_S)
     return evidence
 
 
-async def _wait(holds: Callable[[], bool]) -> bool:
-    return await until(holds, targets.FREE_DEADLINE_S, targets.POLL_S)
+async def _wait(condition: Callable[[], bool]) -> bool:
+    return await until(condition, targets.FREE_DEADLINE_S, targets.POLL_S)
 
 
 def can_spare(cluster: Cluster, aim: str) -> bool:
     """Return whether a majority remains if one more node stops, in addition to those that are paused or down."""
-    return 2 * (len(in_force(cluster).silenced.keys() - {aim}) + 1) < len(cluster.nodes)
+    unavailable_count = len(in_force(cluster).silenced.keys() - {aim}) + 1
+    return 2 * unavailable_count < len(cluster.nodes)
 
 
 def _majority(cluster: Cluster) -> tuple[str, ...]:
     """Return the largest group of nodes that all reach each other, or no nodes if it is not a majority."""
-    cut = set(in_force(cluster).cut)
+    cut_links = set(in_force(cluster).cut)
     nodes = cluster.nodes
-    sides = (side for size in range(len(nodes), len(nodes) // 2, -1) for side in combinations(nodes, size))
-    return next((side for side in sides if cut.isdisjoint(links_among(side))), ())
+    for size in range(len(nodes), len(nodes) // 2, -1):
+        for group in combinations(nodes, size):
+            if cut_links.isdisjoint(links_among(group)):
+                return group
+    return ()
 
 
 def _disturbed(cluster: Cluster, step: Step) -> Callable[[], bool]:
     """Return a function that tells whether another fault is in force."""
-    force = in_force(cluster)
-    return lambda: bool(force.cut or force.injected.keys() - {step.number} or len(force.silenced) > 1)
+    active_faults = in_force(cluster)
+    return lambda: bool(
+        active_faults.cut or active_faults.injected.keys() - {step.number} or len(active_faults.silenced) > 1
+    )
 
 
 def _not_removed(facts: Facts, nodes: Sequence[str]) -> list[str]:
     """Return complaints unless the node was a member before, has exited, and is now in no other node's member list."""
-    ((node, said),) = facts.items()
-    was_member = any(node in listed for listed in said["before"].values())
-    return [
-        *not_gone(facts, nodes),
-        *([] if was_member else [f"{node} was no member before"]),
-        *(f"{other} still lists {node}" for other, listed in _agreed(said).items() if node in listed),
-    ]
+    ((node, node_facts),) = facts.items()
+    was_member = any(node in members for members in node_facts["before"].values())
+    complaints = not_gone(facts, nodes)
+    if not was_member:
+        complaints.append(f"{node} was no member before")
+    for other, members in _agreed_members(node_facts).items():
+        if node in members:
+            complaints.append(f"{other} still lists {node}")
+    return complaints
 
 
 def _not_added(facts: Facts, nodes: Sequence[str]) -> list[str]:
     """Return a complaint for each member list that lacks one of the nodes."""
-    return [
-        f"{other} does not list {node}"
-        for said in facts.values()
-        for other, listed in _agreed(said).items()
-        for node in nodes
-        if node not in listed
-    ]
+    complaints = []
+    for node_facts in facts.values():
+        for other, members in _agreed_members(node_facts).items():
+            complaints += [f"{other} does not list {node}" for node in nodes if node not in members]
+    return complaints
 
 
-def _agreed(said: Facts) -> dict[str, list[str]]:
+def _agreed_members(node_facts: Facts) -> dict[str, list[str]]:
     """Return each node's list of members, or {} if the nodes disagree.
 
     A disagreement is reported as a bug of the system, so it must not also count as missing proof of the fault.
     """
-    return {} if said.get("disagreements") else said["members"]
+    return {} if node_facts.get("disagreements") else node_facts["members"]
 
 
-def _tell(facts: Facts) -> str:
-    members = sorted(
-        {node for said in facts.values() for listed in said["members"].values() for node in listed}
-    )
-    refused = next((said["refused"] for said in facts.values() if said.get("refused")), "")
-    killed = f"; killed first, since it could not leave: {refused}" if refused else ""
-    return f"members: {', '.join(members)}{killed}"
+def _describe_members(facts: Facts) -> str:
+    """Describe which members the nodes report, and why a node had to be killed before its removal."""
+    all_members: set[str] = set()
+    for node_facts in facts.values():
+        all_members.update(*node_facts["members"].values())
+    description = f"members: {', '.join(sorted(all_members))}"
+    refusals = [node_facts["refused"] for node_facts in facts.values() if node_facts.get("refused")]
+    if refusals:
+        description += f"; killed first, since it could not leave: {refusals[0]}"
+    return description

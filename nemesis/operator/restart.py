@@ -13,7 +13,7 @@ from crosswind.nemesis.in_force import in_force
 from crosswind.nemesis.nemesis import CanKill, Cluster
 from crosswind.nemesis.targets import free
 
-# A node stays down for so long, so that clients can show whether the restart missed the process that serves.
+# A node stays down for this long, so that clients can show whether the restart has missed the process that serves.
 DOWN_S = 0.2
 
 
@@ -38,8 +38,8 @@ class Restart:
         self._loop = asyncio.get_running_loop()
         self.restarted: list[str] = []
         self._tasks: list[asyncio.Task[str]] = []
-        self._limit: asyncio.Timeout | None = None
-        self._limit_s = 0.0
+        self._timeout: asyncio.Timeout | None = None
+        self._timeout_s = 0.0
 
     def __call__(
         self, node: Any, *, kill: bool = False, while_down: Callable[[], object] | None = None
@@ -60,12 +60,14 @@ class Restart:
             raise TypeError(
                 'restart needs the commands of faults["kill"], since Crosswind did not start this system; define them'
             )
-        with contextlib.suppress(RuntimeError):  # this thread has no loop
+
+        # An async method runs in the event loop. A blocking one runs in a thread, where get_running_loop raises.
+        with contextlib.suppress(RuntimeError):
             if asyncio.get_running_loop() is self._loop:
-                return self._begin(name, kill, while_down)
+                return self._start_restart(name, kill, while_down)
 
         async def from_thread() -> str:
-            return await self._begin(name, kill, while_down)
+            return await self._start_restart(name, kill, while_down)
 
         return asyncio.run_coroutine_threadsafe(from_thread(), self._loop).result()
 
@@ -77,14 +79,14 @@ class Restart:
         Raises NotRestarted if a node did not come back, even if the user's method has caught that error.
         """
         try:
-            async with asyncio.timeout(limit_s) as self._limit:
-                self._limit_s = limit_s
+            async with asyncio.timeout(limit_s) as self._timeout:
+                self._timeout_s = limit_s
                 yield
         finally:
-            self._limit = None
-            for ended in await asyncio.gather(*map(asyncio.shield, self._tasks), return_exceptions=True):
-                if isinstance(ended, NotRestarted):
-                    raise ended
+            self._timeout = None
+            for result in await asyncio.gather(*map(asyncio.shield, self._tasks), return_exceptions=True):
+                if isinstance(result, NotRestarted):
+                    raise result
 
     def others(self, silenced: Sequence[str]) -> list[str]:
         """Return the nodes that other faults have paused or taken down.
@@ -93,38 +95,46 @@ class Restart:
         """
         return list(Counter(silenced) - Counter(self.restarted))
 
-    def _begin(self, node: str, kill: bool, while_down: Callable[[], object] | None) -> Awaitable[str]:
-        if self._limit is None or self._limit.expired():
+    def _start_restart(
+        self, node: str, kill: bool, while_down: Callable[[], object] | None
+    ) -> Awaitable[str]:
+        if self._timeout is None or self._timeout.expired():
             raise TimeoutError(
                 "restart was called too late: the method that received it has ended or timed out"
             )
-        self._limit.reschedule(None)
-        self._tasks.append(task := asyncio.create_task(self._restart(node, kill, while_down)))
-        task.add_done_callback(self._go_on)
+        self._timeout.reschedule(None)  # the timeout does not run during a restart
+        task = asyncio.create_task(self._restart(node, kill, while_down))
+        self._tasks.append(task)
+        task.add_done_callback(self._renew_timeout)
         return asyncio.shield(task)
 
-    def _go_on(self, _: object) -> None:
-        if self._limit is not None and all(task.done() for task in self._tasks):
-            self._limit.reschedule(self._loop.time() + self._limit_s)
+    def _renew_timeout(self, _: object) -> None:
+        if self._timeout is not None and all(task.done() for task in self._tasks):
+            self._timeout.reschedule(self._loop.time() + self._timeout_s)
 
     async def _restart(self, node: str, kill: bool, while_down: Callable[[], object] | None) -> str:
         cluster = cast(CanKill, self._cluster)
-        force = in_force(self._cluster)
+        active_faults = in_force(self._cluster)
         if not await free(cluster, [node]):
             raise TimeoutError(
                 f"{node} could not be restarted, because other faults affected it the whole time"
             )
-        force.silence([node], "down")
+
+        active_faults.silence([node], "down")
         self.restarted.append(node)
         try:
-            gone = await (cluster.kill([node], lose_unsynced=False) if kill else cluster.stop_nodes([node]))
+            if kill:
+                exit_facts = await cluster.kill([node], lose_unsynced=False)
+            else:
+                exit_facts = await cluster.stop_nodes([node])
         except Exception:
-            force.hear([node], "down")
+            active_faults.hear([node], "down")
             raise
+
         try:
-            force.begin_span(self._step, [node], "dead" if kill else "stopped")
+            active_faults.begin_span(self._step, [node], "dead" if kill else "stopped")
             await asyncio.sleep(DOWN_S)
-            force.end_span(self._step)  # while_down may start the program by itself
+            active_faults.end_span(self._step)  # while_down may start the program by itself
             if while_down is not None:
                 await self._cluster.call(while_down)
         finally:
@@ -132,7 +142,8 @@ class Restart:
                 started = await cluster.start_nodes([node])
             except Exception as error:
                 raise NotRestarted(f"after its restart, {error}") from None
-            force.hear([node], "down")
-        if complaints := not_gone(gone, [node]) + not_replaced(gone, started, [node]):
+            active_faults.hear([node], "down")
+
+        if complaints := not_gone(exit_facts, [node]) + not_replaced(exit_facts, started, [node]):
             raise NotRestarted("; ".join(complaints))
         return f"{node} was {'killed' if kill else 'stopped'} and started again"

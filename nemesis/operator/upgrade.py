@@ -26,7 +26,7 @@ PREVIOUS = "previous"
 WEIGHTS = {"one": 1, "leader": 1, "follower": 2}
 # How long a node is down besides its stop and its start, unless the run is too short for that.
 DOWN_S = (0.2, 0.6)
-# Where nodes may go back, they do so again and again as long as each move has this much time.
+# If nodes may be downgraded, they go back and forth as often as fits, with at least this much time for each change.
 MOVE_S = 6.0
 REMEDY = (
     "let `start` choose the program by node.version; if versions differ in other ways, add a method version_of(node)"
@@ -80,127 +80,169 @@ class Upgrade(BaseNemesis):
 
     def plan(self, rng: Random, setting: Setting, first: int) -> list[Step]:
         """Spread the version changes evenly over the run, so that the last version also runs for a while."""
-        at_s = rng.uniform(*FIRST_S)
-        room_s = setting.time_limit_s - CALM_AT_END_S - at_s
-        moves = self._moves(self._nodes or len(setting.nodes), int(room_s / MOVE_S))
-        slot_s = room_s / len(moves)
-        begins = [at_s + slot_s * (number + rng.uniform(0, 0.2)) for number in range(len(moves))]
-        windows = [(round(it, 3), round(it + min(rng.uniform(*DOWN_S), slot_s / 3), 3)) for it in begins]
-        to = iter(moves)
-        targets = choose(rng, WEIGHTS, len(moves))
-        return steps(self.name, first, windows, targets, lambda: {"pick": draw_pick(rng), "to": next(to)})
+        first_s = rng.uniform(*FIRST_S)
+        available_s = setting.time_limit_s - CALM_AT_END_S - first_s
+        moves = self._moves(self._nodes or len(setting.nodes), int(available_s / MOVE_S))
 
-    def _moves(self, nodes: int, room: int) -> list[str]:
+        # Each move gets an equal slot. It starts in the first fifth of that slot, and takes at most a third of it.
+        slot_s = available_s / len(moves)
+        start_times = [first_s + slot_s * (number + rng.uniform(0, 0.2)) for number in range(len(moves))]
+        windows = []
+        for start_s in start_times:
+            down_s = min(rng.uniform(*DOWN_S), slot_s / 3)
+            windows.append((round(start_s, 3), round(start_s + down_s, 3)))
+
+        directions = iter(moves)
+        targets = choose(rng, WEIGHTS, len(moves))
+        return steps(
+            self.name, first, windows, targets, lambda: {"pick": draw_pick(rng), "to": next(directions)}
+        )
+
+    def _moves(self, node_count: int, max_moves: int) -> list[str]:
         """Return the direction of each version change.
 
-        room: how many changes fit into the run. Every node is upgraded even if that needs more
+        max_moves: how many changes fit into the run. Every node is upgraded even if that needs more
         """
-        hops = self._versions - 1
+        upgrades_per_node = self._versions - 1
         if self._can_downgrade is True:
-            there_and_back = [NEXT] * nodes * hops + [PREVIOUS] * nodes * hops
-            return there_and_back * max(1, room // len(there_and_back))
-        given_up = [NEXT] * (nodes - 1) + [PREVIOUS] * (nodes - 1) if self._can_downgrade else []
-        tries = max(1, (room // hops - nodes) // max(1, len(given_up)))
-        return (given_up * tries + [NEXT] * nodes) * hops
+            moves_one_way = node_count * upgrades_per_node
+            round_trip = [NEXT] * moves_one_way + [PREVIOUS] * moves_one_way
+            return round_trip * max(1, max_moves // len(round_trip))
+
+        # With "while-mixed", a downgrade is allowed only while the upgrade is incomplete. So all nodes but
+        # one are upgraded and rolled back as often as fits, before all nodes are upgraded for good.
+        rolled_back_upgrade = []
+        if self._can_downgrade:
+            rolled_back_upgrade = [NEXT] * (node_count - 1) + [PREVIOUS] * (node_count - 1)
+        spare_moves = max_moves // upgrades_per_node - node_count
+        rollback_count = max(1, spare_moves // max(1, len(rolled_back_upgrade)))
+        return (rolled_back_upgrade * rollback_count + [NEXT] * node_count) * upgrades_per_node
 
     async def inject(self, cluster: CanUpgrade, step: Step) -> Evidence:
-        way = 1 if step.options["to"] == NEXT else -1
-        due = _due(cluster, step.aim, way)
-        nodes = await free(cluster, due) if due else []
-        if not nodes:
-            why = "other faults never left the next node alone" if due else _why_none(way)
-            return conclude((), {}, [why], "")
+        """Stop one of the nodes whose turn it is, and set the version that the heal starts it with."""
+        direction = 1 if step.options["to"] == NEXT else -1
+        due_nodes = _next_nodes(cluster, step.aim, direction)
+        if not due_nodes:
+            return conclude((), {}, [_why_no_node(direction)], "")
+        free_nodes = await free(cluster, due_nodes)
+        if not free_nodes:
+            return conclude((), {}, ["other faults never left the next node alone"], "")
+
         leader = await cluster.leader() if step.target != "one" else None
-        preferred = [node for node in nodes if (node == leader) == (step.target == "leader")]
-        (node,) = drawn(preferred or nodes, step.options["pick"], 1)
+        if step.target == "leader":
+            preferred_nodes = [node for node in free_nodes if node == leader]
+        else:
+            preferred_nodes = [node for node in free_nodes if node != leader]
+        (node,) = drawn(preferred_nodes or free_nodes, step.options["pick"], 1)
+        # Check the node again, because other faults may have acted during the wait for the leader.
         chosen = Chosen(tuple(await free(cluster, [node])))
-        before = {}
-        if node not in _due(cluster, step.aim, way):
+        if node not in _next_nodes(cluster, step.aim, direction):
             return conclude((), {}, [f"another upgrade has moved {node} meanwhile"], "")
+
+        old_program = {}
 
         async def stop(nodes: Sequence[str]) -> Facts:
             """Record which program the node runs, then stop it. At this point no other fault can end the node."""
-            before.update(await cluster.program(node, wait=False))
+            old_program.update(await cluster.program(node, wait=False))
             return await cluster.stop_nodes(nodes)
 
-        begun = await take_down(cluster, step, chosen, "stopped", stop)
-        old = cluster.version(node)
+        evidence = await take_down(cluster, step, chosen, "stopped", stop)
+        old_version = cluster.version(node)
         if not chosen.nodes:
-            return begun
-        new = cluster.versions[node][cluster.versions[node].index(old) + way]
-        cluster.set_version(node, new)
-        begun = replace(begun, facts=begun.facts | {"from": old, "to": new})
-        in_force(cluster).injected[step.number] = begun, before
-        return begun
+            return evidence
+        versions = cluster.versions[node]
+        new_version = versions[versions.index(old_version) + direction]
+        cluster.set_version(node, new_version)
+        evidence = replace(evidence, facts=evidence.facts | {"from": old_version, "to": new_version})
+        in_force(cluster).injected[step.number] = (evidence, old_program)
+        return evidence
 
     async def heal(self, cluster: CanUpgrade, step: Step) -> Evidence:
-        force = in_force(cluster)
-        note = force.injected.get(step.number)
-        if note is None:
+        """Start the node, and prove that it now runs the other version."""
+        active_faults = in_force(cluster)
+        state = active_faults.injected.get(step.number)
+        if state is None:
             return never_injected()
-        begun, before = (note, None) if isinstance(note, Evidence) else note  # the stop may have failed
-        (node,) = begun.nodes
-        # The heal of an overlapping fault may have started the node and freed it. It must stay ours until the proof.
-        force.silence([node], "down")
+        if isinstance(state, Evidence):
+            # The stop has failed, so `inject` has not replaced the evidence that take_down stored.
+            inject_evidence = state
+            old_program = None
+        else:
+            inject_evidence, old_program = state
+        (node,) = inject_evidence.nodes
+
+        # The heal of an overlapping fault may have started the node and marked it as running. Mark it as down again,
+        # so that no other fault hits it before its program has been read.
+        active_faults.silence([node], "down")
         started = await cluster.start_nodes([node])
         try:
-            after = await cluster.program(node, wait=True)
+            new_program = await cluster.program(node, wait=True)
         finally:
-            force.hear([node], "down")
-            del force.injected[step.number]
-        if before is None or not begun.took_effect:
-            return begun
-        old = begun.facts["from"]
-        new = begun.facts["to"]
-        proof, refuted = _proof(old, new, before, after)
-        complaints = not_replaced(begun.facts["stopped"], started, [node])
+            active_faults.hear([node], "down")
+            del active_faults.injected[step.number]
+        if old_program is None or not inject_evidence.took_effect:
+            return inject_evidence
+
+        old_version = inject_evidence.facts["from"]
+        new_version = inject_evidence.facts["to"]
+        proof, refutation = _proof(old_version, new_version, old_program, new_program)
+        complaints = not_replaced(inject_evidence.facts["stopped"], started, [node])
         if not proof:
-            complaints.append(
-                f"{node} was to go from {old} to {new}, but {refuted or 'its program cannot be read'}"
-            )
-        facts = begun.facts | {"started": started} | ({"refuted": True} if refuted else {})
-        return conclude([node], facts, complaints, f"{node} went from {old} to {new}: {proof}")
+            reason = refutation or "its program cannot be read"
+            complaints.append(f"{node} was to go from {old_version} to {new_version}, but {reason}")
+        facts = inject_evidence.facts | {"started": started}
+        if refutation:
+            facts["refuted"] = True
+        return conclude(
+            [node], facts, complaints, f"{node} went from {old_version} to {new_version}: {proof}"
+        )
 
 
-def _due(cluster: CanUpgrade, aim: str, way: int) -> list[str]:
+def _next_nodes(cluster: CanUpgrade, aim: str, direction: int) -> list[str]:
     """Return the nodes that may change their version next.
 
     These are the nodes that are furthest behind, so that no node gets two versions ahead of another.
+
+    direction: 1 for an upgrade, and -1 for a downgrade
     """
-    places = {
-        node: cluster.versions[node].index(cluster.version(node))
-        for node in aimed_at(cluster, aim)
-        if node in cluster.versions and (way > 0 or cluster.can_downgrade(node))
-    }
-    able = {node: at * way for node, at in places.items() if 0 <= at + way < len(cluster.versions[node])}
-    return [node for node, at in able.items() if at == min(able.values())]
+    progress = {}  # {node: how far it has come in this direction}
+    for node in aimed_at(cluster, aim):
+        if node not in cluster.versions or (direction < 0 and not cluster.can_downgrade(node)):
+            continue
+        versions = cluster.versions[node]
+        index = versions.index(cluster.version(node))
+        if 0 <= index + direction < len(versions):
+            progress[node] = index * direction
+    return [node for node in progress if progress[node] == min(progress.values())]
 
 
-def _why_none(way: int) -> str:
-    return "no node has a newer version to go to" if way > 0 else "no node may go back (can_downgrade)"
+def _why_no_node(direction: int) -> str:
+    return "no node has a newer version to go to" if direction > 0 else "no node may go back (can_downgrade)"
 
 
-def _proof(old: str, new: str, before: Facts, after: Facts) -> tuple[str, str]:
+def _proof(old_version: str, new_version: str, before: Facts, after: Facts) -> tuple[str, str]:
     """Return (proof that the node runs the new version, reason to believe that it does not).
 
     At least one of the two texts is empty.
     """
-    for seen, version, when in ((before, old, "before"), (after, new, "afterwards")):
-        if seen["reported"] is not None and not _names(seen["reported"], version):
-            return "", f"version_of said {seen['reported']!r:.60} {when}"
+    for program, version, when in ((before, old_version, "before"), (after, new_version, "afterwards")):
+        if program["reported"] is not None and not _names_version(program["reported"], version):
+            return "", f"version_of said {program['reported']!r:.60} {when}"
     if after["reported"] is not None and after["reported"] != before["reported"]:
         return f"it reports {after['reported']:.60}", ""
-    # Both, since a helper process may come or go at any time.
-    gone = [path for checksum, path in before["code"].items() if checksum not in after["code"]]
-    come = [path for checksum, path in after["code"].items() if checksum not in before["code"]]
-    if gone and come:
-        return f"it runs {come[0]} in place of {'its earlier content' if come[0] in gone else gone[0]}", ""
+
+    # Files must have both gone and appeared, since a helper process may come or go at any time.
+    old_paths = [path for checksum, path in before["code"].items() if checksum not in after["code"]]
+    new_paths = [path for checksum, path in after["code"].items() if checksum not in before["code"]]
+    if old_paths and new_paths:
+        replaced = "its earlier content" if new_paths[0] in old_paths else old_paths[0]
+        return f"it runs {new_paths[0]} in place of {replaced}", ""
     if not (before["code"] and after["code"]):
         return "", ""
-    same = ", ".join(PurePosixPath(path).name for path in list(after["code"].values())[:3])
-    return "", f"it runs the same code as before ({same}); {REMEDY}"
+    file_names = ", ".join(PurePosixPath(path).name for path in list(after["code"].values())[:3])
+    return "", f"it runs the same code as before ({file_names}); {REMEDY}"
 
 
-def _names(reported: str, version: str) -> bool:
+def _names_version(reported: str, version: str) -> bool:
     """Return whether a text names this version. "etcd 3.4.23" names "3.4", but "3.40" and "1.3.4" do not."""
     return bool(re.search(rf"(?<![\w.])v?{re.escape(version)}(?!\w)", reported))

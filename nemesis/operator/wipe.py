@@ -27,8 +27,9 @@ from crosswind.nemesis.process.outages import take_down
 from crosswind.nemesis.states import serving
 from crosswind.nemesis.targets import FREE_DEADLINE_S, POLL_S, Chosen, choose_nodes, drawn
 
-# The others must serve within so many times the wait for a leader: votes may split, and clients must time out first.
-PATIENCE = 4
+# The other nodes must serve within this multiple of the deadline for a leader. Votes may split, and clients must time
+# out first.
+SERVE_TIMEOUT_FACTOR = 4
 
 
 class CanWipe(CanChangeMembers, KnowsDamage, Protocol):
@@ -68,7 +69,8 @@ class Wipe(BaseNemesis):
         ]
 
     async def inject(self, cluster: CanWipe, step: Step) -> Evidence:
-        force = in_force(cluster)
+        """Kill a node, and delete its files once the other nodes have served without it."""
+        active_faults = in_force(cluster)
         chosen = await _choose(cluster, step)
         killed = await take_down(
             cluster, step, chosen, "killed", lambda nodes: cluster.kill(nodes, lose_unsynced=False)
@@ -76,17 +78,20 @@ class Wipe(BaseNemesis):
         if not killed.took_effect:
             return killed
         (node,) = killed.nodes
-        force.injected[step.number] = ended(killed, {}, [f"the files of {node} were not deleted"], "")
+
+        active_faults.injected[step.number] = ended(killed, {}, [f"the files of {node} were not deleted"], "")
         if await _is_served_without(cluster, killed.nodes):
             wiped = await cluster.wipe(node)
-            nothing = f"{node} had written no data into node.directory, so it lost nothing"
-            how = f"the others served without it; deleted its files ({wiped['files']:,})"
-            evidence = ended(killed, {"wiped": wiped}, [] if wiped["files"] else [nothing], how)
+            complaints = []
+            if not wiped["files"]:
+                complaints.append(f"{node} had written no data into node.directory, so it lost nothing")
+            outcome = f"the others served without it; deleted its files ({wiped['files']:,})"
+            evidence = ended(killed, {"wiped": wiped}, complaints, outcome)
         else:
             evidence = ended(
                 killed, {}, [f"the others did not serve without {node}, so it kept its files"], ""
             )
-        force.injected[step.number] = evidence
+        active_faults.injected[step.number] = evidence
         return evidence
 
     async def undo(self, cluster: CanWipe, step: Step, begun: Evidence) -> Evidence:
@@ -96,24 +101,27 @@ class Wipe(BaseNemesis):
         operator would.
         """
         (node,) = begun.nodes
-        force = in_force(cluster)
+        active_faults = in_force(cluster)
         if "wiped" not in begun.facts:
             await cluster.start_nodes([node])
-            force.hear([node], "down")
+            active_faults.hear([node], "down")
             return begun
+
         started = await cluster.start_wiped(node)
         facts = {"started": started}
-        how = "it runs again, without data"
-        is_lost = not started["runs"] and "members" not in cluster.capabilities
-        if not started["runs"]:
-            how = f"it refused to start ({started['said']}), and "
-            how += "stays down" if is_lost else "was added as a new member"
-        if not (started["runs"] or is_lost):
+        is_lost = False
+        if started["runs"]:
+            outcome = "it runs again, without data"
+        elif "members" in cluster.capabilities:
+            outcome = f"it refused to start ({started['said']}), and was added as a new member"
             facts["added"] = await cluster.add_node(node)
+        else:
+            outcome = f"it refused to start ({started['said']}), and stays down"
+            is_lost = True
         if not is_lost:
-            force.hear([node], "down")
+            active_faults.hear([node], "down")
         # With a node lost, the next fault could be one too many.
-        return replace(ended(begun, facts, [], how), is_last=is_lost)
+        return replace(ended(begun, facts, [], outcome), is_last=is_lost)
 
 
 async def _choose(cluster: CanWipe, step: Step) -> Chosen:
@@ -122,32 +130,35 @@ async def _choose(cluster: CanWipe, step: Step) -> Chosen:
     Use the step's target, unless wiping it would leave more than a minority of its role without data.
     In that case, choose another node.
     """
-    force = in_force(cluster)
+    active_faults = in_force(cluster)
 
-    def is_time() -> bool:
-        return can_spare(cluster, step.aim) and (not force.cut or step.aim in cluster.nodes)
+    def can_lose_a_node() -> bool:
+        return can_spare(cluster, step.aim) and (not active_faults.cut or step.aim in cluster.nodes)
 
-    if not await until(is_time, FREE_DEADLINE_S, POLL_S):
+    if not await until(can_lose_a_node, FREE_DEADLINE_S, POLL_S):
         return Chosen((), UNWELL)
     chosen = await choose_nodes(cluster, step.target, step.options["pick"], aim=step.aim)
-    if set(chosen.nodes) <= set(among := candidates(cluster, step.aim)):
+    allowed_nodes = candidates(cluster, step.aim)
+    if set(chosen.nodes) <= set(allowed_nodes):
         return chosen
-    return Chosen(drawn(among, step.options["pick"], 1), "only a minority of a role may lose its data")
+    return Chosen(
+        drawn(allowed_nodes, step.options["pick"], 1), "only a minority of a role may lose its data"
+    )
 
 
-async def _is_served_without(cluster: CanWipe, away: Collection[str]) -> bool:
-    """Wait until a node outside `away` leads and client operations succeed. Return False on timeout.
+async def _is_served_without(cluster: CanWipe, down_nodes: Collection[str]) -> bool:
+    """Wait until a node outside `down_nodes` leads and client operations succeed. Return False on timeout.
 
     A scripted test has no load, so it waits only for the leader. The script must check that clients are served.
     """
-    succeeded = in_force(cluster).succeeded
-    within_s = PATIENCE * cluster.leader_deadline_s
+    count_successes = in_force(cluster).succeeded
+    within_s = SERVE_TIMEOUT_FACTOR * cluster.leader_deadline_s
 
-    async def is_led() -> bool:
-        return "elections" not in cluster.capabilities or await cluster.leader() not in (None, *away)
+    async def has_other_leader() -> bool:
+        return "elections" not in cluster.capabilities or await cluster.leader() not in (None, *down_nodes)
 
-    has_leader: bool = await until(is_led, within_s, POLL_S)
+    has_leader: bool = await until(has_other_leader, within_s, POLL_S)
     if not has_leader:
         return False
     await asyncio.sleep(POLL_S)  # replies that the node sent before its end must not count
-    return succeeded is None or await serving(succeeded, within_s)
+    return count_successes is None or await serving(count_successes, within_s)

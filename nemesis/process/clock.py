@@ -28,9 +28,10 @@ LENGTHS: tuple[Length, ...] = ((2, 1.0, 2.0), (2, 2.0, 5.0))
 SHORTEST_S = 1.0
 SHARE = 0.05
 LEAST_SHARE = 0.005
-# Enough for timestamps in the wrong order; for timeouts; and for leases and all that is kept for minutes.
+# {range of a jump: its weight}. The shortest jumps put timestamps in the wrong order, and the next ones trigger
+# timeouts. The longest ones end leases, and everything else that is kept for minutes.
 JUMPS_MS = {(10, 500): 1, (1_000, 10_000): 1, (30_000, 300_000): 2}
-# A strobe's period is up to so many powers of two, in ms. Jepsen's goes up to a second, but its faults are longer.
+# A strobe's period is at most 2**PERIOD_BITS ms. Jepsen's period goes up to a second, but its faults are longer.
 PERIOD_BITS = 8
 # The clock's gain may differ from the expected gain by this share.
 TOLERANCE = 0.1
@@ -48,7 +49,7 @@ class Clock(BaseNemesis):
     target_needs = dict.fromkeys(JUMP_WEIGHTS, frozenset({"clock-jump"}))
     min_nodes = 2
     targets = (*WEIGHTS, *JUMP_WEIGHTS)
-    # A fault uses only those that its target needs.
+    # A fault uses only the options that its target needs.
     options = {
         "pick": PICK,
         "share": Range(-0.5, 0.5),
@@ -58,9 +59,9 @@ class Clock(BaseNemesis):
 
     def plan(self, rng: Random, setting: Setting, first: int) -> list[Step]:
         windows = bursts(rng, setting.time_limit_s, LENGTHS, shortest_s=SHORTEST_S)
-        jumps = "clock-jump" in setting.can
-        targets = choose(rng, WEIGHTS | JUMP_WEIGHTS if jumps else WEIGHTS, len(windows))
-        return steps(self.name, first, windows, targets, lambda: _options(rng, jumps))
+        can_jump = "clock-jump" in setting.can
+        targets = choose(rng, WEIGHTS | JUMP_WEIGHTS if can_jump else WEIGHTS, len(windows))
+        return steps(self.name, first, windows, targets, lambda: _options(rng, can_jump))
 
     def ignored(self, target: str) -> list[str]:
         if target.startswith(STROBE):
@@ -68,23 +69,21 @@ class Clock(BaseNemesis):
         return ["share" if target.startswith(JUMP) else "jump_ms", "period_ms"]
 
     async def inject(self, cluster: CanJump, step: Step) -> Evidence:
-        chosen = await choose_nodes(
-            cluster, step.target.rpartition("-")[2], step.options["pick"], aim=step.aim
-        )
+        _, _, node_target = step.target.rpartition("-")  # "leader" in "jump-leader"
+        chosen = await choose_nodes(cluster, node_target, step.options["pick"], aim=step.aim)
         if not chosen.nodes:
             return no_target(step.target, chosen.note)
         (node,) = chosen.nodes
-        share, jump_ms = _asked(step)
+
+        share, jump_ms = _drift_and_jump(step)
         if step.target.startswith(STROBE):
             period_ms = step.options["period_ms"]
             facts = await cluster.strobe(node, jump_ms, period_ms)
-            wrong = f"{_seconds(jump_ms)} {'ahead' if jump_ms > 0 else 'behind'}"
-            proof = f"the clock of {node} flickered every {period_ms:g} ms between the true time and {wrong}"
+            shift = f"{_format_duration(jump_ms)} {'ahead' if jump_ms > 0 else 'behind'}"
+            proof = f"the clock of {node} flickered every {period_ms:g} ms between the true time and {shift}"
         elif jump_ms:
             facts = await cluster.jump(node, jump_ms)
-            proof = (
-                f"the clock of {node} jumped {'forward' if jump_ms > 0 else 'back'} by {_seconds(jump_ms)}"
-            )
+            proof = f"the clock of {node} jumped {'forward' if jump_ms > 0 else 'back'} by {_format_duration(jump_ms)}"
         else:
             facts = await cluster.skew(node, share)
             proof = f"the clock of {node} runs {abs(share):.1%} {'faster' if share > 0 else 'slower'}"
@@ -94,49 +93,52 @@ class Clock(BaseNemesis):
 
     async def heal(self, cluster: CanJump, step: Step) -> Evidence:
         """Restore the node's clock, and return the evidence: how far that clock had moved away from the true time."""
-        begun: Evidence | None = in_force(cluster).injected.pop(step.number, None)
-        if begun is None:
+        inject_evidence: Evidence | None = in_force(cluster).injected.pop(step.number, None)
+        if inject_evidence is None:
             return never_injected()
-        (node,) = begun.nodes
+        (node,) = inject_evidence.nodes
         facts = await cluster.unskew(node)
-        said = facts.get(node, {})
-        reads = said.get("reads")
+
+        node_facts = facts.get(node, {})
+        reads = node_facts.get("reads")
         if reads == 0:
             complaints = [f"{node} did not read its clock while it was wrong"]
-            return ended(begun, {"unskewed": facts}, complaints, "")
-        strobes = step.target.startswith(STROBE)
-        if strobes and said["true_reads"] in (0, reads):
-            complaints = [f"{node} saw only the {'true' if said['true_reads'] else 'wrong'} time"]
-            return ended(begun, {"unskewed": facts}, complaints, "")
-        share, jump_ms = _asked(step)
-        gained_ms = said["gained_ms"]
-        expected_ms = jump_ms + said["true_ms"] * share
-        wrong = abs(gained_ms - expected_ms) > TOLERANCE * abs(expected_ms)
-        complaints = [f"the clock gained {gained_ms:g} ms; expected {expected_ms:g} ms"] if wrong else []
-        how = f"it gained {gained_ms:g} ms" if reads is None else f"{node} read it {reads:,} times"
-        if strobes:
-            how += f", and saw the true time in {said['true_reads']:,} of them"
-        return ended(begun, {"unskewed": facts}, complaints, how)
+            return ended(inject_evidence, {"unskewed": facts}, complaints, "")
+        is_strobe = step.target.startswith(STROBE)
+        if is_strobe and node_facts["true_reads"] in (0, reads):
+            complaints = [f"{node} saw only the {'true' if node_facts['true_reads'] else 'wrong'} time"]
+            return ended(inject_evidence, {"unskewed": facts}, complaints, "")
+
+        share, jump_ms = _drift_and_jump(step)
+        gained_ms = node_facts["gained_ms"]
+        expected_ms = jump_ms + node_facts["true_ms"] * share
+        is_off = abs(gained_ms - expected_ms) > TOLERANCE * abs(expected_ms)
+        complaints = [f"the clock gained {gained_ms:g} ms; expected {expected_ms:g} ms"] if is_off else []
+        outcome = f"it gained {gained_ms:g} ms" if reads is None else f"{node} read it {reads:,} times"
+        if is_strobe:
+            outcome += f", and saw the true time in {node_facts['true_reads']:,} of them"
+        return ended(inject_evidence, {"unskewed": facts}, complaints, outcome)
 
 
-def _asked(step: Step) -> tuple[float, float]:
+def _drift_and_jump(step: Step) -> tuple[float, float]:
     """Return the step's clock drift as a fraction, and its clock jump in milliseconds. One of the two is 0."""
-    jumps = step.target in JUMP_WEIGHTS
-    return (0.0, step.options["jump_ms"]) if jumps else (step.options["share"], 0.0)
+    is_jump = step.target in JUMP_WEIGHTS
+    return (0.0, step.options["jump_ms"]) if is_jump else (step.options["share"], 0.0)
 
 
-def _seconds(jump_ms: float) -> str:
+def _format_duration(jump_ms: float) -> str:
     return f"{abs(jump_ms):g} ms" if abs(jump_ms) < 1000 else f"{abs(jump_ms) / 1000:.1f} s"
 
 
-def _options(rng: Random, jumps: bool) -> dict[str, Any]:
-    """Draw the options of one clock fault. A jump is drawn only if `jumps` says that the cluster supports it."""
+def _options(rng: Random, can_jump: bool) -> dict[str, Any]:
+    """Draw the options of one clock fault. A jump is drawn only if `can_jump` says that the cluster supports it."""
     share = round(rng.uniform(LEAST_SHARE, SHARE), 3) * rng.choice((1, -1))
     pick = draw_pick(rng)
     jump_ms = 0
     period_ms = 1
-    if jumps:
-        (length,) = rng.choices(list(JUMPS_MS), list(JUMPS_MS.values()))
-        jump_ms = rng.randint(*length) * rng.choice((1, 1, -1))  # what ends too early does more harm
+    if can_jump:
+        (range_ms,) = rng.choices(list(JUMPS_MS), list(JUMPS_MS.values()))
+        # Forward jumps are twice as likely, because a timeout or a lease that ends too early does more damage.
+        jump_ms = rng.randint(*range_ms) * rng.choice((1, 1, -1))
         period_ms = round(2 ** rng.uniform(0, PERIOD_BITS))
     return {"pick": pick, "share": share, "jump_ms": jump_ms, "period_ms": period_ms}

@@ -36,10 +36,14 @@ class Cloud(BaseNemesis):
 
     async def inject(self, cluster: CanKill, step: Step) -> Evidence:
         chosen = await choose_nodes(cluster, step.target, step.options["pick"], avoid=("down",), aim=step.aim)
-        nodes = tuple(name for node in chosen.nodes for name in _up_beside(node, cluster))
-        lose = step.options["lose_unsynced"]
+        nodes = tuple(name for node in chosen.nodes for name in _live_processes_in_cloud_of(node, cluster))
+        lose_unsynced = step.options["lose_unsynced"]
         return await take_down(
-            cluster, step, Chosen(nodes, chosen.note), "killed", lambda names: _kill(cluster, names, lose)
+            cluster,
+            step,
+            Chosen(nodes, chosen.note),
+            "killed",
+            lambda names: _kill(cluster, names, lose_unsynced),
         )
 
     async def heal(self, cluster: CanKill, step: Step) -> Evidence:
@@ -50,11 +54,11 @@ def _options(rng: Random) -> dict[str, float]:
     return {"pick": draw_pick(rng), "lose_unsynced": rng.random() < LOSE_UNSYNCED}
 
 
-def _up_beside(node: str, cluster: CanKill) -> list[str]:
+def _live_processes_in_cloud_of(node: str, cluster: CanKill) -> list[str]:
     """Return all processes in the node's cloud, except those that another fault has ended and will restart."""
-    where = {name: cluster.zones.get(name) for name in (*cluster.nodes, *cluster.workers, *cluster.services)}
+    clouds = {name: cluster.zones.get(name) for name in (*cluster.nodes, *cluster.workers, *cluster.services)}
     silenced = in_force(cluster).silenced
-    return [name for name, home in where.items() if home == where[node] and silenced.get(name) != "down"]
+    return [name for name, cloud in clouds.items() if cloud == clouds[node] and silenced.get(name) != "down"]
 
 
 async def _kill(cluster: CanKill, names: tuple[str, ...], lose_unsynced: bool) -> Facts:
@@ -64,7 +68,7 @@ async def _kill(cluster: CanKill, names: tuple[str, ...], lose_unsynced: bool) -
     """
     nodes = [name for name in names if name in cluster.nodes]
     others = [name for name in names if name not in cluster.nodes]
-    killed = await asyncio.gather(
+    node_facts, other_facts = await asyncio.gather(
         cluster.kill(nodes, lose_unsynced=lose_unsynced), cluster.kill(others, lose_unsynced=False)
     )
-    return {name: facts for some in killed for name, facts in some.items()}
+    return node_facts | other_facts

@@ -45,23 +45,27 @@ class Kill(BaseNemesis):
 
     def plan(self, rng: Random, setting: Setting, first: int) -> list[Step]:
         windows = bursts(rng, setting.time_limit_s, LENGTHS, GAP_S, fail_over=setting.fail_over)
-        # Data that was acknowledged but never synced is lost only if all nodes are down at once.
-        many = len(setting.nodes) > 1
-        targets = choose(rng, WEIGHTS if many else SINGLE, len(windows), ("leader", "all") if many else ())
+        if len(setting.nodes) > 1:
+            # Data that was acknowledged but never synced is lost only if all nodes are down at once.
+            targets = choose(rng, WEIGHTS, len(windows), always=("leader", "all"))
+        else:
+            targets = choose(rng, SINGLE, len(windows))
+        if setting.fail_over:
+            targets = leader_first(targets)
         return steps(
             self.name,
             first,
             windows,
-            leader_first(targets) if setting.fail_over else targets,
+            targets,
             lambda: {"pick": draw_pick(rng), "lose_unsynced": rng.random() < LOSE_UNSYNCED},
         )
 
     async def inject(self, cluster: CanKill, step: Step) -> Evidence:
         # A paused node may be killed too.
         chosen = await choose_nodes(cluster, step.target, step.options["pick"], avoid=("down",), aim=step.aim)
-        lose = step.options["lose_unsynced"]
+        lose_unsynced = step.options["lose_unsynced"]
         return await take_down(
-            cluster, step, chosen, "killed", lambda nodes: cluster.kill(nodes, lose_unsynced=lose)
+            cluster, step, chosen, "killed", lambda nodes: cluster.kill(nodes, lose_unsynced=lose_unsynced)
         )
 
     async def heal(self, cluster: CanKill, step: Step) -> Evidence:

@@ -31,7 +31,7 @@ Tell = Callable[[Facts], str]
 LONG: tuple[Length, ...] = ((1, 5.5, 8.0),)
 # Time to start again and to serve before the next outage.
 LONG_GAP_S = (2.0, 3.0)
-# The first may begin after 1.2 s.
+# The shortest run that has room for one long outage, which may begin as late as 1.2 s.
 LONG_MIN_TIME_S = 8.0
 
 
@@ -71,36 +71,43 @@ async def take_down(
 ) -> Evidence:
     """Take the chosen nodes down by calling `end`, and return the evidence.
 
-    how: the wording for the evidence: "killed", "stopped" or "without power"
+    how:   the wording for the evidence: "killed", "stopped" or "without power"
+    doubt: returns the complaints about the facts that `end` has returned
+    tell:  returns what the summary should say about those facts in addition, or ""
     """
     nodes = chosen.nodes
     if not nodes:
         return no_target(step.target, chosen.note)
-    force = in_force(cluster)
-    force.injected[step.number] = conclude(nodes, {}, [f"the fault failed before the nodes were {how}"], "")
-    force.silence(nodes, "down")
+    active_faults = in_force(cluster)
+    active_faults.injected[step.number] = conclude(
+        nodes, {}, [f"the fault failed before the nodes were {how}"], ""
+    )
+    active_faults.silence(nodes, "down")
     facts = await end(nodes)
-    force.begin_span(step.number, nodes, "dead" if how == "killed" else how)
-    proof = "; ".join(filter(None, (f"{how}: {', '.join(nodes)}", tell(facts))))
-    if step.options.get("lose_unsynced") and all("lost_bytes" in fact for fact in facts.values()):
+    active_faults.begin_span(step.number, nodes, "dead" if how == "killed" else how)
+
+    proof = f"{how}: {', '.join(nodes)}"
+    if details := tell(facts):
+        proof += f"; {details}"
+    if step.options.get("lose_unsynced") and all("lost_bytes" in node_facts for node_facts in facts.values()):
         lost_bytes = sum(facts.get(node, {}).get("lost_bytes", 0) for node in nodes)
         proof += f", {lost_bytes} unsynced bytes lost"
     evidence = conclude(nodes, {how: facts}, doubt(facts, nodes), proof, chosen.note)
-    force.injected[step.number] = evidence
+    active_faults.injected[step.number] = evidence
     return evidence
 
 
 async def start_again(cluster: _Starts, step: Step, how: str) -> Evidence:
     """Start the nodes that take_down ended."""
-    force = in_force(cluster)
-    begun: Evidence | None = force.injected.get(step.number)
-    if begun is None:
+    active_faults = in_force(cluster)
+    inject_evidence: Evidence | None = active_faults.injected.get(step.number)
+    if inject_evidence is None:
         return never_injected()
-    facts = await cluster.start_nodes(begun.nodes)
-    force.hear(begun.nodes, "down")
-    del force.injected[step.number]
-    complaints = not_replaced(begun.facts.get(how, {}), facts, begun.nodes)
-    return ended(begun, {"started": facts}, complaints, "started again")
+    started = await cluster.start_nodes(inject_evidence.nodes)
+    active_faults.hear(inject_evidence.nodes, "down")
+    del active_faults.injected[step.number]
+    complaints = not_replaced(inject_evidence.facts.get(how, {}), started, inject_evidence.nodes)
+    return ended(inject_evidence, {"started": started}, complaints, "started again")
 
 
 async def hold_still(cluster: _Pauses, step: Step, chosen: Chosen) -> Evidence:
@@ -108,27 +115,27 @@ async def hold_still(cluster: _Pauses, step: Step, chosen: Chosen) -> Evidence:
     nodes = chosen.nodes
     if not nodes:
         return no_target(step.target, chosen.note)
-    force = in_force(cluster)
-    force.injected[step.number] = conclude(nodes, {}, ["the pause failed"], "")
-    force.silence(nodes, "paused")
+    active_faults = in_force(cluster)
+    active_faults.injected[step.number] = conclude(nodes, {}, ["the pause failed"], "")
+    active_faults.silence(nodes, "paused")
     facts = await cluster.pause(nodes)
-    force.begin_span(step.number, nodes, "paused")
+    active_faults.begin_span(step.number, nodes, "paused")
     complaints = not_stopped(facts, nodes)
     proof = f"paused: {', '.join(nodes)}"
     evidence = conclude(nodes, {"paused": facts}, complaints, proof, chosen.note)
-    force.injected[step.number] = evidence
+    active_faults.injected[step.number] = evidence
     return evidence
 
 
 async def let_go(cluster: _Pauses, step: Step) -> Evidence:
     """Resume the nodes that hold_still paused."""
-    force = in_force(cluster)
-    begun: Evidence | None = force.injected.get(step.number)
-    if begun is None:
+    active_faults = in_force(cluster)
+    inject_evidence: Evidence | None = active_faults.injected.get(step.number)
+    if inject_evidence is None:
         return never_injected()
     # A node that was killed meanwhile is no longer paused. The kill's heal starts it.
-    paused = [node for node in begun.nodes if force.silenced.get(node) == "paused"]
-    facts = await cluster.resume(paused)
-    force.hear(paused, "paused")
-    del force.injected[step.number]
-    return ended(begun, {"resumed": facts}, still_stopped(facts, paused), "resumed")
+    paused_nodes = [node for node in inject_evidence.nodes if active_faults.silenced.get(node) == "paused"]
+    facts = await cluster.resume(paused_nodes)
+    active_faults.hear(paused_nodes, "paused")
+    del active_faults.injected[step.number]
+    return ended(inject_evidence, {"resumed": facts}, still_stopped(facts, paused_nodes), "resumed")

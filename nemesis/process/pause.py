@@ -32,13 +32,13 @@ class Pause(BaseNemesis):
     def plan(self, rng: Random, setting: Setting, first: int) -> list[Step]:
         windows = bursts(rng, setting.time_limit_s, fail_over=setting.fail_over)
         targets = choose(rng, WEIGHTS if len(setting.nodes) > 1 else SINGLE, len(windows))
-        targets = leader_first(targets) if setting.fail_over else targets
+        if setting.fail_over:
+            targets = leader_first(targets)
         return steps(self.name, first, windows, targets, lambda: {"pick": draw_pick(rng)})
 
     async def inject(self, cluster: CanPause, step: Step) -> Evidence:
-        return await hold_still(
-            cluster, step, await choose_nodes(cluster, step.target, step.options["pick"], aim=step.aim)
-        )
+        chosen = await choose_nodes(cluster, step.target, step.options["pick"], aim=step.aim)
+        return await hold_still(cluster, step, chosen)
 
     async def heal(self, cluster: CanPause, step: Step) -> Evidence:
         return await let_go(cluster, step)

@@ -54,11 +54,13 @@ class ServiceNemesis:
 
     def plan(self, rng: Random, setting: Setting, first: int) -> list[Step]:
         windows = bursts(rng, setting.time_limit_s, LENGTHS, GAP_S, shortest_s=LENGTHS[0][1])
-        return steps(self.name, first, windows, choose(rng, WEIGHTS, len(windows)), dict)
+        targets = choose(rng, WEIGHTS, len(windows))
+        return steps(self.name, first, windows, targets, options=dict)  # the options are empty
 
     async def inject(self, cluster: CanHarmServices, step: Step) -> Evidence:
-        there = [name for name in cluster.services if name == self.name]
-        chosen = Chosen(tuple(await free(cluster, there) if there else ()))
+        chosen = Chosen(())
+        if self.name in cluster.services:
+            chosen = Chosen(tuple(await free(cluster, [self.name])))
         if chosen.nodes and self.carries_links:
             in_force(cluster).sever(_between_clouds(cluster))
         if step.target == "pause":
@@ -68,12 +70,14 @@ class ServiceNemesis:
         )
 
     async def heal(self, cluster: CanHarmServices, step: Step) -> Evidence:
-        force = in_force(cluster)
-        was_injected = step.number in force.injected
-        pause = step.target == "pause"
-        evidence = await (let_go(cluster, step) if pause else start_again(cluster, step, "killed"))
+        active_faults = in_force(cluster)
+        was_injected = step.number in active_faults.injected
+        if step.target == "pause":
+            evidence = await let_go(cluster, step)
+        else:
+            evidence = await start_again(cluster, step, "killed")
         if was_injected and self.carries_links:
-            force.mend(_between_clouds(cluster))
+            active_faults.mend(_between_clouds(cluster))
         return evidence
 
 

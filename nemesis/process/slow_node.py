@@ -18,7 +18,7 @@ WEIGHTS = {"leader": 2, "one": 1}
 # Long, since it takes a while until a slow node has fallen behind.
 LENGTHS: tuple[Length, ...] = ((1, 1.0, 2.0), (2, 2.0, 4.0))
 SHARES = (0.01, 0.02, 0.05, 0.1)
-# The proof: the node ran in at least so many slices, and for at most this share of the time.
+# The fault is proven if the node ran in at least LEAST_SLICES time slices, and for at most MOST_SHARE of the time.
 LEAST_SLICES = 2
 MOST_SHARE = 0.5
 
@@ -70,18 +70,17 @@ class SlowNode(BaseNemesis):
 
 def _evidence(chosen: Chosen, facts: Mapping[str, Facts]) -> Evidence:
     (node,) = chosen.nodes
-    said = facts.get(node)
-    if said is None:
+    node_facts = facts.get(node)
+    if node_facts is None:
         return incomplete(chosen.nodes)
-    total_ms = said["ran_ms"] + said["stood_ms"]
-    share = said["ran_ms"] / total_ms if total_ms else 1.0
-    slices = f"{said['slices']} slice{('s' if said['slices'] != 1 else '')}"
-    proof = f"{node} could run for {share:.0%} of {total_ms / 1e3:.1f} s, in {slices}"
+    total_ms = node_facts["ran_ms"] + node_facts["stood_ms"]
+    share = node_facts["ran_ms"] / total_ms if total_ms else 1.0
+    slice_count = node_facts["slices"]
+    plural = "s" if slice_count != 1 else ""
+    proof = f"{node} could run for {share:.0%} of {total_ms / 1e3:.1f} s, in {slice_count} slice{plural}"
+    complaints = []
     if not total_ms:
-        complaints = [f"{node} was paused or down all the time"]
-    else:
-        is_proven = said["slices"] >= LEAST_SLICES and share <= MOST_SHARE
-        complaints = (
-            [] if is_proven else [f"{proof}; expected {LEAST_SLICES} or more, and at most {MOST_SHARE:.0%}"]
-        )
+        complaints.append(f"{node} was paused or down all the time")
+    elif slice_count < LEAST_SLICES or share > MOST_SHARE:
+        complaints.append(f"{proof}; expected {LEAST_SLICES} or more, and at most {MOST_SHARE:.0%}")
     return conclude(chosen.nodes, {"slowed": dict(facts)}, complaints, proof, chosen.note)

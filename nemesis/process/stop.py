@@ -24,7 +24,7 @@ class Stop(BaseNemesis):
     does = Does({"processes"}, restarts=True, outage=True, deposes=True, also_alone=True, hunt_weight=2.5)
     needs = frozenset({"kill"})
     aimable = True
-    min_nodes = 3  # the others must go on
+    min_nodes = 3  # the other nodes must keep serving
     min_time_s = LONG_MIN_TIME_S
     targets = tuple(WEIGHTS)
     checkers = ("availability",)
@@ -34,11 +34,11 @@ class Stop(BaseNemesis):
 
     async def inject(self, cluster: CanKill, step: Step) -> Evidence:
         chosen = await choose_nodes(cluster, step.target, step.options["pick"], aim=step.aim)
-        return await take_down(cluster, step, chosen, "stopped", cluster.stop_nodes, _doubt)
+        return await take_down(cluster, step, chosen, "stopped", cluster.stop_nodes, _not_stopped_cleanly)
 
     async def heal(self, cluster: CanKill, step: Step) -> Evidence:
         return await start_again(cluster, step, "stopped")
 
 
-def _doubt(facts: Facts, nodes: Sequence[str]) -> list[str]:
+def _not_stopped_cleanly(facts: Facts, nodes: Sequence[str]) -> list[str]:
     return not_gone(facts, nodes) + not_graceful(facts, nodes)

@@ -22,7 +22,7 @@ from crosswind.nemesis.nemesis import CanCut, CanTrigger, Evidence, Facts, Link,
 from crosswind.nemesis.process.kill import LOSE_UNSYNCED
 from crosswind.nemesis.targets import choose_nodes, links_among, links_of
 
-# "save" is no message: the node has just given a new snapshot its name, and its log is still the old one.
+# "save" is not a message. It is the moment when the node has renamed a new snapshot, and still has its old log.
 WEIGHTS = {"vote-reply": 5, "vote": 2, "append-reply": 2, "append": 2, "save": 2}
 LENGTHS: tuple[Length, ...] = ((3, 1.8, 2.4), (1, 2.4, 3.0))
 SHORTEST_S = 1.8
@@ -43,11 +43,11 @@ class CanStir(CanTrigger, CanCut, Protocol):
 class _Armed:
     """The state of one armed trigger.
 
-    stirring: the task that causes an election
-    links:    the links that this task has currently cut
+    election_task: the task that causes an election
+    links:         the links that this task has currently cut
     """
 
-    stirring: asyncio.Task[None] | None = None
+    election_task: asyncio.Task[None] | None = None
     links: tuple[Link, ...] = ()
 
 
@@ -62,6 +62,8 @@ class Trigger(BaseNemesis):
     min_nodes = 3
     targets = tuple(WEIGHTS)
     options = {
+        # "most" is how often the trigger may fire.
+        # "stir" says whose links are cut, for "stir_ms", to cause an election.
         "pick": PICK,
         "most": tuple(range(1, MOST + 1)),
         "down_ms": Range(1, 10_000),
@@ -73,8 +75,8 @@ class Trigger(BaseNemesis):
     def plan(self, rng: Random, setting: Setting, first: int) -> list[Step]:
         windows = bursts(rng, setting.time_limit_s, LENGTHS, GAP_S, SHORTEST_S)
         kinds = choose(rng, WEIGHTS, len(windows))
-        drawn = iter(kinds)
-        return steps(self.name, first, windows, kinds, lambda: _options(rng, next(drawn)))
+        remaining_kinds = iter(kinds)
+        return steps(self.name, first, windows, kinds, lambda: _options(rng, next(remaining_kinds)))
 
     async def inject(self, cluster: CanStir, step: Step) -> Evidence:
         armed = _Armed()
@@ -88,14 +90,14 @@ class Trigger(BaseNemesis):
             lose_unsynced=options["lose_unsynced"],
         )
         if options["stir"] != "nobody":
-            armed.stirring = asyncio.create_task(_stir(cluster, step, armed))
+            armed.election_task = asyncio.create_task(_cause_election(cluster, step, armed))
         return _evidence(cluster, step, facts)
 
     async def undo(self, cluster: CanStir, step: Step, armed: _Armed) -> Evidence:
-        if armed.stirring is not None:
-            armed.stirring.cancel()
-            await asyncio.gather(armed.stirring, return_exceptions=True)
-        await _calm(cluster, armed)
+        if armed.election_task is not None:
+            armed.election_task.cancel()
+            await asyncio.gather(armed.election_task, return_exceptions=True)
+        await _mend_links(cluster, armed)
         facts = await cluster.disarm(step.number)
         return _evidence(cluster, step, facts)
 
@@ -112,7 +114,7 @@ def _options(rng: Random, kind: str) -> dict[str, Any]:
     }
 
 
-async def _stir(cluster: CanStir, step: Step, armed: _Armed) -> None:
+async def _cause_election(cluster: CanStir, step: Step, armed: _Armed) -> None:
     """Isolate the leader, or every node, so that nodes start elections, some at the same time."""
     links = links_among(cluster.nodes)
     if step.options["stir"] == "leader":
@@ -120,15 +122,16 @@ async def _stir(cluster: CanStir, step: Step, armed: _Armed) -> None:
         links = tuple(link for node in chosen.nodes for link in links_of(node, cluster.nodes))
     armed.links = links
     in_force(cluster).sever(links)
-    cutting = asyncio.create_task(cluster.cut(links, "packets"))
+    cut_task = asyncio.create_task(cluster.cut(links, "packets"))
     try:
         await asyncio.sleep(step.options["stir_ms"] / 1e3)
     finally:
-        cutting.cancel()  # the links are cut; it only waits for the proof
-    await _calm(cluster, armed)
+        # The links are cut already. The task only waits for the proof.
+        cut_task.cancel()
+    await _mend_links(cluster, armed)
 
 
-async def _calm(cluster: CanStir, armed: _Armed) -> None:
+async def _mend_links(cluster: CanStir, armed: _Armed) -> None:
     links = armed.links
     armed.links = ()
     if links:
@@ -138,13 +141,16 @@ async def _calm(cluster: CanStir, armed: _Armed) -> None:
 
 def _evidence(cluster: CanStir, step: Step, facts: Facts) -> Evidence:
     """Return the fault's evidence. It is proven if the trigger killed at least one node, and killed nodes restarted."""
-    fired: Sequence[Mapping[str, Any]] = facts["fired"]
+    kills: Sequence[Mapping[str, Any]] = facts["fired"]
     silenced = in_force(cluster).silenced
-    nodes = list(dict.fromkeys(fact["node"] for fact in fired))
-    gone = [f["node"] for f in fired if f.get("pid") == f["was_pid"] and f["node"] not in silenced]
-    complaints = [f"{node} did not start again" for node in gone]
-    if not fired:
-        what = "saved a snapshot" if step.target == "save" else f"sent a {step.target} message"
-        complaints = [f"no node {what}"]
-    what = "saving a snapshot" if step.target == "save" else f"sending a {step.target}"
-    return conclude(nodes, facts, complaints, f"killed after {what}: {', '.join(nodes)}; started again")
+    nodes = list(dict.fromkeys(kill["node"] for kill in kills))
+    complaints = [
+        f"{kill['node']} did not start again"
+        for kill in kills
+        if kill.get("pid") == kill["was_pid"] and kill["node"] not in silenced
+    ]
+    if not kills:
+        missing_event = "saved a snapshot" if step.target == "save" else f"sent a {step.target} message"
+        complaints = [f"no node {missing_event}"]
+    event = "saving a snapshot" if step.target == "save" else f"sending a {step.target}"
+    return conclude(nodes, facts, complaints, f"killed after {event}: {', '.join(nodes)}; started again")

@@ -45,8 +45,9 @@ class Workers(BaseNemesis):
         )
 
     async def inject(self, cluster: CanHarmWorkers, step: Step) -> Evidence:
-        among = await free(cluster, cluster.workers)
-        chosen = Chosen(drawn(among, step.options["pick"], {"one": 1, "two": 2}[step.target]))
+        free_workers = await free(cluster, cluster.workers)
+        count = {"one": 1, "two": 2}[step.target]
+        chosen = Chosen(drawn(free_workers, step.options["pick"], count))
         match step.options["how"]:
             case "pause":
                 return await hold_still(cluster, step, chosen)

@@ -13,18 +13,18 @@ KILL = "kill"
 POWER = "power"
 STALL = "stall"
 ERROR = "error"
-# How often a point gets each harm before it gets any of them again.
+# {kind of crash: how often a point gets it in one round}. A point finishes a round before it begins the next one.
 HARMS = {KILL: 3, POWER: 3, STALL: 1, ERROR: 1}
 # The phases take turns in this order. Most crashes come under load, since only then are answers in flight.
 TURNS = (LOAD, LOAD, RECOVERY, LOAD, SHUTDOWN, LOAD, LOAD, START, LOAD, RECOVERY)
-# How long to wait under load for a point that was seen lately. A rarer one counts whenever it comes.
+# How long to wait under load for a point that was seen recently. A rarer point is accepted whenever a node reaches it.
 PATIENCE_S = 3.0
 # Crashes in quick succession keep a system from its rare work. So every few crashes there is a lull, in which only
 # rare points count. Lulls last 1, 2, 1, 4, 1, 2, 1, 8, … times LULL_S: each length gets the same share of the time.
 CRASHES_BETWEEN_LULLS = 5
 LULL_S = 5.0
 LONGEST_LULL_S = 40.0
-# The chance to look for further points of a start or a shutdown, once the known ones have been tried.
+# The probability of looking for new points of a start or a shutdown, once the known ones have been tried.
 FURTHER = 0.7
 
 
@@ -51,33 +51,38 @@ class Chooser:
 
     def __init__(self, earlier: Iterable[Row] = ()) -> None:
         self.run = Tally()
-        self._all = Tally(earlier)
+        self._all_runs = Tally(earlier)
         self.nodes: defaultdict[tuple[str, str], set[str]] = defaultdict(set)
         self.restarted: Callable[[], list[str]] = list
-        self._counts: Counter[tuple[str, str]] = Counter()
-        # {phase: points}: those worth waiting for, and those seen since the last wish.
-        self._expected: dict[str, set[str]] = {}
-        self._lately: defaultdict[str, set[str]] = defaultdict(set)
-        self._unfinished = {START, SHUTDOWN}  # not yet seen to their end
-        self._turn = self._since_lull = 0
-        # Go on about where earlier runs have ended, so that short runs also come to long lulls.
-        self._lulls = sum(self._all.tries(LOAD, HARMS).values()) // CRASHES_BETWEEN_LULLS
+        self._call_counts: Counter[tuple[str, str]] = Counter()  # by (node, point)
+        # {phase: the points that are worth waiting for}
+        self._expected_points: dict[str, set[str]] = {}
+        # {phase: the points that were seen since the last call of `wish`}
+        self._recently_seen: defaultdict[str, set[str]] = defaultdict(set)
+        # The phases that no node has yet been seen to finish.
+        self._unfinished_phases = {START, SHUTDOWN}
+        self._turn = 0
+        self._crashes_since_lull = 0
+        # Continue roughly where earlier runs have ended, so that short runs also get long lulls.
+        self._lulls = sum(self._all_runs.tries(LOAD, HARMS).values()) // CRASHES_BETWEEN_LULLS
 
     def saw(self, phase: str, node: str, counts: Mapping[str, int]) -> None:
         """Add a node's new disk calls to the counts of a phase. counts: {point: the node's total calls so far}"""
         for point, count in counts.items():
-            more = count - self._counts[node, point]
-            if more > 0:
-                self._counts[node, point] = count
+            new_calls = count - self._call_counts[node, point]
+            if new_calls > 0:
+                self._call_counts[node, point] = count
                 self.nodes[phase, point].add(node)
-                self._expected.setdefault(phase, set()).add(point)
-                self._lately[phase].add(point)
-                for tally in (self.run, self._all):
-                    tally.seen[phase, point] += more
+                self._expected_points.setdefault(phase, set()).add(point)
+                self._recently_seen[phase].add(point)
+                for tally in (self.run, self._all_runs):
+                    tally.seen[phase, point] += new_calls
 
     def tried(self, phase: str, point: str, harm: str) -> None:
-        self._since_lull += phase == LOAD
-        for tally in (self.run, self._all):
+        """Record that nodes were crashed at a point. `harm` is the kind of crash."""
+        if phase == LOAD:
+            self._crashes_since_lull += 1
+        for tally in (self.run, self._all_runs):
             tally.seen.setdefault((phase, point), 1)
             tally.tried[phase, point][harm] += 1
 
@@ -86,12 +91,13 @@ class Chooser:
 
         A node that reaches such a point later can still be crashed there.
         """
-        self._unfinished.discard(phase)
-        if phase == LOAD and not wish.point:
-            self._lulls = self._lulls + 1
-            self._since_lull = 0
+        self._unfinished_phases.discard(phase)
+        was_lull = phase == LOAD and not wish.point
+        if was_lull:
+            self._lulls += 1
+            self._crashes_since_lull = 0
         else:
-            self._expected[phase] = self._lately[phase] - {wish.point}
+            self._expected_points[phase] = self._recently_seen[phase] - {wish.point}
 
     def phase(self) -> str:
         """Return the phase for the next crash, such as load or recovery, following the order in TURNS.
@@ -99,10 +105,12 @@ class Chooser:
         A phase that has shown no crash point is chosen only in every fourth round.
         """
         while True:
-            rounds, at = divmod(self._turn, len(TURNS))
+            round_number, index = divmod(self._turn, len(TURNS))
             self._turn += 1
-            if self._expected.get(TURNS[at], True) or rounds % 4 == 3 or at == 0:
-                return TURNS[at]
+            phase = TURNS[index]
+            may_have_points = phase not in self._expected_points or bool(self._expected_points[phase])
+            if may_have_points or round_number % 4 == 3 or index == 0:
+                return phase
 
     def wish(self, phase: str, harms: Collection[str], rng: Random) -> Wish:
         """Choose the crash points at which nodes should stop next.
@@ -110,26 +118,35 @@ class Chooser:
         Draw one of the least tried points that nodes are expected to reach. Also accept any unexpected point that was
         not tried more often than the drawn one.
         """
-        self._lately[phase].clear()
-        tries = self._all.tries(phase, harms)
-        expected = sorted(self._expected.get(phase, ()))
-        least = min((tries[point] for point in expected or tries), default=0)
-        skip = {*expected, *(point for point in tries if tries[point] > least)}
-        # A crash hides the calls that would have followed it. Every heal shows those of a recovery.
-        if phase in self._unfinished and least and rng.random() < FURTHER:
+        self._recently_seen[phase].clear()
+        tries = self._all_runs.tries(phase, harms)
+        expected_points = sorted(self._expected_points.get(phase, ()))
+        min_tries = min((tries[point] for point in expected_points or tries), default=0)
+        all_were_tried = min_tries > 0
+        skipped_points = {*expected_points, *(point for point in tries if tries[point] > min_tries)}
+
+        # A crash hides the calls that would have followed it, so a start or a shutdown may have unknown points.
+        # A recovery has none, because every heal lets one run to its end.
+        if phase in self._unfinished_phases and all_were_tried and rng.random() < FURTHER:
             return Wish("", tuple(tries), PATIENCE_S)
-        if not expected or (phase == LOAD and least and self._since_lull >= CRASHES_BETWEEN_LULLS):
-            number = self._lulls + 1
-            return Wish("", tuple(sorted(skip)), min(LONGEST_LULL_S, LULL_S * (number & -number)))
-        # Each call gets the same chance: a program may sync fifty kinds of files, and rename one.
-        calls = {point: point.split()[1] for point in expected if tries[point] == least}
-        kinds = Counter(calls.values())
-        point = rng.choices(list(calls), [1 / kinds[call] for call in calls.values()])[0]
-        return Wish(point, tuple(sorted(skip - {point})), PATIENCE_S)
+
+        is_lull_due = phase == LOAD and all_were_tried and self._crashes_since_lull >= CRASHES_BETWEEN_LULLS
+        if not expected_points or is_lull_due:
+            lull_number = self._lulls + 1
+            length_factor = lull_number & -lull_number  # the lowest set bit: 1, 2, 1, 4, 1, 2, 1, 8, …
+            return Wish("", tuple(sorted(skipped_points)), min(LONGEST_LULL_S, LULL_S * length_factor))
+
+        # Each type of disk call gets the same chance, because a program may sync fifty kinds of files and rename one.
+        # The call is the second word of a point, as in "after rename dump.tmp".
+        call_by_point = {point: point.split()[1] for point in expected_points if tries[point] == min_tries}
+        points_per_call = Counter(call_by_point.values())
+        weights = [1 / points_per_call[call] for call in call_by_point.values()]
+        point = rng.choices(list(call_by_point), weights)[0]
+        return Wish(point, tuple(sorted(skipped_points - {point})), PATIENCE_S)
 
     def harm(self, phase: str, point: str, harms: Sequence[str], rng: Random) -> str:
         """Draw the kind of crash to inject at a point, among the kinds that have not had their share of tries there."""
-        had = self._all.tried[phase, point]
-        rounds = 1 + min(had[harm] // HARMS[harm] for harm in harms)
-        due = [max(0, rounds * HARMS[harm] - had[harm]) for harm in harms]
-        return rng.choices(harms, due)[0]
+        tries = self._all_runs.tried[phase, point]
+        current_round = 1 + min(tries[kind] // HARMS[kind] for kind in harms)
+        remaining_tries = [max(0, current_round * HARMS[kind] - tries[kind]) for kind in harms]
+        return rng.choices(harms, remaining_tries)[0]

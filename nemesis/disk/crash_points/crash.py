@@ -23,17 +23,18 @@ from crosswind.nemesis.in_force import in_force
 from crosswind.nemesis.nemesis import CanCrashAtPoints, Evidence, Facts, Serves, Step
 from crosswind.nemesis.targets import aimed_at
 
-# The point of a step that restarted nodes, and reached none.
+# The value of "point" for a step that restarted nodes, none of which reached a crash point.
 NOWHERE = "none"
-# The other nodes have so long to come to the same point.
+# How long the other replicas have to reach the same point.
 GATHER_S = 1.0
-# The program runs on for so long while its disk stands still, and may answer clients too early.
+# How long the program keeps running while its disk is blocked. In that time, it may answer clients too early.
 HOLD_S = 0.15
+# The interval between two checks for nodes at a crash point.
 LOOK_S = 0.05
-# The time to start, in addition to that for a failover.
+# The time that nodes have to start, in addition to the time for a failover.
 START_S = 4.0
 _INCOMPLETE = conclude((), {}, ["the fault failed before it was complete"], "")
-_DONE = {KILL: "killed", POWER: "without power", STALL: "stalled", ERROR: "I/O error"}
+_OUTCOMES = {KILL: "killed", POWER: "without power", STALL: "stalled", ERROR: "I/O error"}
 
 
 class Crash:
@@ -49,161 +50,211 @@ class Crash:
         self._step = step
         self._chooser = chooser
         self._serves = serves
-        self._force = in_force(cluster)
-        self._phase, self._point, self._harm = (step.options[name] for name in ("phase", "point", "harm"))
-        self._harms = [self._harm] if self._harm else harms
-        self._together = step.target == "all"
-        self._patience_s = START_S + 2 * cluster.leader_deadline_s
-        named = step.options["nodes"].split()
-        self._among = [
-            node
-            for node in aimed_at(cluster, step.aim)
-            if node not in self._force.silenced and (not named or set(named) & set(self._with(node)))
+        self._active_faults = in_force(cluster)
+        self._phase = step.options["phase"]
+        self._point = step.options["point"]
+        self._kind = step.options["harm"]  # the kind of crash; "" until it is chosen
+        self._allowed_kinds = [self._kind] if self._kind else harms
+        self._hits_all_replicas = step.target == "all"
+        self._timeout_s = START_S + 2 * cluster.leader_deadline_s
+
+        named_nodes = set(step.options["nodes"].split())
+        running_nodes = [
+            node for node in aimed_at(cluster, step.aim) if node not in self._active_faults.silenced
         ]
-        self._at: list[str] = []  # the nodes at the point
-        self._hit: list[str] = []  # those, and the nodes that go down with them
-        self._unstarted: list[str] = []  # those that wait while a bare majority starts
+        self._candidates = running_nodes
+        if named_nodes:
+            self._candidates = [node for node in running_nodes if named_nodes & set(self._crash_group(node))]
+
+        self._nodes_at_point: list[str] = []
+        # The nodes at the point, and the nodes that go down with them.
+        self._affected_nodes: list[str] = []
+        # The nodes that stay down while a bare majority starts.
+        self._waiting_nodes: list[str] = []
         self._stopping: asyncio.Task[Facts] | None = None
         self._evidence = _INCOMPLETE
 
     async def approach(self, within_s: float) -> bool:
         """Wait for a crash point under load, without crashing a node yet. Return whether there is a fault to inject."""
         await look(self._cluster, self._chooser)
-        if self._phase != LOAD or not self._among:
+        if self._phase != LOAD or not self._candidates:
             return True
         wish = self._wish()
         try:
-            await self._arm(self._among, wish)
-            held = await self._held_during(self._among, asyncio.sleep(min(within_s, wish.within_s)))
-            await self._reach(self._among, wish, held)
-        except BaseException:  # no heal follows
-            await self._cluster.leave_points(self._among)
+            await self._arm(self._candidates, wish)
+            held = await self._held_during(self._candidates, asyncio.sleep(min(within_s, wish.within_s)))
+            await self._settle_on_point(self._candidates, wish, held)
+        except BaseException:
+            # No heal follows, so the points have to be disarmed here.
+            await self._cluster.leave_points(self._candidates)
             raise
         return bool(self._point)
 
     async def inject(self) -> Evidence:
-        if not self._among:
+        if not self._candidates:
             self._evidence = no_target(self._step.options["nodes"] or self._step.target)
             return self._evidence
         if self._phase != LOAD:
             await self._restart_to_point()
         facts: Facts = {"phase": self._phase}
-        self._evidence = (
-            await self._strike(facts) if self._at else conclude(self._hit, facts, [self._miss()], "")
-        )
+        if self._nodes_at_point:
+            self._evidence = await self._crash_nodes(facts)
+        else:
+            self._evidence = conclude(self._affected_nodes, facts, [self._describe_miss()], "")
         return self._evidence
 
-    def _miss(self) -> str:
-        wanted = "a point that was due" if self._point in ("", NOWHERE) else f'"{self._point}"'
-        said = f"no node came to {wanted} during {self._phase}"
-        said += f"; only restarted: {', '.join(self._hit)}" if self._hit else ""
-        return (
-            said
-            if self._chooser.run.seen
-            else f"{said}; no node writes files, so keep the data in node.directory"
-        )
+    def _describe_miss(self) -> str:
+        point = "a point that was due" if self._point in ("", NOWHERE) else f'"{self._point}"'
+        message = f"no node came to {point} during {self._phase}"
+        if self._affected_nodes:
+            message += f"; only restarted: {', '.join(self._affected_nodes)}"
+        if not self._chooser.run.seen:
+            message += "; no node writes files, so keep the data in node.directory"
+        return message
 
     async def heal(self) -> Evidence:
+        """Release or restart the affected nodes, wait until the system serves, and return the final evidence."""
         cluster = self._cluster
-        harm = self._harm if self._at else ""
-        await cluster.leave_points(self._among)
+        kind = self._kind if self._nodes_at_point else ""
+        await cluster.leave_points(self._candidates)
         if self._stopping:
             await self._stopping
-        # After an error, many systems wait for their operator to start them again.
-        if restarts := harm == ERROR or self._evidence is _INCOMPLETE:
-            await cluster.kill(self._hit, lose_unsynced=False)
-        await self._look(self._phase)
-        crashed = restarts or harm in (KILL, POWER)
-        first = await self._start_majority() if crashed or self._phase == SHUTDOWN else []
-        await cluster.launch(self._unstarted)
-        refused = await cluster.refusals(self._hit)
-        self._force.hear(self._hit, "paused" if harm == STALL else "down")
-        serves = await self._serves(self._patience_s)
-        if not refused:  # a node may open its ports before it reads its files
-            refused = await cluster.refusals(self._hit)
-        self._force.silence(list(refused), "down")
-        await self._look(RECOVERY if crashed else START if self._phase == SHUTDOWN else self._phase)
-        excused = await self._excuse(refused, serves=serves) if harm == ERROR else []
-        how = "started again" if crashed or self._phase != LOAD else "went on"
-        how = "; ".join(refused.values()) or how + (f", {', '.join(first)} first" if first else "")
-        evidence = ended(self._evidence, {"first": first, "refused": refused, "excused": excused}, [], how)
-        return replace(evidence, is_last=bool(refused))
 
-    async def _excuse(self, refused: Collection[str], *, serves: bool) -> list[str]:
+        # After an error, many systems wait for their operator to start them again.
+        needs_restart = kind == ERROR or self._evidence is _INCOMPLETE
+        if needs_restart:
+            await cluster.kill(self._affected_nodes, lose_unsynced=False)
+        await self._count_calls(self._phase)
+
+        has_crashed = needs_restart or kind in (KILL, POWER)
+        started_first: list[str] = []
+        if has_crashed or self._phase == SHUTDOWN:
+            started_first = await self._start_majority()
+        await cluster.launch(self._waiting_nodes)
+        refusals = await cluster.refusals(self._affected_nodes)
+        self._active_faults.hear(self._affected_nodes, "paused" if kind == STALL else "down")
+        is_serving = await self._serves(self._timeout_s)
+        if not refusals:
+            # Check again, because a node may open its ports before it reads its files.
+            refusals = await cluster.refusals(self._affected_nodes)
+        self._active_faults.silence(list(refusals), "down")
+
+        if has_crashed:
+            await self._count_calls(RECOVERY)
+        elif self._phase == SHUTDOWN:
+            await self._count_calls(START)
+        else:
+            await self._count_calls(self._phase)
+        tolerated_nodes = await self._tolerate_refusals(refusals, serves=is_serving) if kind == ERROR else []
+
+        outcome = "; ".join(refusals.values())
+        if not outcome:
+            outcome = "started again" if has_crashed or self._phase != LOAD else "went on"
+            if started_first:
+                outcome += f", {', '.join(started_first)} first"
+        facts = {"first": started_first, "refused": refusals, "excused": tolerated_nodes}
+        evidence = ended(self._evidence, facts, [], outcome)
+        return replace(evidence, is_last=bool(refusals))
+
+    async def _tolerate_refusals(self, refusing_nodes: Collection[str], *, serves: bool) -> list[str]:
         """Return the nodes that refuse to start after their injected I/O error, which they are allowed to do.
 
         Raises TimeoutError if the system does not serve without these nodes.
         """
         cluster = self._cluster
-        excused = [
-            node for node in self._at if node in refused or (refused and await cluster.refusals([node]))
-        ]
-        await cluster.kill(excused, lose_unsynced=False)
-        for node in self._at:
+        tolerated_nodes = []
+        if refusing_nodes:
+            for node in self._nodes_at_point:
+                if node in refusing_nodes or await cluster.refusals([node]):
+                    tolerated_nodes.append(node)
+        await cluster.kill(tolerated_nodes, lose_unsynced=False)
+        for node in self._nodes_at_point:
             await cluster.mend_disk(node)
-        if excused and not serves:
+        if tolerated_nodes and not serves:
             raise TimeoutError(
-                f"{', '.join(excused)} refused to start after an I/O error, which is permitted; but then the data"
-                " cannot be checked. Use --nemesis=crash-point-kill,crash-point-power for this system"
+                f"{', '.join(tolerated_nodes)} refused to start after an I/O error, which is permitted;"
+                " but then the data cannot be checked."
+                " Use --nemesis=crash-point-kill,crash-point-power for this system"
             )
-        return excused
+        return tolerated_nodes
 
-    def _draws(self, what: str) -> Random:
-        """Return a separate random generator for the choice `what`.
+    def _rng_for(self, choice: str) -> Random:
+        """Return a separate random generator for the choice `choice`.
 
         A replay skips some choices. With separate generators, the remaining choices still get the same values.
         """
-        return Random(f"{self._step.options['pick']}/{what}")
+        return Random(f"{self._step.options['pick']}/{choice}")
 
-    def _with(self, node: str) -> Sequence[str]:
-        return self._cluster.replicas(node) if self._together else [node]
+    def _crash_group(self, node: str) -> Sequence[str]:
+        """Return the nodes that crash together with this node, including the node itself."""
+        return self._cluster.replicas(node) if self._hits_all_replicas else [node]
 
     def _wish(self) -> Wish:
         if self._point:
             return Wish(self._point, (), LONGEST_LULL_S)
-        return self._chooser.wish(self._phase, self._harms, self._draws("point"))
+        return self._chooser.wish(self._phase, self._allowed_kinds, self._rng_for("point"))
 
     async def _arm(self, nodes: Sequence[str], wish: Wish) -> None:
         if self._point != NOWHERE:
             await self._cluster.arm_points(nodes, only=self._point, skip=wish.skip)
 
-    async def _look(self, phase: str) -> None:
-        await look(self._cluster, self._chooser, phase, self._hit)
+    async def _count_calls(self, phase: str) -> None:
+        await look(self._cluster, self._chooser, phase, self._affected_nodes)
 
     async def _restart_to_point(self) -> None:
         """Shut nodes down or restart them, until they reach the crash point."""
         cluster = self._cluster
         wish = self._wish()
-        came = self._chooser.nodes
-        likely = came.get((self._phase, wish.point)) or set().union(*came.values())
-        one = self._draws("node").choice([node for node in self._among if node in likely] or self._among)
-        nodes = self._hit = [node for node in self._among if node in self._with(one)]
-        self._force.silence(nodes, "down")
+        nodes = self._draw_nodes_to_restart(wish)
+        self._affected_nodes = nodes
+        self._active_faults.silence(nodes, "down")
+
         if self._phase == SHUTDOWN:
-            await cluster.pause(nodes)  # so that no call stops before the signal has come
-            await self._look(LOAD)
+            # Pause the nodes, so that no call stops at a point before the signal to shut down has arrived.
+            await cluster.pause(nodes)
+            await self._count_calls(LOAD)
             await self._arm(nodes, wish)
             self._stopping = asyncio.create_task(cluster.stop_nodes(nodes))
-            await self._reach(nodes, wish, await self._held_during(nodes, asyncio.shield(self._stopping)))
+            held = await self._held_during(nodes, asyncio.shield(self._stopping))
+            await self._settle_on_point(nodes, wish, held)
             return
-        await (
-            cluster.stop_nodes(nodes) if self._phase == START else cluster.kill(nodes, lose_unsynced=False)
-        )
-        await self._look(SHUTDOWN if self._phase == START else LOAD)
-        await self._arm(nodes, wish)
-        first = self._majority()
-        self._unstarted = [node for node in nodes if node not in first]
-        await cluster.launch(first)
-        held = await self._held_during(nodes, self._serves(self._patience_s)) if self._unstarted else {}
-        if not held:
-            await cluster.launch(self._unstarted)
-            self._unstarted = []
-            held = await self._held_during(nodes, self._until_back(nodes))
-        await self._reach(nodes, wish, held)
 
-    async def _until_back(self, nodes: Sequence[str]) -> None:
+        # A start follows a clean shutdown, and a recovery follows a kill.
+        if self._phase == START:
+            await cluster.stop_nodes(nodes)
+            await self._count_calls(SHUTDOWN)
+        else:
+            await cluster.kill(nodes, lose_unsynced=False)
+            await self._count_calls(LOAD)
+        await self._arm(nodes, wish)
+
+        # Start a bare majority first. Start the other nodes only if none of that majority reaches a point.
+        majority = self._majority()
+        self._waiting_nodes = [node for node in nodes if node not in majority]
+        await cluster.launch(majority)
+        held = {}
+        if self._waiting_nodes:
+            held = await self._held_during(nodes, self._serves(self._timeout_s))
+        if not held:
+            await cluster.launch(self._waiting_nodes)
+            self._waiting_nodes = []
+            held = await self._held_during(nodes, self._wait_until_serving(nodes))
+        await self._settle_on_point(nodes, wish, held)
+
+    def _draw_nodes_to_restart(self, wish: Wish) -> list[str]:
+        """Draw a node, and return it with the nodes that crash together with it.
+
+        Prefer the nodes that have reached the wanted point before, or else those that have reached any point.
+        """
+        nodes_by_point = self._chooser.nodes
+        likely_nodes = nodes_by_point.get((self._phase, wish.point)) or set().union(*nodes_by_point.values())
+        likely_candidates = [node for node in self._candidates if node in likely_nodes]
+        drawn_node = self._rng_for("node").choice(likely_candidates or self._candidates)
+        return [node for node in self._candidates if node in self._crash_group(drawn_node)]
+
+    async def _wait_until_serving(self, nodes: Sequence[str]) -> None:
         if not await self._cluster.refusals(nodes):
-            await self._serves(self._patience_s)
+            await self._serves(self._timeout_s)
 
     async def _held_during(self, nodes: Sequence[str], waiting: Awaitable[object]) -> dict[str, str]:
         """Wait until at least one of the nodes is blocked at a crash point, and return {node: point}.
@@ -219,7 +270,7 @@ class Crash:
             task.cancel()
         return held
 
-    async def _reach(self, nodes: Sequence[str], wish: Wish, held: dict[str, str]) -> None:
+    async def _settle_on_point(self, nodes: Sequence[str], wish: Wish, held: dict[str, str]) -> None:
         """Choose one of the nodes that are held at a crash point, and wait for its replicas to reach the same point.
 
         Disarm the crash points of all other nodes.
@@ -227,77 +278,99 @@ class Crash:
         cluster = self._cluster
         if not held:
             await cluster.leave_points(nodes)
-            await self._look(self._phase)
+            await self._count_calls(self._phase)
             self._chooser.missed(self._phase, wish)
             return
-        one, self._point = self._draws("held").choice(list(held.items()))
-        self._hit = [node for node in nodes if node in self._with(one)]
-        await cluster.leave_points([node for node in nodes if node not in self._hit])
-        await self._gather({one: self._point})
+        first_node, self._point = self._rng_for("held").choice(list(held.items()))
+        self._affected_nodes = [node for node in nodes if node in self._crash_group(first_node)]
+        await cluster.leave_points([node for node in nodes if node not in self._affected_nodes])
+        await self._gather_replicas({first_node: self._point})
 
-    async def _gather(self, held: dict[str, str]) -> None:
+    async def _gather_replicas(self, held: dict[str, str]) -> None:
+        """Wait up to GATHER_S for the affected nodes to reach the chosen point, and record those that do.
+
+        held: {node: the point at which it is blocked}
+        """
         cluster = self._cluster
         now = asyncio.get_running_loop().time
-        until_s = now() + GATHER_S
-        running = [node for node in self._hit if node not in self._unstarted]
-        await cluster.arm_points([node for node in self._hit if node not in held], only=self._point)
-        while (late := [node for node in running if held.get(node) != self._point]) and now() < until_s:
-            if astray := [node for node in late if held.pop(node, None)]:
-                await cluster.leave_points(astray)
-                await cluster.arm_points(astray, only=self._point)
-            held |= await cluster.at_points(late, LOOK_S)
-        await cluster.leave_points(late)
-        self._at = [node for node in running if node not in late]
+        deadline_s = now() + GATHER_S
+        running_nodes = [node for node in self._affected_nodes if node not in self._waiting_nodes]
+        await cluster.arm_points(
+            [node for node in self._affected_nodes if node not in held], only=self._point
+        )
+        while True:
+            late_nodes = [node for node in running_nodes if held.get(node) != self._point]
+            if not late_nodes or now() >= deadline_s:
+                break
+            # A node that is blocked at another point is released, so that it can go on to the chosen one.
+            nodes_at_other_points = []
+            for node in late_nodes:
+                if held.pop(node, None):
+                    nodes_at_other_points.append(node)
+            if nodes_at_other_points:
+                await cluster.leave_points(nodes_at_other_points)
+                await cluster.arm_points(nodes_at_other_points, only=self._point)
+            held |= await cluster.at_points(late_nodes, LOOK_S)
+        await cluster.leave_points(late_nodes)
+        self._nodes_at_point = [node for node in running_nodes if node not in late_nodes]
 
-    async def _strike(self, facts: Facts) -> Evidence:
+    async def _crash_nodes(self, facts: Facts) -> Evidence:
+        """Choose the kind of crash, and apply it to the nodes, which are blocked at the point. Extend `facts`."""
         cluster = self._cluster
         options = self._step.options
-        harm = self._harm = self._chooser.harm(self._phase, self._point, self._harms, self._draws("harm"))
-        if harm == STALL and self._phase == LOAD:
-            self._hit = self._at
-        self._force.silence(self._hit, "paused" if harm == STALL else "down")
-        await self._look(self._phase)
-        facts |= {"point": self._point, "harm": harm, "at": self._at}
-        proof = f'{", ".join(self._at)} at "{self._point}" during {self._phase}; {_DONE[harm]}'
+        kind = self._chooser.harm(self._phase, self._point, self._allowed_kinds, self._rng_for("harm"))
+        self._kind = kind
+        if kind == STALL and self._phase == LOAD:
+            self._affected_nodes = self._nodes_at_point
+        self._active_faults.silence(self._affected_nodes, "paused" if kind == STALL else "down")
+        await self._count_calls(self._phase)
+
+        facts |= {"point": self._point, "harm": kind, "at": self._nodes_at_point}
+        proof = (
+            f'{", ".join(self._nodes_at_point)} at "{self._point}" during {self._phase}; {_OUTCOMES[kind]}'
+        )
         complaints: list[str] = []
-        if harm == ERROR:
-            await cluster.leave_points(self._at, fail=True)
-        elif harm != STALL:
+        # A stall needs no action, since the nodes stay blocked until the heal.
+        if kind == ERROR:
+            await cluster.leave_points(self._nodes_at_point, fail=True)
+        elif kind != STALL:
             await asyncio.sleep(HOLD_S)
-            torn = round(options["pick"] * 1000) if options["torn"] else None
-            gone = facts["ended"] = await (
-                cluster.cut_power(self._hit, torn)
-                if harm == POWER
-                else cluster.kill(self._hit, lose_unsynced=False)
-            )
-            self._force.begin_span(self._step.number, self._hit, "dead")
-            proof += f": {', '.join(self._hit)}"
-            if harm == POWER:
-                proof += f"; {tell_lost(gone)}"
-            complaints = not_gone(gone, self._hit)
-        self._chooser.tried(self._phase, self._point, harm)
-        return conclude(self._hit, facts, complaints, proof)
+            torn_seed = round(options["pick"] * 1000) if options["torn"] else None
+            if kind == POWER:
+                exit_facts = await cluster.cut_power(self._affected_nodes, torn_seed)
+            else:
+                exit_facts = await cluster.kill(self._affected_nodes, lose_unsynced=False)
+            facts["ended"] = exit_facts
+            self._active_faults.begin_span(self._step.number, self._affected_nodes, "dead")
+            proof += f": {', '.join(self._affected_nodes)}"
+            if kind == POWER:
+                proof += f"; {tell_lost(exit_facts)}"
+            complaints = not_gone(exit_facts, self._affected_nodes)
+
+        self._chooser.tried(self._phase, self._point, kind)
+        return conclude(self._affected_nodes, facts, complaints, proof)
 
     def _majority(self) -> list[str]:
         """Draw a bare majority of the affected nodes, preferring the nodes that were at the crash point.
 
         A node that was not at the point could repair the data of the others, and so hide the damage.
         """
-        order = self._draws("order").sample(self._hit, len(self._hit))
-        return sorted(sorted(order, key=lambda node: node not in self._at)[: len(order) // 2 + 1])
+        nodes = self._rng_for("order").sample(self._affected_nodes, len(self._affected_nodes))
+        nodes.sort(key=lambda node: node not in self._nodes_at_point)
+        return sorted(nodes[: len(nodes) // 2 + 1])
 
     async def _start_majority(self) -> list[str]:
         """Start a bare majority of the affected nodes, wait for it to serve alone, and return its nodes.
 
         If that majority consists of all affected nodes, start them and return an empty list without waiting.
         """
-        first = self._majority()
-        self._unstarted = [node for node in self._hit if node not in first]
-        await self._cluster.launch(first)
-        if not self._unstarted:
+        majority = self._majority()
+        self._waiting_nodes = [node for node in self._affected_nodes if node not in majority]
+        await self._cluster.launch(majority)
+        if not self._waiting_nodes:
             return []
-        await self._serves(self._patience_s)
-        return first
+        await self._serves(self._timeout_s)
+        return majority
 
 
 async def look(
@@ -307,7 +380,13 @@ async def look(
 
     The calls of any other node are counted under load, or under recovery if another fault has restarted that node.
     """
-    restarted = chooser.restarted()
+    restarted_nodes = chooser.restarted()
     chooser.restarted = in_force(cluster).watch("down")
-    for node, counts in (await cluster.points_seen()).items():
-        chooser.saw(phase if node in nodes else RECOVERY if node in restarted else LOAD, node, counts)
+    counts_by_node = await cluster.points_seen()
+    for node, counts in counts_by_node.items():
+        if node in nodes:
+            chooser.saw(phase, node, counts)
+        elif node in restarted_nodes:
+            chooser.saw(RECOVERY, node, counts)
+        else:
+            chooser.saw(LOAD, node, counts)

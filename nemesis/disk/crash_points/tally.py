@@ -16,7 +16,7 @@ LOAD, RECOVERY, START, SHUTDOWN, FIRST_START = PHASES = (
     "first-start",
 )
 
-# {"phase": str, "point": str, "seen": int, "tried": {harm: int}}
+# {"phase": str, "point": str, "seen": int, "tried": {kind of crash: int}}
 Row = Mapping[str, Any]
 
 
@@ -34,8 +34,8 @@ class Tally:
         """Return how often each crash point of a phase was tried with one of the kinds of crash in `harms`."""
         return {
             point: sum(self.tried[phase, point][harm] for harm in harms)
-            for of, point in self.seen
-            if of == phase
+            for point_phase, point in self.seen
+            if point_phase == phase
         }
 
     def rows(self) -> list[dict[str, Any]]:
