@@ -1,4 +1,7 @@
-"""Workloads: each generates client operations from a seed, and interprets their results."""
+"""Workloads: each generates client operations from a seed, and interprets their results.
+
+workload.py has the interface, and each workload has its own file. own.py adapts a user-defined workload.
+"""
 
 from __future__ import annotations
 
@@ -19,27 +22,27 @@ from crosswind.workloads.watch import Watches
 from crosswind.workloads.workload import Workload
 
 _ALL: tuple[type[Workload], ...] = (
-    *(Lists, Registers, Objects),
-    *(
-        Sets,
-        Counters,
-        Queues,
-        Locks,
-        Banks,
-        Transactions,
-        RegisterTransactions,
-        Phantoms,
-        UniqueIds,
-        Watches,
-        Logs,
-    ),
+    Lists,
+    Registers,
+    Objects,
+    Sets,
+    Counters,
+    Queues,
+    Locks,
+    Banks,
+    Transactions,
+    RegisterTransactions,
+    Phantoms,
+    UniqueIds,
+    Watches,
+    Logs,
 )
 
-# One object serves one run: WORKLOADS[name]() makes it.
+# Each run creates its own workload object, with WORKLOADS[name]().
 WORKLOADS: dict[str, type[Workload]] = {workload.name: workload for workload in _ALL}
-# These have transactions over several keys. Those that show the most come first.
+# The workloads with transactions over several keys. Those that can show the most anomalies come first.
 MULTI_KEY = ("txn", "rw-register", "bank", "phantom")
-# Those that take --consistency.
+# The workloads that take --consistency.
 TRANSACTIONAL = frozenset(
     name for name, workload in WORKLOADS.items() if issubclass(workload, Transactions | Phantoms)
 )

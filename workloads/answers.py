@@ -15,7 +15,7 @@ from operator import eq
 from reprlib import repr as brief
 from typing import Any
 
-_TEXT = (str, bytes, bytearray, memoryview)
+_TEXT_TYPES = (str, bytes, bytearray, memoryview)
 
 
 class ShapeError(Exception):
@@ -36,7 +36,7 @@ def plain(value: Any) -> Any:
         return {str(plain(key)): plain(item) for key, item in value.items()}
     if isinstance(value, Set):
         return sorted(map(plain, value), key=repr)
-    if isinstance(value, Iterable) and not isinstance(value, _TEXT):
+    if isinstance(value, Iterable) and not isinstance(value, _TEXT_TYPES):
         return [plain(item) for item in value]
     return _scalar(value)
 
@@ -58,14 +58,15 @@ def number(value: Any) -> Any:
 
     Clients write only integers. Any other value is returned unconverted, so that the checkers can report it.
     """
-    text = plain(value)
-    if not isinstance(text, str):
-        return text
+    plain_value = plain(value)
+    if not isinstance(plain_value, str):
+        return plain_value
     try:
-        read = int(text)
+        integer = int(plain_value)
     except ValueError:
-        return text
-    return read if str(read) == text else text
+        return plain_value
+    # int() also accepts texts such as "007" and " 7", which no client has written.
+    return integer if str(integer) == plain_value else plain_value
 
 
 def one(method: str, answer: Any) -> Any:
@@ -82,9 +83,9 @@ def many(method: str, answer: Any) -> list[Any]:
 
     Raises ShapeError if the answer is not a collection of single values, for example if it is a list of rows.
     """
-    if answer is None or (isinstance(answer, _TEXT) and not answer):
+    if answer is None or (isinstance(answer, _TEXT_TYPES) and not answer):
         return []
-    if isinstance(answer, _TEXT) or not isinstance(answer, Iterable):
+    if isinstance(answer, _TEXT_TYPES) or not isinstance(answer, Iterable):
         raise wrong_shape(method, answer, "a list of values")
     values = list(answer)
     numbers = _whole_numbers(values)
@@ -102,25 +103,28 @@ def _whole_numbers(values: list[Any]) -> list[int] | None:
 
     This is a fast path, since most long answers have one of these forms.
     """
-    kinds = set(map(type, values))
-    if kinds <= {int}:
+    types = set(map(type, values))
+    if types <= {int}:
         return values
-    if kinds not in ({str}, {bytes}):
+    if types not in ({str}, {bytes}):
         return None
     try:
         numbers = list(map(int, values))
     except ValueError:
         return None
-    texts = map(str, numbers) if str in kinds else map(b"%d".__mod__, numbers)
+    # int() also accepts texts such as "007", so check that each number converts back to its text.
+    texts = map(str, numbers) if str in types else map(b"%d".__mod__, numbers)
     return numbers if all(map(eq, texts, values)) else None
 
 
 def _is_single(value: Any) -> bool:
-    if value is None or isinstance(value, (int, float, *_TEXT)):
+    """Return whether a value is a single value, such as a number or a UUID, and not a row or a driver's object."""
+    if value is None or isinstance(value, (int, float, *_TEXT_TYPES)):
         return True
-    return not isinstance(value, Iterable) and any(
-        "__str__" in vars(kind) for kind in type(value).__mro__[:-1]
-    )
+    if isinstance(value, Iterable):
+        return False
+    # An object counts as a value if it defines its own text form. The last base class, `object`, does not count.
+    return any("__str__" in vars(base) for base in type(value).__mro__[:-1])
 
 
 def expect_returns(client: type[Any], methods: Collection[str]) -> None:
@@ -130,13 +134,16 @@ def expect_returns(client: type[Any], methods: Collection[str]) -> None:
     """
     for name in sorted(methods):
         try:
-            function = ast.parse(textwrap.dedent(inspect.getsource(getattr(client, name).__code__))).body[0]
-        except (AttributeError, OSError, SyntaxError):  # it is optional, or has no source of its own
+            source = inspect.getsource(getattr(client, name).__code__)
+            function = ast.parse(textwrap.dedent(source)).body[0]
+        except (AttributeError, OSError, SyntaxError):
+            continue  # the method is optional, or has no source of its own
+        if not isinstance(function, (ast.FunctionDef, ast.AsyncFunctionDef)):
             continue
-        answers = (ast.Return, ast.Yield, ast.YieldFrom)
-        if (
-            isinstance(function, (ast.FunctionDef, ast.AsyncFunctionDef))
-            and not isinstance(function.body[-1], ast.Raise)
-            and not any(isinstance(part, answers) and part.value for part in ast.walk(function))
-        ):
+        ends_with_raise = isinstance(function.body[-1], ast.Raise)
+        returns_a_value = any(
+            isinstance(node, (ast.Return, ast.Yield, ast.YieldFrom)) and node.value
+            for node in ast.walk(function)
+        )
+        if not (ends_with_raise or returns_a_value):
             raise ShapeError(f"Client.{name} returns nothing; add a `return` with the system's answer")

@@ -12,9 +12,9 @@ from crosswind.workloads.keyed import Keyed, KeySpace
 from crosswind.workloads.workload import Value
 
 LIVE_LISTS = 4
-# A list is retired after so many appends: reads answer with all of it.
+# A list is retired after this many appends, because each read returns the whole list.
 APPENDS_A_LIST = 100
-APPENDS = 0.6
+APPENDS = 0.6  # the share of operations that append
 
 
 class Lists(Keyed):
@@ -36,7 +36,7 @@ class Lists(Keyed):
 
     def __init__(self, keys: int | None = None, without: Collection[str] = ()) -> None:
         self.keys = KeySpace("k", LIVE_LISTS if keys is None else keys, APPENDS_A_LIST)
-        self._elements = 0
+        self._last_element = 0
 
     def draw(self, rng: Random, *, reads_only: bool = False) -> tuple[str, Value]:
         key = rng.choice(self.keys.live)
@@ -45,10 +45,10 @@ class Lists(Keyed):
         return self.write_of(key, rng)
 
     def write_of(self, key: str, rng: Random) -> tuple[str, Value]:
-        self._elements += 1
+        self._last_element += 1
         self.keys.written.add(key)
         self.keys.use(key)
-        return "append", [key, self._elements]
+        return "append", [key, self._last_element]
 
     async def call(self, client: Any, f: str, value: Value) -> Value:
         key, element = value

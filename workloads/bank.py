@@ -10,10 +10,10 @@ from crosswind.system.interface import Fail
 from crosswind.workloads.answers import number, one, wrong_shape
 from crosswind.workloads.workload import Value, Workload
 
-# The system's `prepare` creates them, each with the same balance of at least MOST.
+# The system's `prepare` creates the accounts, each with the same balance of at least MOST.
 ACCOUNTS = range(5)
-MOST = 5
-READS = 0.4
+MOST = 5  # the largest amount of one transfer
+READS = 0.4  # the share of operations that read
 TOO_SMALL = "the balance is too small"
 
 

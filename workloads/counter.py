@@ -9,8 +9,8 @@ from typing import Any
 from crosswind.workloads.answers import one
 from crosswind.workloads.workload import Value, Workload
 
-READS = 0.5
-MOST = 5
+READS = 0.5  # the share of operations that read
+MOST = 5  # the largest amount of one increment
 
 
 class Counters(Workload):

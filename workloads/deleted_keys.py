@@ -14,11 +14,12 @@ from crosswind.workloads.keyed import KeySpace
 from crosswind.workloads.workload import Operation, Value
 
 # The shares of all operations that write or delete such a key, and that read a deleted one.
-CHANGES = 0.04
-READS = 0.06
-# Up to so many keys wait for their delete, so that snapshots have them by then. So many deleted ones are read.
-WAITING = 16
-REMEMBERED = 64
+CHANGE_SHARE = 0.04
+READ_SHARE = 0.06
+# Up to this many keys wait for their delete, so that snapshots contain them by then.
+MAX_WAITING_KEYS = 16
+# Only this many of the most recently deleted keys are read.
+MAX_REMEMBERED_KEYS = 64
 
 
 class DeletedKeys:
@@ -27,29 +28,33 @@ class DeletedKeys:
     make: a function that returns a new value to write
     """
 
-    def __init__(self, keys: KeySpace, make: Callable[[Random], Value]) -> None:
+    def __init__(self, keys: KeySpace, new_value: Callable[[Random], Value]) -> None:
         self._keys = keys
-        self._make = make
-        self._waiting: deque[str] = deque()
-        self._deleted: deque[str] = deque(maxlen=REMEMBERED)
-        self._drawn: deque[str] = deque(maxlen=REMEMBERED)  # their write may still be answered
+        self._new_value = new_value
+        self._waiting_for_delete: deque[str] = deque()
+        self._deleted: deque[str] = deque(maxlen=MAX_REMEMBERED_KEYS)
+        # The keys whose write was drawn recently, and may still be acknowledged.
+        self._written_keys: deque[str] = deque(maxlen=MAX_REMEMBERED_KEYS)
 
     def draw(self, rng: Random, *, reads_only: bool) -> Operation | None:
         """Return an operation on a write-once key, or None if the workload should use its regular keys."""
-        share = rng.random()
-        if share < READS and self._deleted:
+        draw = rng.random()
+        if draw < READ_SHARE and self._deleted:
             return "read", [rng.choice(self._deleted), None]
-        if reads_only or not READS <= share < READS + CHANGES:
+        is_change = READ_SHARE <= draw < READ_SHARE + CHANGE_SHARE
+        if reads_only or not is_change:
             return None
-        if len(self._waiting) > rng.randrange(WAITING):
-            return "delete", [self._waiting[0], None]
-        self._drawn.append(key := self._keys.aside())
-        return "write", [key, self._make(rng)]
+        # The more keys are waiting, the more likely it is that the oldest one is deleted.
+        if len(self._waiting_for_delete) > rng.randrange(MAX_WAITING_KEYS):
+            return "delete", [self._waiting_for_delete[0], None]
+        key = self._keys.aside()
+        self._written_keys.append(key)
+        return "write", [key, self._new_value(rng)]
 
     def acknowledged(self, f: str, key: str) -> None:
         """Record that the write or delete `f` was acknowledged. Ignore keys that this object did not create."""
-        if f == "write" and key in self._drawn:
-            self._waiting.append(key)
-        elif f == "delete" and key in self._waiting:
-            self._waiting.remove(key)
+        if f == "write" and key in self._written_keys:
+            self._waiting_for_delete.append(key)
+        elif f == "delete" and key in self._waiting_for_delete:
+            self._waiting_for_delete.remove(key)
             self._deleted.append(key)

@@ -11,27 +11,28 @@ from crosswind.workloads.keyed import KeySpace
 from crosswind.workloads.workload import Value
 
 LIVE_REGISTERS = 5
-# A register is retired after so many operations, since long histories of one are hard to judge.
+# A register is retired after this many operations, since a long history of one register is hard to check.
 OPERATIONS_A_REGISTER = 60
 WEIGHTS = {"read": 35, "write": 25, "cas": 40}
 # The share of compare-and-sets that expect what was last seen there; the others expect something older.
 EXPECTS_LATEST = 0.85
-# The share of those on an empty register that expect a value, if the run asks for such.
+# The share of compare-and-sets on an empty register that expect a value, if `misses_empty` is set.
 EXPECTS_A_VALUE = 0.5
 # The share of deletes on every other register. The others have none, since a delete with an unknown outcome would
 # excuse a lost value.
-DELETES = 0.08
+DELETE_SHARE = 0.08
 
 
 @dataclass(slots=True)
 class _Register:
     """What the workload knows about a register in use.
 
-    seen: the values that the register held recently, the latest last. None stands for the state before any write
+    recent_values: the values that the register held recently, the latest last. None stands for an empty register
+    seen_at:       the logical time at which the latest value was seen
     """
 
-    seen: list[Value]
-    seen_at: int  # when the last of `seen` was seen
+    recent_values: list[Value]
+    seen_at: int
 
 
 _UNSEEN = _Register([None], 0)
@@ -56,12 +57,16 @@ class DrawnRegisters:
         keys: int | None,
         without: Collection[str] = (),
     ) -> None:
-        self._weighted = [f for f, weight in WEIGHTS.items() if f not in without for _ in range(weight)]
-        self._make = make
+        # Each operation is listed as often as its weight says, so that a draw needs only a random index.
+        self._weighted_operations: list[str] = []
+        for f, weight in WEIGHTS.items():
+            if f not in without:
+                self._weighted_operations += [f] * weight
+        self._new_value = make
         self.keys = KeySpace(prefix, LIVE_REGISTERS if keys is None else keys, OPERATIONS_A_REGISTER)
         self.misses_empty = False
         self.never_written = Numbers()
-        self._known: dict[str, _Register] = {}
+        self._registers: dict[str, _Register] = {}
 
     @property
     def written(self) -> Keys:
@@ -74,34 +79,44 @@ class DrawnRegisters:
         It is one of: write [key, value]; read [key, null]; cas [key, [expected, new]]; delete [key, null].
         """
         key = rng.choice(self.keys.live)
-        f = "read" if reads_only else self._weighted[int(rng.random() * len(self._weighted))]
-        if deletes and not reads_only and self.keys.number(key) % 2 and rng.random() < DELETES:
+        f = (
+            "read"
+            if reads_only
+            else self._weighted_operations[int(rng.random() * len(self._weighted_operations))]
+        )
+        if deletes and not reads_only and self.keys.number(key) % 2 == 1 and rng.random() < DELETE_SHARE:
             f = "delete"
         return self.draw_for(key, f, rng)
 
     def draw_for(self, key: str, f: str, rng: Random) -> tuple[str, Value]:
         """Return an operation of type `f` on the register `key`, with random arguments. The register must be in use."""
-        seen = self._known.get(key, _UNSEEN).seen
+        recent_values = self._registers.get(key, _UNSEEN).recent_values
         self.keys.use(key)
-        if key not in self.keys:
-            self._known.pop(key, None)
+        if key not in self.keys:  # this use has retired the register
+            self._registers.pop(key, None)
         if f in ("read", "delete"):
             return f, [key, None]
-        new = self._make(rng)
+
+        new_value = self._new_value(rng)
         self.written.add(key)
         if f == "write":
-            return f, [key, new]
-        if self.misses_empty and seen[-1] is None and rng.random() < EXPECTS_A_VALUE:
-            self.never_written.add(absent := self._make(rng))
-            return f, [key, [absent, new]]
-        expected = seen[-1] if rng.random() < EXPECTS_LATEST else rng.choice(seen)
-        return f, [key, [expected, new]]
+            return f, [key, new_value]
+
+        latest_value = recent_values[-1]
+        if self.misses_empty and latest_value is None and rng.random() < EXPECTS_A_VALUE:
+            expected = self._new_value(rng)
+            self.never_written.add(expected)
+        elif rng.random() < EXPECTS_LATEST:
+            expected = latest_value
+        else:
+            expected = rng.choice(recent_values)
+        return f, [key, [expected, new_value]]
 
     def note(self, key: str, value: Value, at: int) -> None:
         """Record that the register held `value` at the logical time `at`, unless a more recent value is known."""
-        register = self._known.get(key, _UNSEEN)
+        register = self._registers.get(key, _UNSEEN)
         if key in self.keys and at >= register.seen_at:
-            self._known[key] = _Register([*register.seen[-3:], value], at)
+            self._registers[key] = _Register([*register.recent_values[-3:], value], at)
 
     def refused(self, key: str) -> None:
         """Decrement the key's use count, because an operation on the key was refused."""

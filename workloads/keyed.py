@@ -21,14 +21,14 @@ class KeySpace:
 
     def __init__(self, prefix: str, live: int, uses: int) -> None:
         self._prefix = prefix
-        self._size = live
-        self._most_uses = uses
+        self._live_count = live
+        self._max_uses = uses
         self.begin_at(0)
 
     def begin_at(self, first: int) -> None:
         """Number the keys starting at `first`. Call this method before any key is used."""
-        self._next = first + self._size
-        self.live = [f"{self._prefix}{number}" for number in range(first, self._next)]
+        self._next_number = first + self._live_count
+        self.live = [f"{self._prefix}{number}" for number in range(first, self._next_number)]
         self._uses = dict.fromkeys(self.live, 0)
         self.written = Keys(self._prefix, first)
 
@@ -41,19 +41,21 @@ class KeySpace:
 
     def aside(self) -> str:
         """Return a new key. It is added to `written` but never to `live`, so regular operations do not use it."""
-        self.written.add(key := f"{self._prefix}{self._next}")
-        self._next += 1
+        key = f"{self._prefix}{self._next_number}"
+        self.written.add(key)
+        self._next_number += 1
         return key
 
     def use(self, key: str) -> None:
-        """Increment the use count of a key that is in use."""
+        """Increment the use count of a key that is in use. After its last use, replace the key with a new one."""
         self._uses[key] += 1
-        if self._uses[key] == self._most_uses:
+        if self._uses[key] == self._max_uses:
             del self._uses[key]
             self.live.remove(key)
-            self.live.append(new := f"{self._prefix}{self._next}")
-            self._uses[new] = 0
-            self._next += 1
+            new_key = f"{self._prefix}{self._next_number}"
+            self.live.append(new_key)
+            self._uses[new_key] = 0
+            self._next_number += 1
 
     def refund(self, key: str) -> None:
         """Decrement the key's use count, because an operation on the key was refused.

@@ -12,8 +12,8 @@ from weakref import WeakSet
 from crosswind.system.interface import Fail
 from crosswind.workloads.workload import Value, Workload
 
-# Now and then a holder stands still, as processes do that collect garbage and laptops that are closed. Locks that
-# end by themselves are free by then, and their holders do not know.
+# At every STILL_EVERY-th acquire by the holder, that holder does nothing for STILL_S, like a process that collects
+# garbage or a laptop that is closed. A lock that expires is free by then, and its holder does not know that.
 STILL_S = 4.0
 STILL_EVERY = 20
 TAKEN = "another client holds the lock"
@@ -33,11 +33,11 @@ class Locks(Workload):
     declines = (TAKEN,)
     write = "acquire"
     operations = ("acquire",)
-    model = "reentrant-mutex"  # knows who holds the lock; no client acquires it twice
+    model = "reentrant-mutex"  # this model tracks who holds the lock. No client really acquires it twice
 
     def __init__(self, keys: int | None = None, without: Collection[str] = ()) -> None:
         self._holders: WeakSet[Any] = WeakSet()
-        self._waits = count(STILL_EVERY // 2)
+        self._repeated_acquires = count(STILL_EVERY // 2)
 
     def draw(self, rng: Random, *, reads_only: bool = False) -> tuple[str, Value]:
         return rng.choice(("acquire", "release")), None
@@ -51,16 +51,17 @@ class Locks(Workload):
         if f == "release" and client not in self._holders:
             raise Fail("this client does not hold the lock")
         if f == "acquire" and client in self._holders:
-            if next(self._waits) % STILL_EVERY == 0:
+            if next(self._repeated_acquires) % STILL_EVERY == 0:
                 await asyncio.sleep(STILL_S)
             raise Fail("this client already holds the lock")
+
         if f == "release":
             self._holders.discard(client)
             await client.release()
-        elif await client.acquire() is False:
+            return None
+        if await client.acquire() is False:
             raise Fail(TAKEN)
-        else:
-            self._holders.add(client)
+        self._holders.add(client)
         return None
 
     def last(self, client: Any) -> tuple[str, Value] | None:

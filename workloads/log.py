@@ -31,21 +31,21 @@ from crosswind.workloads.workload import Drain, Operation, Origin, Reads, Stalle
 
 PARTITIONS = (0, 1, 2, 3)
 GROUP = "crosswind"
-SENDS = 0.5
-LONGEST = 4
+SENDS = 0.5  # the share of steps that send
+LONGEST = 4  # the maximum number of steps in a transaction
 ABORT_EVERY = 10  # transactions
-# Of three new clients, two join the group.
+# Every third new client has its partitions assigned. The other two join the group.
 ASSIGNED_EVERY = 3
 # A member leaves after the group's 4th, 8th, 16th … poll with records, and then after every 32nd.
 FIRST_REBALANCE = 4
 REBALANCE_EVERY = 32
 STALE_S = 0.5  # how long that poll waits before its commit
-# An assigned consumer begins so many records before the end, and goes back there after so many polls.
+# An assigned consumer begins RECENT records before the end, and goes back there after every SEEK_EVERY polls.
 RECENT = 8
 SEEK_EVERY = 25
-# A drain that gets nothing for so long sends its markers again, since they may be lost or skipped.
+# A drain that gets nothing for this long sends its markers again, since they may be lost or skipped.
 MARK_AGAIN_S = 1.0
-RECORDS_A_SECOND = 200  # the least that a drain is expected to poll
+RECORDS_A_SECOND = 200  # the lowest rate at which a drain is expected to poll
 NO_RECORD = "no new record"
 ABORTED = "aborted on purpose"
 _ABORT = ["abort"]
@@ -58,7 +58,7 @@ class _Consumer:
     """The consumer of one client. It either has fixed partitions assigned, or is a member of the consumer group."""
 
     origin: Origin
-    member: bool = False
+    is_member: bool = False
     must_seek: bool = False
     polls: int = 0
 
@@ -93,33 +93,42 @@ class Logs(Workload):
     competing_consumers = False
 
     def __init__(self, keys: int | None = None, without: Collection[str] = ()) -> None:
-        self._has = self.optional - set(without)
-        if "begin" in self._has and "commit" not in self._has:
+        self._optional_methods = self.optional - set(without)
+        if "begin" in self._optional_methods and "commit" not in self._optional_methods:
             raise ShapeError("Client has `begin` but no `commit`; transactions of the workload log need both")
-        self._sessions = Sessions(self._begin)
-        self._values = self._transactions = self._clients = self._group_polls = 0
+        self._sessions = Sessions(self._new_session)
+        self._last_value = 0
+        self._transaction_count = 0
+        self._load_client_count = 0
+        self._group_polls = 0
         self._one_must_leave = False
-        self._recent = {key: deque([0], maxlen=RECENT) for key in PARTITIONS}  # acknowledged offsets
+        self._recent_offsets = {key: deque([0], maxlen=RECENT) for key in PARTITIONS}  # acknowledged offsets
         self._markers: dict[int, int] = {}  # the last value that a drain has sent to each partition
-        # Of competing consumers, the values that are known to be in the log, and those that the group has got.
-        self._stored: set[int] = set()
-        self._got: set[int] = set()
+        # Only with competing consumers: the values that are known to be in the log, and those that the group received.
+        self._stored_values: set[int] = set()
+        self._group_values: set[int] = set()
 
     def draw(self, rng: Random, *, reads_only: bool = False) -> Operation:
-        length = rng.randint(1, LONGEST) if "begin" in self._has else 1
-        steps = [
-            ["poll"] if reads_only or rng.random() >= SENDS else self._send(rng.choice(PARTITIONS))
-            for _ in range(length)
-        ]
-        kinds = {step[0] for step in steps}
-        if self._has >= {"begin", "abort"} and "send" in kinds:
-            self._transactions += 1
-            steps += [_ABORT] if self._transactions % ABORT_EVERY == 0 else []
-        return "txn" if len(kinds) > 1 else kinds.pop(), steps
+        length = rng.randint(1, LONGEST) if "begin" in self._optional_methods else 1
+        steps = []
+        for _ in range(length):
+            if reads_only or rng.random() >= SENDS:
+                steps.append(["poll"])
+            else:
+                steps.append(self._new_send(rng.choice(PARTITIONS)))
 
-    def _send(self, key: int) -> list[Any]:
-        self._values += 1
-        return ["send", key, self._values]
+        kinds = {step[0] for step in steps}
+        if self._optional_methods >= {"begin", "abort"} and "send" in kinds:
+            self._transaction_count += 1
+            if self._transaction_count % ABORT_EVERY == 0:
+                steps.append(_ABORT)
+        # The operation is called "send" or "poll" if it has only such steps.
+        f = "txn" if len(kinds) > 1 else kinds.pop()
+        return f, steps
+
+    def _new_send(self, key: int) -> list[Any]:
+        self._last_value += 1
+        return ["send", key, self._last_value]
 
     def recorded(self, value: Value) -> Value:
         return [step for step in value if step != _ABORT] if isinstance(value, list) else value
@@ -130,15 +139,19 @@ class Logs(Workload):
         consumer = self._sessions[client]
         return self._assign() if consumer.must_seek else None
 
-    def _begin(self, origin: Origin) -> tuple[_Consumer, list[Operation]]:
+    def _new_session(self, origin: Origin) -> tuple[_Consumer, list[Operation]]:
+        """Return the consumer of a new client, and the operation with which it gets its partitions."""
+        consumer = _Consumer(origin)
         if origin.final:
-            return _Consumer(origin), []
-        self._clients += origin.load
-        joins = origin.load and "subscribe" in self._has and self._clients % ASSIGNED_EVERY
-        return _Consumer(origin), [_subscribe() if joins else self._assign()]
+            return consumer, []
+        if origin.load:
+            self._load_client_count += 1
+            if "subscribe" in self._optional_methods and self._load_client_count % ASSIGNED_EVERY != 0:
+                return consumer, [_subscribe()]
+        return consumer, [self._assign()]
 
     def _assign(self) -> Operation:
-        return "assign", {str(key): offsets[0] for key, offsets in self._recent.items()}
+        return "assign", {str(key): offsets[0] for key, offsets in self._recent_offsets.items()}
 
     async def call(self, client: Any, f: str, value: Value) -> Value:
         consumer = self._sessions[client]
@@ -147,7 +160,7 @@ class Logs(Workload):
             consumer.must_seek = False
         elif f == "subscribe":
             await client.subscribe(value["group"], list(value["keys"]))
-            consumer.member = True
+            consumer.is_member = True
         else:
             return await self._transact(client, consumer, value)
         return value
@@ -157,62 +170,82 @@ class Logs(Workload):
 
         If the client has no `begin` method, the operation has only one step.
         """
-        done = await self._steps(client, consumer, self.recorded(steps))
-        has_records = any(step[0] == "poll" and step[1] for step in done)
+        results = await self._run_steps(client, consumer, self.recorded(steps))
+        poll_results = [result for result in results if result[0] == "poll"]
+        has_records = any(records for _, records in poll_results)
         if _ABORT in steps:
             await self._abort(client, consumer, has_records=has_records)
             raise Fail(ABORTED)
-        if has_records and consumer.member and consumer.origin.load:
+
+        has_group_records = has_records and consumer.is_member
+        if has_group_records and consumer.origin.load:
             await self._rebalance_at_times()
-        if "begin" in self._has or ("commit" in self._has and consumer.member and has_records):
+        if "begin" in self._optional_methods or ("commit" in self._optional_methods and has_group_records):
             try:
                 await client.commit()
             except Fail:
                 raise
             except client.uncertain as error:
-                self._note([step for step in done if step[0] == "poll"], consumer)
-                raise Unfinished(f"commit: {_said(error)}", done) from None
-        self._note(done, consumer)
-        if consumer.origin.load:
-            await self._move_on(client, consumer, has_records=has_records)
-        if not has_records and all(step[0] == "poll" for step in done):
-            raise Fail(NO_RECORD)  # silence must not count as service
-        for step in done:
-            if step[0] == "send" and step[2][0] is not None:
-                self._recent[step[1]].append(step[2][0])
-        return done
+                # The polls have happened, but the sends may never be committed.
+                self._track_values(poll_results, consumer)
+                raise Unfinished(f"commit: {_error_text(error)}", results) from None
 
-    def _note(self, done: list[list[Any]], consumer: _Consumer) -> None:
+        self._track_values(results, consumer)
+        if consumer.origin.load:
+            await self._update_consumer(client, consumer, has_records=has_records)
+        if not has_records and len(poll_results) == len(results):
+            raise Fail(NO_RECORD)  # an empty poll must not count as proof that the system serves
+        for result in results:
+            if result[0] == "send":
+                _, partition, (offset, _value) = result
+                if offset is not None:
+                    self._recent_offsets[partition].append(offset)
+        return results
+
+    def _track_values(self, results: list[list[Any]], consumer: _Consumer) -> None:
         """Record which values are stored, and which values the consumer group has received.
 
         The group's final reads wait for the stored values that the group has not received yet.
         """
-        for step in done if self.competing_consumers else ():
-            if step[0] == "send":
-                self._stored.add(step[2][1])
-            else:
-                values = (value for records in step[1].values() for _, value in records if type(value) is int)
-                (self._got if consumer.member else self._stored).update(values)
+        if not self.competing_consumers:
+            return
+        polled_values = self._group_values if consumer.is_member else self._stored_values
+        for result in results:
+            match result:
+                case ["send", _, [_, value]]:
+                    self._stored_values.add(value)
+                case ["poll", records_by_partition]:
+                    for records in records_by_partition.values():
+                        polled_values.update(value for _, value in records if type(value) is int)
 
-    async def _steps(self, client: Any, consumer: _Consumer, steps: list[list[Any]]) -> list[list[Any]]:
-        done: list[list[Any]] = []
+    async def _run_steps(self, client: Any, consumer: _Consumer, steps: list[list[Any]]) -> list[list[Any]]:
+        """Begin a transaction if the client supports that, and carry out the steps without committing them.
+
+        Return one result for each step: ["poll", {partition: records}] or ["send", partition, [offset, value]].
+        """
+        results: list[list[Any]] = []
         try:
-            if "begin" in self._has:
+            if "begin" in self._optional_methods:
                 await client.begin()
-            for what, *record in steps:
-                if what == "poll":
-                    done.append([what, _records(await client.poll())])
+            for kind, *arguments in steps:
+                if kind == "poll":
+                    results.append([kind, _parse_records(await client.poll())])
                 else:
-                    done.append([what, record[0], [_offset(await client.send(*record)), record[1]]])
+                    partition, value = arguments
+                    offset = _parse_offset(await client.send(partition, value))
+                    results.append([kind, partition, [offset, value]])
         except (Fail, ShapeError):
             raise
         except client.uncertain as error:
-            # What is never committed has no effect, however the request ended.
-            if "begin" in self._has or ("commit" in self._has and steps == [["poll"]]):
+            # Steps that are never committed have no effect, no matter how their requests ended.
+            needs_commit = "begin" in self._optional_methods or (
+                "commit" in self._optional_methods and steps == [["poll"]]
+            )
+            if needs_commit:
                 await client.close()
-                raise Fail(f"{NOT_COMMITTED}{_said(error)}") from None
+                raise Fail(f"{NOT_COMMITTED}{_error_text(error)}") from None
             raise
-        return done
+        return results
 
     async def _abort(self, client: Any, consumer: _Consumer, *, has_records: bool) -> None:
         """Abort a transaction.
@@ -226,32 +259,32 @@ class Logs(Workload):
             raise
         except client.uncertain as error:
             await client.close()
-            raise Fail(f"{NOT_COMMITTED}the request to abort failed: {_said(error)}") from None
-        if has_records and consumer.member:
+            raise Fail(f"{NOT_COMMITTED}the request to abort failed: {_error_text(error)}") from None
+        if has_records and consumer.is_member:
             await client.close()
-        consumer.must_seek = has_records and not consumer.member
+        consumer.must_seek = has_records and not consumer.is_member
 
     async def _rebalance_at_times(self) -> None:
         """Occasionally trigger a rebalance by asking one member to leave the consumer group.
 
         Meanwhile the calling member sleeps between its poll and its commit, so that its commit may become stale.
         """
-        polls = self._group_polls = self._group_polls + 1
-        if polls % REBALANCE_EVERY == 0 or (
-            FIRST_REBALANCE <= polls < REBALANCE_EVERY and polls.bit_count() == 1
-        ):
+        self._group_polls += 1
+        polls = self._group_polls
+        is_early_power_of_two = FIRST_REBALANCE <= polls < REBALANCE_EVERY and polls.bit_count() == 1
+        if is_early_power_of_two or polls % REBALANCE_EVERY == 0:
             self._one_must_leave = True
-            await asyncio.sleep(STALE_S if "commit" in self._has else 0)
+            await asyncio.sleep(STALE_S if "commit" in self._optional_methods else 0)
 
-    async def _move_on(self, client: Any, consumer: _Consumer, *, has_records: bool) -> None:
+    async def _update_consumer(self, client: Any, consumer: _Consumer, *, has_records: bool) -> None:
         """Update the consumer after a commit.
 
         Close a group member if a rebalance was requested. Make a consumer with assigned partitions seek occasionally.
         """
-        if consumer.member and self._one_must_leave:
+        if consumer.is_member and self._one_must_leave:
             self._one_must_leave = False
             await client.close()
-        elif has_records and not consumer.member:
+        elif has_records and not consumer.is_member:
             consumer.polls += 1
             consumer.must_seek = consumer.polls % SEEK_EVERY == 0
 
@@ -267,48 +300,73 @@ class Logs(Workload):
         A marker is sent after all other records. If `first` is true, the final reads also send the markers, and the
         consumer group polls up to the markers too.
         """
-        self.long_drain_s = self._values / RECORDS_A_SECOND
-        everything = "assign", {str(key): 0 for key in PARTITIONS}
-        follow = partial(self._follow, asyncio.get_running_loop().time)
-        drains = [partial(follow, everything, "a consumer from offset 0", marks=first)]
-        if first and "subscribe" in self._has:
-            drains.append(partial(follow, _subscribe(), "the group", marks=True))
+        self.long_drain_s = self._last_value / RECORDS_A_SECOND
+        assign_from_start = "assign", {str(key): 0 for key in PARTITIONS}
+        poll_to_markers = partial(self._poll_to_markers, asyncio.get_running_loop().time)
+        drains = [
+            partial(poll_to_markers, assign_from_start, "a consumer from offset 0", sends_markers=first)
+        ]
+        if first and "subscribe" in self._optional_methods:
+            drains.append(partial(poll_to_markers, _subscribe(), "the group", sends_markers=True))
         return drains
 
-    def _follow(
-        self, now_s: Callable[[], float], begin: Operation, who: str, client: Any, *, marks: bool
+    def _poll_to_markers(
+        self,
+        now_s: Callable[[], float],
+        setup: Operation,
+        consumer_name: str,
+        client: Any,
+        *,
+        sends_markers: bool,
     ) -> Reads:
         """Poll until the last marker record of each partition has arrived.
 
         Raises Stalled if no new record arrives for `catch_up_s` seconds.
+
+        setup: the assign or subscribe operation that gives the client its partitions
         """
-        yield begin
-        waiting = set(PARTITIONS)
-        highest = dict.fromkeys(PARTITIONS, -1)
-        heard_s = now_s()
-        marked_s = float("-inf")
-        while waiting:
-            if marks and now_s() - marked_s >= MARK_AGAIN_S:
-                for key in sorted(waiting):
-                    if done := (yield "send", [self._send(key)]):
-                        self._markers[key] = done[0][2][1]
-                marked_s = now_s()
-            asked_s = now_s()
-            done = yield "poll", [["poll"]]
-            for key in sorted(waiting):
-                for offset, value in done[0][1].get(str(key), ()) if done else ():
-                    if offset > highest[key]:
-                        highest[key], heard_s, marked_s = offset, now_s(), now_s()
-                    if type(value) is int and value >= self._markers.get(key, value + 1):
-                        waiting.discard(key)
-            if waiting and asked_s - heard_s >= self.catch_up_s:
-                key = min(waiting)
-                got = f"records up to offset {highest[key]}" if highest[key] >= 0 else "no record"
+        yield setup
+        open_partitions = set(PARTITIONS)
+        highest_offsets = dict.fromkeys(PARTITIONS, -1)
+        last_progress_s = now_s()
+        marker_timer_s = float("-inf")  # when markers were last sent, or a new record has last arrived
+        while open_partitions:
+            if sends_markers and now_s() - marker_timer_s >= MARK_AGAIN_S:
+                for partition in sorted(open_partitions):
+                    results = yield "send", [self._new_send(partition)]
+                    if results:
+                        _, _, (_, marker) = results[0]
+                        self._markers[partition] = marker
+                marker_timer_s = now_s()
+
+            poll_started_s = now_s()
+            results = yield "poll", [["poll"]]
+            _, records_by_partition = results[0] if results else (None, {})
+            for partition in sorted(open_partitions):
+                for offset, value in records_by_partition.get(str(partition), ()):
+                    if offset > highest_offsets[partition]:
+                        highest_offsets[partition] = offset
+                        last_progress_s = now_s()
+                        marker_timer_s = now_s()
+                    # Values only grow, so a later value also shows that the consumer has reached the marker.
+                    if (
+                        type(value) is int
+                        and partition in self._markers
+                        and value >= self._markers[partition]
+                    ):
+                        open_partitions.discard(partition)
+
+            if open_partitions and poll_started_s - last_progress_s >= self.catch_up_s:
+                partition = min(open_partitions)
+                offset = highest_offsets[partition]
+                received = f"records up to offset {offset}" if offset >= 0 else "no record"
                 raise Stalled(
-                    f"{who} got {got} of partition {key},"
+                    f"{consumer_name} got {received} of partition {partition},"
                     f" and then nothing new arrived for {self.catch_up_s:g} s (catch_up_s)"
                 )
-        if begin[0] == "subscribe":
+
+        setup_name, _ = setup
+        if setup_name == "subscribe":
             yield from self._await_redeliveries(now_s)
 
     def _await_redeliveries(self, now_s: Callable[[], float]) -> Reads:
@@ -317,25 +375,26 @@ class Logs(Workload):
         The checker judges any records that are still missing. A competing consumer may have taken a record without
         acknowledging it. Such a record is redelivered only after a timeout, so it can arrive after the marker records.
         """
-        owed = self._stored - self._got
-        heard_s = asked_s = now_s()
-        while owed and asked_s - heard_s < self.catch_up_s:
-            asked_s = now_s()
+        missing_values = self._stored_values - self._group_values
+        last_progress_s = now_s()
+        poll_started_s = last_progress_s
+        while missing_values and poll_started_s - last_progress_s < self.catch_up_s:
+            poll_started_s = now_s()
             yield "poll", [["poll"]]
-            if came := owed & self._got:
-                owed = owed - came
-                heard_s = now_s()
+            if arrived_values := missing_values & self._group_values:
+                missing_values -= arrived_values
+                last_progress_s = now_s()
 
 
 def _subscribe() -> Operation:
     return "subscribe", {"group": GROUP, "keys": list(PARTITIONS)}
 
 
-def _said(error: Exception) -> str:
+def _error_text(error: Exception) -> str:
     return str(error) or type(error).__name__
 
 
-def _offset(answer: Any) -> int | None:
+def _parse_offset(answer: Any) -> int | None:
     offset = number(answer)
     if offset is None or (type(offset) is int and offset >= 0):
         return offset
@@ -344,16 +403,18 @@ def _offset(answer: Any) -> int | None:
     )
 
 
-def _records(answer: Any) -> Records:
+def _parse_records(answer: Any) -> Records:
     """Convert the result of a client's `poll` into {partition: [[offset, value], …]}."""
     records: Records = {}
     try:
         rows = answer or ()
         if isinstance(rows, Mapping):
-            rows = [(key, *record) for key, some in rows.items() for record in some]
+            rows = [(key, *record) for key, partition_records in rows.items() for record in partition_records]
         for key, offset, value in rows:
             records.setdefault(str(number(key)), []).append([number(offset), number(value)])
-        if all(type(offset) is int for some in records.values() for offset, _ in some):
+        if all(
+            type(offset) is int for partition_records in records.values() for offset, _ in partition_records
+        ):
             return records
     except (TypeError, ValueError):
         pass

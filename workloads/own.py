@@ -27,42 +27,51 @@ class OwnWorkload(Workload):
     """
 
     use = finds = proves = write = ""
-    operations = ("",)  # of any kind
+    operations = ("",)  # "" stands for any operation
 
     def __init__(self, name: str, own: Any, methods: Collection[str]) -> None:
         self.name = name
         self.own = own
         self.methods = frozenset(methods)
         self.threaded = getattr(own, "threaded", False) is True
-        # Where only a lock's holder can release it, a client that was closed would hold it for the rest of the run.
+
+        # If only its holder can release a lock, a client that was closed would hold it for the rest of the run.
+        # So `last` makes such a client release the lock first.
         model = LINEAR_MODELS.get(str(getattr(own, "model", "")))
         self._releases = _RELEASES if model is not None and model.by_process else {}
-        self._held: WeakKeyDictionary[Any, tuple[str, Value]] = WeakKeyDictionary()
-        self._on_new_client, self._on_answer = (
-            getattr(own, it, None) for it in ("on_new_client", "on_answer")
-        )
-        self._by_client = {it for it in ("draw", "final_reads") if _takes_client(getattr(own, it, None))}
-        has_state = self._by_client or self._on_new_client or self._on_answer
-        self._sessions = Sessions(self._begin) if has_state else None
-        self._clients = 0
+        self._pending_releases: WeakKeyDictionary[Any, tuple[str, Value]] = WeakKeyDictionary()
+
+        self._on_new_client = getattr(own, "on_new_client", None)
+        self._on_answer = getattr(own, "on_answer", None)
+        self._methods_with_client = {
+            method for method in ("draw", "final_reads") if _takes_client(getattr(own, method, None))
+        }
+        has_client_state = self._methods_with_client or self._on_new_client or self._on_answer
+        self._sessions = Sessions(self._new_session) if has_client_state else None
+        self._client_count = 0
+
         local = getattr(own, "local_operations", ())
         self.local = (local,) if isinstance(local, str) else tuple(local)
 
     def first(self, client: Any, origin: Origin) -> Operation | None:
         return self._sessions.first(client, origin) if self._sessions else None
 
-    def _begin(self, origin: Origin) -> tuple[SimpleNamespace, list[Operation]]:
-        state = SimpleNamespace(number=self._clients, process=origin.process, final=origin.final)
-        self._clients += 1
-        steps = self._on_new_client(state) if self._on_new_client else None
-        is_one = isinstance(steps, str | tuple) or not isinstance(steps, list | Generator | None)
-        return state, [self._checked("on_new_client", step) for step in ([steps] if is_one else steps or ())]
+    def _new_session(self, origin: Origin) -> tuple[SimpleNamespace, list[Operation]]:
+        state = SimpleNamespace(number=self._client_count, process=origin.process, final=origin.final)
+        self._client_count += 1
+        # The user's method may return nothing, one operation, or a list or generator of operations.
+        setup = self._on_new_client(state) if self._on_new_client else None
+        if setup is None:
+            setup = []
+        elif not isinstance(setup, list | Generator):
+            setup = [setup]
+        return state, [self._checked("on_new_client", operation) for operation in setup]
 
     def draw(self, rng: Random, *, reads_only: bool = False) -> tuple[str, Value]:
         return self._checked("draw", self.own.draw(rng))
 
     def draw_for(self, client: Any, rng: Random, *, reads_only: bool = False) -> Operation:
-        if self._sessions and "draw" in self._by_client:
+        if self._sessions and "draw" in self._methods_with_client:
             return self._checked("draw", self.own.draw(rng, client=self._sessions[client]))
         return self.draw(rng)
 
@@ -70,26 +79,33 @@ class OwnWorkload(Workload):
         return plain(value)
 
     async def call(self, client: Any, f: str, value: Value) -> Value:
-        recorded = plain(value)  # before the client can change it
-        arguments = () if value is None else value if type(value) is tuple else (value,)
+        recorded = plain(value)  # a copy, made before the client can change the value
+        arguments: tuple[Value, ...]
+        if value is None:
+            arguments = ()
+        elif type(value) is tuple:
+            arguments = value
+        else:
+            arguments = (value,)
+
         if f in self._releases.values():
-            self._held.pop(client, None)
+            self._pending_releases.pop(client, None)
         result = plain(await client.operation(f)(*arguments))
         if self._releases.get(f) in self.methods and result is not False:
-            self._held[client] = self._releases[f], value
+            self._pending_releases[client] = self._releases[f], value
         if self._sessions and self._on_answer:
             self._on_answer(self._sessions[client], f, plain(recorded), plain(result))
         return completion_value(recorded, result)
 
     def last(self, client: Any) -> tuple[str, Value] | None:
-        return self._held.get(client) if self._releases else None
+        return self._pending_releases.get(client) if self._releases else None
 
     def final_reads(self) -> Sequence[tuple[str, Value]]:
-        if "final_reads" in self._by_client:
+        if "final_reads" in self._methods_with_client:
             return []
-        return self._listed(getattr(self.own, "final_reads", list)())
+        return self._checked_reads(getattr(self.own, "final_reads", list)())
 
-    def _listed(self, reads: Any) -> list[Operation]:
+    def _checked_reads(self, reads: Any) -> list[Operation]:
         if reads is None or isinstance(reads, str):
             raise ShapeError(
                 f"{self.name}.final_reads returned {reads!r}; expected a list of (method, argument)"
@@ -97,7 +113,7 @@ class OwnWorkload(Workload):
         return [self._checked("final_reads", read) for read in reads]
 
     def drains(self, *, first: bool) -> Sequence[Drain]:
-        return [self._drain] if "final_reads" in self._by_client else []
+        return [self._drain] if "final_reads" in self._methods_with_client else []
 
     def _drain(self, client: Any) -> Reads:
         """Yield the operations of the user's `final_reads`, and send each result back into that generator."""
@@ -105,14 +121,15 @@ class OwnWorkload(Workload):
         reads = self.own.final_reads(client=self._sessions[client])
         result = None
         if not isinstance(reads, Generator):
-            reads = (read for read in self._listed(reads))
+            reads = (read for read in self._checked_reads(reads))
         while True:
             try:
                 f, value = self._checked("final_reads", reads.send(result))
             except StopIteration:
                 return
             recorded = plain(value)
-            result = result_of(recorded, (yield f, value))
+            completion = yield f, value
+            result = result_of(recorded, completion)
 
     def probe(self) -> None:
         """Return None: a user's workload has no read with which to probe whether a node serves.
@@ -121,6 +138,7 @@ class OwnWorkload(Workload):
         """
 
     def _checked(self, source: str, operation: object) -> tuple[str, Value]:
+        """Convert an operation that the user's method `source` has given into (method, argument). Raises ShapeError."""
         match operation:
             case str(f) | (str(f),):
                 value = None
@@ -131,9 +149,9 @@ class OwnWorkload(Workload):
             case _:
                 raise ShapeError(f"{self.name}.{source} gave {operation!r:.60}; expected (method, argument)")
         if f not in self.methods:
-            known = ", ".join(sorted(self.methods - {"close"})) or "none"
+            method_names = ", ".join(sorted(self.methods - {"close"})) or "none"
             raise ShapeError(
-                f"{self.name}.{source} gave {f!r}, but Client has no such method; it has: {known}"
+                f"{self.name}.{source} gave {f!r}, but Client has no such method; it has: {method_names}"
             )
         return f, value
 
@@ -142,6 +160,6 @@ def _takes_client(method: object) -> bool:
     """Return whether a method has a required parameter named `client`."""
     try:
         parameter = inspect.signature(method).parameters.get("client") if callable(method) else None
-    except ValueError:  # a built-in one
+    except ValueError:  # a built-in function may have no signature
         return False
     return parameter is not None and parameter.default is parameter.empty

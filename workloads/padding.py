@@ -7,7 +7,7 @@ from hashlib import shake_128
 from crosswind.workloads.workload import Value
 
 LEAST_BYTES = 32
-_SHOWN = 24
+_SHOWN_CHARACTERS = 24
 
 
 def padded(number: int, most_bytes: int) -> str:
@@ -16,9 +16,11 @@ def padded(number: int, most_bytes: int) -> str:
     The text of an even number has `most_bytes` bytes. The texts of odd numbers are shorter, so that some writes replace
     a longer value with a shorter one.
     """
-    draws = shake_128(str(number).encode())
-    size = most_bytes - number % 2 * (int.from_bytes(draws.digest(4)) % (most_bytes // 2))
-    return f"{number}x{draws.hexdigest(size // 2)}"[:size]
+    digest = shake_128(str(number).encode())
+    size = most_bytes
+    if number % 2 == 1:
+        size -= int.from_bytes(digest.digest(4)) % (most_bytes // 2)
+    return f"{number}x{digest.hexdigest(size // 2)}"[:size]
 
 
 def unpadded(value: Value, most_bytes: int) -> Value:
@@ -29,13 +31,15 @@ def unpadded(value: Value, most_bytes: int) -> Value:
     if value is None:
         return None
     text = str(value)
-    digits = text[:_SHOWN].partition("x")[0]
+    digits = text[:_SHOWN_CHARACTERS].partition("x")[0]
     if not (digits.isascii() and digits.isdigit()):
-        return f"{text[:_SHOWN]!r} (damaged, {len(text)} bytes)"
-    written = padded(int(digits), most_bytes)
-    if text == written:
+        return f"{text[:_SHOWN_CHARACTERS]!r} (damaged, {len(text)} bytes)"
+    expected_text = padded(int(digits), most_bytes)
+    if text == expected_text:
         return int(digits)
-    if written.startswith(text):
+    if expected_text.startswith(text):
         return f"{digits} (cut to {len(text)} bytes)"
-    same = next((at for at, (a, b) in enumerate(zip(text, written, strict=False)) if a != b), len(written))
-    return f"{digits} (damaged at byte {same})"
+    offset = 0
+    while offset < len(expected_text) and text[offset] == expected_text[offset]:
+        offset += 1
+    return f"{digits} (damaged at byte {offset})"

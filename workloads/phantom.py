@@ -16,23 +16,27 @@ from crosswind.workloads.workload import Operation, Value, Workload
 BLOCK = 1000
 LIVE_BLOCKS = 2
 WIDTHS = (250, 500, 1000)
-# A block is retired after so many writes that were not refused, or before its narrowest range has no number left.
+# A block is retired after this many writes that were not refused, or before its narrowest range has no number left.
 WRITES_A_BLOCK = 16
 NUMBERS_A_BLOCK = 200
-READ_ONLY = 0.2
-REMOVES = 0.4
-READS_AGAIN = 0.3
+READ_ONLY_SHARE = 0.2
+REMOVE_SHARE = 0.4
+READ_AGAIN_SHARE = 0.3
 # This share of new rows lies on a bound of their range, where scans and range locks are off by one.
-ON_A_BOUND = 0.1
+ON_A_BOUND_SHARE = 0.1
 
 
 @dataclass
 class _Block:
-    """A block in use. rows: those whose insert is acknowledged, and that no transaction is about to remove"""
+    """A block of numbers that is in use.
+
+    first: the block's lowest number
+    rows:  the rows whose insert is acknowledged, and that no transaction is about to remove
+    """
 
     first: int
     writes: int = 0
-    used: set[int] = field(default_factory=set)
+    used_numbers: set[int] = field(default_factory=set)
     rows: list[int] = field(default_factory=list)
 
     def draw_range(self, rng: Random) -> list[int]:
@@ -43,18 +47,22 @@ class _Block:
     def draw_write(self, rng: Random, bounds: list[int]) -> list[Any]:
         """Return a write that usually changes the rows within `bounds`."""
         self.writes += 1
-        if not self.rows or rng.random() >= REMOVES:
-            return ["insert", self._unused(rng, rng.choice((bounds, bounds, self.draw_range(rng)))), None]
+        if not self.rows or rng.random() >= REMOVE_SHARE:
+            # Two inserts in three go into `bounds`.
+            insert_range = rng.choice((bounds, bounds, self.draw_range(rng)))
+            return ["insert", self._draw_new_row(rng, insert_range), None]
         row = self.rows.pop(rng.randrange(len(self.rows)))
-        if not bounds[0] <= row <= bounds[1]:
-            return ["move", row, self._unused(rng, bounds)]
-        return rng.choice((["delete", row, None], ["move", row, self._unused(rng, self.draw_range(rng))]))
+        low, high = bounds
+        if not low <= row <= high:
+            return ["move", row, self._draw_new_row(rng, bounds)]
+        new_row = self._draw_new_row(rng, self.draw_range(rng))
+        return rng.choice((["delete", row, None], ["move", row, new_row]))
 
-    def _unused(self, rng: Random, bounds: list[int]) -> int:
-        row = rng.choice(bounds) if rng.random() < ON_A_BOUND else rng.randint(*bounds)
-        while row in self.used:
+    def _draw_new_row(self, rng: Random, bounds: list[int]) -> int:
+        row = rng.choice(bounds) if rng.random() < ON_A_BOUND_SHARE else rng.randint(*bounds)
+        while row in self.used_numbers:
             row = rng.randint(*bounds)
-        self.used.add(row)
+        self.used_numbers.add(row)
         return row
 
 
@@ -77,38 +85,54 @@ class Phantoms(Workload):
     model = "phantom"
 
     def __init__(self, keys: int | None = None, without: Collection[str] = ()) -> None:
-        self._live = {number: _Block(number * BLOCK) for number in range(LIVE_BLOCKS)}
-        self._blocks = LIVE_BLOCKS
+        self._live_blocks = {number: _Block(number * BLOCK) for number in range(LIVE_BLOCKS)}
+        self._block_count = LIVE_BLOCKS
 
     def draw(self, rng: Random, *, reads_only: bool = False) -> Operation:
-        block = rng.choice(list(self._live.values()))
+        block = rng.choice(list(self._live_blocks.values()))
         bounds = block.draw_range(rng)
         read = ["r", bounds, None]
-        if reads_only or rng.random() < READ_ONLY:
-            return "txn", [read, ["r", rng.choice((bounds, block.draw_range(rng))), None]]
-        micros = [read, *(block.draw_write(rng, bounds) for _ in range(rng.choice((1, 1, 2))))]
-        if rng.random() < READS_AGAIN:
-            micros.append(read)
-        if block.writes >= WRITES_A_BLOCK or len(block.used) >= NUMBERS_A_BLOCK:
-            del self._live[block.first // BLOCK]
-            self._live[self._blocks] = _Block(self._blocks * BLOCK)
-            self._blocks += 1
-        return "txn", micros
+        if reads_only or rng.random() < READ_ONLY_SHARE:
+            second_bounds = rng.choice((bounds, block.draw_range(rng)))
+            return "txn", [read, ["r", second_bounds, None]]
+
+        write_count = rng.choice((1, 1, 2))
+        micro_ops = [read]
+        for _ in range(write_count):
+            micro_ops.append(block.draw_write(rng, bounds))
+        if rng.random() < READ_AGAIN_SHARE:
+            micro_ops.append(read)
+
+        if block.writes >= WRITES_A_BLOCK or len(block.used_numbers) >= NUMBERS_A_BLOCK:
+            del self._live_blocks[block.first // BLOCK]
+            self._live_blocks[self._block_count] = _Block(self._block_count * BLOCK)
+            self._block_count += 1
+        return "txn", micro_ops
 
     async def call(self, client: Any, f: str, value: Value) -> Value:
-        block = self._live.get(value[0][1][0] // BLOCK) or _Block(0)
-        writes = [micro for micro in value if micro[0] != "r"]
+        # Each transaction begins with a read. If its block is retired, a throwaway block takes the updates below.
+        _, (low, _high), _ = value[0]
+        block = self._live_blocks.get(low // BLOCK) or _Block(0)
+        writes = [micro_op for micro_op in value if micro_op[0] != "r"]
         try:
-            done = answered("range_txn", value, await client.range_txn([list(it) for it in value]), "rows")
+            answer = await client.range_txn([list(micro_op) for micro_op in value])
+            results = answered("range_txn", value, answer, "rows")
         except Fail:
+            # Nothing has changed, so the rows that were to be deleted or moved still exist.
             block.writes -= len(writes)
-            block.rows += [row for what, row, _ in writes if what != "insert"]
+            block.rows += [row for kind, row, _ in writes if kind != "insert"]
             raise
-        block.rows += [row if what == "insert" else new for what, row, new in writes if what != "delete"]
+
+        for kind, row, new_row in writes:
+            if kind == "insert":
+                block.rows.append(row)
+            elif kind == "move":
+                block.rows.append(new_row)
         return [
-            [what, where, many("range_txn", seen) if what == "r" else new]
-            for (what, where, new), seen in zip(value, done, strict=True)
+            [kind, row_or_bounds, many("range_txn", result) if kind == "r" else new_row]
+            for (kind, row_or_bounds, new_row), result in zip(value, results, strict=True)
         ]
 
     def final_reads(self) -> Sequence[Operation]:
-        return [("txn", [["r", [it * BLOCK, (it + 1) * BLOCK - 1], None]]) for it in range(self._blocks)]
+        block_starts = range(0, self._block_count * BLOCK, BLOCK)
+        return [("txn", [["r", [first, first + BLOCK - 1], None]]) for first in block_starts]

@@ -12,8 +12,8 @@ from crosswind.workloads.answers import one
 from crosswind.workloads.compact import Numbers
 from crosswind.workloads.workload import Unfinished, Value, Workload
 
-ENQUEUES = 0.5
-# A drain ends after so many deliveries for each element, since a broken queue may never become empty.
+ENQUEUES = 0.5  # the share of operations that enqueue
+# A drain ends after this many deliveries for each element, since a broken queue may never become empty.
 MOST_DELIVERIES = 20
 
 
@@ -36,40 +36,45 @@ class Queues(Workload):
     model_options = MappingProxyType({"auto_ack": True})  # a client has an element only if its answer arrives
 
     def __init__(self, keys: int | None = None, without: Collection[str] = ()) -> None:
-        self._elements = 0
-        self._put = Numbers()
-        self._taken = Numbers()
+        self._last_element = 0
+        self._enqueued = Numbers()
+        self._dequeued = Numbers()
 
     def draw(self, rng: Random, *, reads_only: bool = False) -> tuple[str, Value]:
         if reads_only or rng.random() >= ENQUEUES:
             return "dequeue", None
-        self._elements += 1
-        return "enqueue", self._elements
+        self._last_element += 1
+        return "enqueue", self._last_element
 
     async def call(self, client: Any, f: str, value: Value) -> Value:
         if f == "enqueue":
             await client.enqueue(value)
-            self._put.add(value)
+            self._enqueued.add(value)
             return value
         if f == "dequeue":
-            return await self._take(client)
+            return await self._dequeue(client)
+        return await self._drain(client)
+
+    async def _drain(self, client: Any) -> list[Value]:
+        """Dequeue until the queue is empty. Raises Unfinished if an error comes after some elements have arrived."""
         drained: list[Value] = []
-        broke_off: tuple[type[Exception], ...] = (Fail, *client.uncertain)
+        client_errors: tuple[type[Exception], ...] = (Fail, *client.uncertain)
         try:
-            while (element := await self._take(client)) is not None:
-                drained.append(element)
-                if len(drained) > MOST_DELIVERIES * self._elements:
+            while len(drained) <= MOST_DELIVERIES * self._last_element:
+                element = await self._dequeue(client)
+                if element is None:
                     break
-        except broke_off as error:
+                drained.append(element)
+        except client_errors as error:
             if not drained:
                 raise
             raise Unfinished(f"after {len(drained)} elements: {error}", drained) from None
         return drained
 
-    async def _take(self, client: Any) -> Value:
+    async def _dequeue(self, client: Any) -> Value:
         element = one("dequeue", await client.dequeue())
-        if isinstance(element, int) and (element in self._put or 0 < element <= self._elements):
-            self._taken.add(element)
+        if isinstance(element, int) and (element in self._enqueued or 0 < element <= self._last_element):
+            self._dequeued.add(element)
         return element
 
     def final_reads(self) -> Sequence[tuple[str, Value]]:
@@ -79,4 +84,4 @@ class Queues(Workload):
         return "dequeue", None
 
     def is_complete(self, answer: Value) -> bool:
-        return self._put.issubset(self._taken)
+        return self._enqueued.issubset(self._dequeued)

@@ -12,7 +12,7 @@ from crosswind.workloads.txn import Transactions, answered
 from crosswind.workloads.workload import Value
 
 LIVE_REGISTERS = 4
-# The judge searches for the order of a register's writes, so a register is retired after so many.
+# The checker has to search for the order of a register's writes, so a register is retired after this many.
 WRITES_A_REGISTER = 16
 # The share of writes whose transaction reads the register first. That shows lost updates, and the order of versions.
 READS_FIRST = 0.5
@@ -36,20 +36,23 @@ class RegisterTransactions(Transactions):
         self.keys = KeySpace("w", LIVE_REGISTERS if keys is None else keys, WRITES_A_REGISTER)
 
     def draw(self, rng: Random, *, reads_only: bool = False) -> tuple[str, Value]:
-        f, drawn = super().draw(rng, reads_only=reads_only)
-        micros = []
-        for micro in drawn:
-            if micro[0] == "w" and rng.random() < READS_FIRST:
-                micros.append(["r", micro[1], None])
-            micros.append(micro)
-        return f, micros
+        f, drawn_ops = super().draw(rng, reads_only=reads_only)
+        micro_ops = []
+        for micro_op in drawn_ops:
+            kind, key, _ = micro_op
+            if kind == "w" and rng.random() < READS_FIRST:
+                micro_ops.append(["r", key, None])
+            micro_ops.append(micro_op)
+        return f, micro_ops
 
     def _change(self, key: str) -> list[Any]:
-        return ["w", *super()._change(key)[1:]]
+        _, _, value = super()._change(key)
+        return ["w", key, value]
 
     async def call(self, client: Any, f: str, value: Value) -> Value:
-        done = answered("register_txn", value, await client.register_txn([list(it) for it in value]), "value")
+        answer = await client.register_txn([list(micro_op) for micro_op in value])
+        results = answered("register_txn", value, answer, "value")
         return [
-            [what, key, one("register_txn", seen) if what == "r" else written]
-            for (what, key, written), seen in zip(value, done, strict=True)
+            [kind, key, one("register_txn", result) if kind == "r" else written_value]
+            for (kind, key, written_value), result in zip(value, results, strict=True)
         ]

@@ -27,8 +27,9 @@ class Sessions(Generic[State]):
         if client not in self._sessions or not client.connected:
             state, steps = self._begin(origin)
             self._sessions[client] = state, deque(steps)
-        pending = self._sessions[client][1]
-        return pending.popleft() if pending else None
+        _, pending_steps = self._sessions[client]
+        return pending_steps.popleft() if pending_steps else None
 
     def __getitem__(self, client: Any) -> State:
-        return self._sessions[client][0]
+        state, _ = self._sessions[client]
+        return state

@@ -14,15 +14,15 @@ from crosswind.workloads.deleting import Deleting
 from crosswind.workloads.sessions import Sessions
 from crosswind.workloads.workload import Operation, Origin, Value
 
-READS = 0.1
-# Reads thin out as the set grows, so that the history grows in step with the run. They may return so many elements
-# at first, and so many more for each operation.
+READS = 0.1  # the share of operations that read, while the budget allows it
+# Reads become rarer as the set grows, so that the history grows only linearly with the run. Together, they may return
+# FIRST_BUDGET elements, plus BUDGET_AN_OPERATION for each operation.
 FIRST_BUDGET = 30_000
 BUDGET_AN_OPERATION = 20
 READ_AN_ELEMENT_S = 0.0001  # the time that a final read gets for each element
-REMOVES = 0.15
-# A client remembers so many elements that it may remove. Half of them may come from one read, which has old ones too.
-REMEMBERED = 64
+REMOVE_SHARE = 0.15
+# A client remembers this many elements that it may remove. Half of them may come from one read, which has old ones too.
+MAX_REMOVABLE = 64
 
 
 class Sets(Deleting):
@@ -47,37 +47,42 @@ class Sets(Deleting):
     delete_method = "remove"
 
     def __init__(self, keys: int | None = None, without: Collection[str] = ()) -> None:
-        self._elements = 0
+        self._last_element = 0
         self._added = Numbers()
-        self._budget = FIRST_BUDGET
-        # elements whose remove was drawn; acknowledged
-        self._chosen = Numbers()
-        self._removed = Numbers()
-        self._removable = Sessions(lambda origin: (deque[int](maxlen=REMEMBERED), ()))
+        self._read_budget = FIRST_BUDGET
+        self._drawn_for_removal = Numbers()
+        self._removed = Numbers()  # the elements whose remove was acknowledged
+        self._removable = Sessions(lambda origin: (deque[int](maxlen=MAX_REMOVABLE), ()))
         self._spares: set[int] = set()
 
     def first(self, client: Any, origin: Origin) -> Operation | None:
         return self._removable.first(client, origin) if self.deletes else None
 
     def draw_for(self, client: Any, rng: Random, *, reads_only: bool = False) -> Operation:
-        if self.deletes and client is not None and not reads_only and rng.random() < REMOVES:
-            known = [it for it in self._removable[client] if it in self._added and it not in self._chosen]
-            if known:
-                self._chosen.add(element := rng.choice(known))
+        if self.deletes and client is not None and not reads_only and rng.random() < REMOVE_SHARE:
+            candidates = [
+                element
+                for element in self._removable[client]
+                if element in self._added and element not in self._drawn_for_removal
+            ]
+            if candidates:
+                element = rng.choice(candidates)
+                self._drawn_for_removal.add(element)
                 return "remove", element
         return self.draw(rng, reads_only=reads_only)
 
     def draw(self, rng: Random, *, reads_only: bool = False) -> tuple[str, Value]:
-        self._budget += BUDGET_AN_OPERATION
-        if (reads_only or rng.random() < READS) and self._budget >= len(self._added):
-            self._budget -= len(self._added)
+        self._read_budget += BUDGET_AN_OPERATION
+        if (reads_only or rng.random() < READS) and self._read_budget >= len(self._added):
+            self._read_budget -= len(self._added)
             return "read", None
-        self._elements += 1
-        return "add", self._elements
+        self._last_element += 1
+        return "add", self._last_element
 
     async def write_spare(self, client: Any) -> Value:
-        self._elements += 1
-        self._spares.add(spare := self._elements)
+        self._last_element += 1
+        spare = self._last_element
+        self._spares.add(spare)
         await client.add(spare)
         return spare
 
@@ -101,14 +106,16 @@ class Sets(Deleting):
         cost = len(self._added)
         try:
             members = many("members", await client.members())
-        except Fail:  # followers that refuse must not use up the reads
-            self._budget += cost
+        except Fail:  # a read that is refused, for example by a follower, must not use up the budget
+            self._read_budget += cost
             raise
         if self._spares:
-            members = [it for it in members if it not in self._spares]
+            members = [element for element in members if element not in self._spares]
         if self.deletes:
-            step = 1 + 2 * len(members) // REMEMBERED
-            self._removable[client].extend(members[self._elements % step :: step])
+            # Remember an evenly spaced sample of the members. Its first element varies from read to read.
+            stride = 1 + 2 * len(members) // MAX_REMOVABLE
+            start = self._last_element % stride
+            self._removable[client].extend(members[start::stride])
         return members
 
     async def _remove(self, client: Any, element: int) -> None:
@@ -124,9 +131,9 @@ class Sets(Deleting):
         return [("read", None)]
 
     def is_foreign(self, answer: Value) -> bool:
-        return not all(isinstance(it, int) and 0 < it <= self._elements for it in answer)
+        return not all(isinstance(element, int) and 0 < element <= self._last_element for element in answer)
 
     def is_complete(self, answer: Value) -> bool:
-        return self._added.issubset(answer) and not (
-            self._removed and any(it in self._removed for it in answer)
-        )
+        if not self._added.issubset(answer):
+            return False
+        return not (self._removed and any(element in self._removed for element in answer))

@@ -49,36 +49,38 @@ class Objects(Workload):
 
     def __init__(self, keys: int | None = None, without: Collection[str] = ()) -> None:
         self._numbers = count(1)
-        self._answers = count(1)
-        self._drawn: dict[str, PutObject] = {}  # by ETag; the key is filled in when it is put
-        self._objects = DrawnRegisters("o", self._make, keys)
+        self._answer_numbers = count(1)
+        self._puts_by_etag: dict[str, PutObject] = {}  # their keys are filled in when they are sent
+        self._objects = DrawnRegisters("o", self._draw_object, keys)
 
     def draw(self, rng: Random, *, reads_only: bool = False) -> tuple[str, Value]:
         return self._objects.draw(rng, reads_only=reads_only)
 
     async def call(self, client: Any, f: str, value: Value) -> Value:
-        kind, seen = self.outcome(f, value, await client.submit(self.request(f, value)))
-        if kind == "fail":
+        answer = await client.submit(self.request(f, value))
+        outcome, completion = self.outcome(f, value, answer)
+        if outcome == "fail":
             raise Fail("mismatch")
-        return seen
+        return completion
 
     def request(self, f: str, value: Value) -> ObjectRequest:
-        key, what = value
+        key, argument = value
         if f == "read":
             return GetObject(key)
         if f == "write":
-            return replace(self._drawn[what], key=key)
-        expected, new = what
-        drawn = self._drawn[new]
-        return ReplaceObject(key, expected, drawn.number, drawn.size_bytes)
+            return replace(self._puts_by_etag[argument], key=key)
+        expected, new = argument
+        put = self._puts_by_etag[new]
+        return ReplaceObject(key, expected, put.number, put.size_bytes)
 
     def outcome(self, f: str, value: Value, answer: ObjectAnswer) -> tuple[Literal["ok", "fail"], Value]:
-        key, what = value
+        key, argument = value
         if f != "read" and answer.etag is None:
             return "fail", value
-        self._objects.note(key, answer.etag, next(self._answers))
+        self._objects.note(key, answer.etag, next(self._answer_numbers))
         if f == "cas":
-            return "ok", [key, [what[0], answer.etag]]
+            expected, _new = argument
+            return "ok", [key, [expected, answer.etag]]
         if f == "read" and answer.etag != answer.md5:
             return "ok", [key, f"torn {answer.etag}, with a body of {answer.md5}"]
         return "ok", [key, answer.etag]
@@ -86,9 +88,9 @@ class Objects(Workload):
     def final_reads(self) -> Sequence[tuple[str, Value]]:
         return [("read", [key, None]) for key in self._objects.written]
 
-    def _make(self, rng: Random) -> str:
+    def _draw_object(self, rng: Random) -> str:
         _, smallest, largest = rng.choices(SIZES_BYTES, [weight for weight, *_ in SIZES_BYTES])[0]
-        drawn = PutObject("", next(self._numbers), rng.randint(smallest, largest))
-        etag = expected_etag(drawn)
-        self._drawn[etag] = drawn
+        put = PutObject("", next(self._numbers), rng.randint(smallest, largest))
+        etag = expected_etag(put)
+        self._puts_by_etag[etag] = put
         return etag

@@ -11,9 +11,9 @@ from crosswind.workloads.keyed import Keyed, KeySpace
 from crosswind.workloads.workload import Value
 
 LIVE_LISTS = 4
-# A list is retired after so many appends, since reads answer with all of it.
+# A list is retired after this many appends, because each read returns the whole list.
 APPENDS_A_LIST = 60
-LONGEST = 4
+LONGEST = 4  # the maximum number of micro-operations in a transaction
 
 
 class Transactions(Keyed):
@@ -35,22 +35,24 @@ class Transactions(Keyed):
 
     def __init__(self, keys: int | None = None, without: Collection[str] = ()) -> None:
         self.keys = KeySpace("t", LIVE_LISTS if keys is None else keys, APPENDS_A_LIST)
-        self._elements = 0
+        self._last_element = 0
 
     def draw(self, rng: Random, *, reads_only: bool = False) -> tuple[str, Value]:
-        return "txn", [self._micro(rng, reads_only=reads_only) for _ in range(rng.randint(1, LONGEST))]
+        return "txn", [
+            self._draw_micro_op(rng, reads_only=reads_only) for _ in range(rng.randint(1, LONGEST))
+        ]
 
-    def _micro(self, rng: Random, *, reads_only: bool) -> list[Any]:
+    def _draw_micro_op(self, rng: Random, *, reads_only: bool) -> list[Any]:
         key = rng.choice(self.keys.live)
         if reads_only or rng.random() < 0.5:
             return ["r", key, None]
         return self._change(key)
 
     def _change(self, key: str) -> list[Any]:
-        self._elements += 1
+        self._last_element += 1
         self.keys.written.add(key)
         self.keys.use(key)
-        return ["append", key, self._elements]
+        return ["append", key, self._last_element]
 
     def write_of(self, key: str, rng: Random) -> tuple[str, Value]:
         return "txn", [self._change(key)]
@@ -59,27 +61,30 @@ class Transactions(Keyed):
         return "txn", [["r", key, None]]
 
     def key_of(self, write: Value) -> str:
-        return str(next((key for what, key, _ in write if what != "r"), write[0][1]))
+        return str(next((key for kind, key, _ in write if kind != "r"), write[0][1]))
 
     async def call(self, client: Any, f: str, value: Value) -> Value:
-        done = answered("txn", value, await client.txn([list(micro) for micro in value]), "list")
+        answer = await client.txn([list(micro_op) for micro_op in value])
+        results = answered("txn", value, answer, "list")
         return [
-            [what, key, many("txn", seen) if what == "r" else plain(seen)]
-            for (what, key, _), seen in zip(value, done, strict=True)
+            [kind, key, many("txn", result) if kind == "r" else plain(result)]
+            for (kind, key, _), result in zip(value, results, strict=True)
         ]
 
 
 def answered(method: str, asked: Value, done: Any, read: str) -> list[Any]:
-    """Return the result of each micro-operation in `done`. Raises ShapeError if `done` does not match `asked`.
+    """Return the result of each micro-operation of a transaction. Raises ShapeError if the answer does not match.
 
-    read: the name of what a read returns, for the error message
+    asked: the micro-operations that the client's `method` was given
+    done:  what that method returned
+    read:  the name of what a read returns, for the error message
     """
     try:
-        micros = [(what, plain(key), seen) for what, key, seen in done]
+        answered_ops = [(kind, plain(key), result) for kind, key, result in done]
     except (TypeError, ValueError):
-        micros = []
-    if [micro[:2] for micro in micros] != [tuple(micro[:2]) for micro in asked]:
+        answered_ops = []
+    if [(kind, key) for kind, key, _ in answered_ops] != [tuple(micro_op[:2]) for micro_op in asked]:
         raise wrong_shape(
             method, done, f'its operations, each ["r", key, None] with the {read} in place of None'
         )
-    return [seen for *_, seen in micros]
+    return [result for _, _, result in answered_ops]

@@ -14,11 +14,11 @@ from crosswind.system.interface import Compacted, Fail
 from crosswind.workloads.answers import number, wrong_shape
 from crosswind.workloads.workload import Unfinished, Value, Workload
 
-PUBLISHES = 0.6
+PUBLISHES = 0.6  # the share of operations that publish
 # The share of polls that subscribe anew, at one of the last RECENT acknowledged positions or just after it.
 JUMPS = 0.1
 RECENT = 40
-# Further clients see only the newest events, so that the history does not grow with events times clients.
+# Any further clients see only the newest events, so that the history does not grow with events times clients.
 MOST_WATCHERS = 16
 PAUSE_S = 0.02
 NO_EVENT = "no new event"
@@ -57,43 +57,44 @@ class Watches(Workload):
     catch_up_s = 15.0
 
     def __init__(self, keys: int | None = None, without: Collection[str] = ()) -> None:
-        self._elements = 0
-        self._newest = -1
-        self._recent: deque[int] = deque(maxlen=RECENT)
+        self._last_element = 0
+        self._newest_position = -1
+        self._recent_positions: deque[int] = deque(maxlen=RECENT)
         self._watchers: dict[Any, _Watcher] = {}  # by client
-        self._broken_off: deque[int] = (
-            deque()
-        )  # positions that the next clients resume from, at their own nodes
+        # The positions of the subscriptions that an error has ended. New clients resume there, at their own nodes.
+        self._interrupted_positions: deque[int] = deque()
 
     def draw(self, rng: Random, *, reads_only: bool = False) -> tuple[str, Value]:
         if reads_only or rng.random() >= PUBLISHES:
-            return "poll", rng.random() if rng.random() < JUMPS else None
-        self._elements += 1
-        return "publish", self._elements
+            # A poll with a number subscribes anew. The number selects the position (see `_watcher`).
+            jump = rng.random() if rng.random() < JUMPS else None
+            return "poll", jump
+        self._last_element += 1
+        return "publish", self._last_element
 
     def recorded(self, value: Value) -> Value:
         return None if isinstance(value, float) else value  # the answer shows where a jump led
 
     async def call(self, client: Any, f: str, value: Value) -> Value:
         batches: Batches = []
-        errors: tuple[type[Exception], ...] = (Fail, *client.uncertain)
+        client_errors: tuple[type[Exception], ...] = (Fail, *client.uncertain)
         try:
             if f == "publish":
                 return await self._publish(client, value)
             if value == REPLAY:
-                await self._follow(client, _Watcher(0), batches)
+                await self._poll_to_newest(client, _Watcher(0), batches)
             elif value == CATCH_UP:
                 await self._catch_up(client, self._watchers.pop(client), batches)
             else:
                 await self._poll(client, self._watcher(client, value), batches)
-        except errors as error:  # the connection is closed, and the subscription with it
+        except client_errors as error:  # the connection is closed, and the subscription with it
             if watcher := self._watchers.pop(client, None):
-                self._broken_off.append(watcher.position)
+                self._interrupted_positions.append(watcher.position)
             if any(batch["events"] for batch in batches):
                 raise Unfinished(str(error) or type(error).__name__, batches) from None
             raise
         if value != REPLAY and not any(map(_has_news, batches)):
-            raise Fail(NO_EVENT)  # silence must not count as service
+            raise Fail(NO_EVENT)  # an empty poll must not count as proof that the system serves
         return batches
 
     def last(self, client: Any) -> tuple[str, Value] | None:
@@ -110,21 +111,32 @@ class Watches(Workload):
         position = number(answer)
         if type(position) is not int or position < 0:
             raise wrong_shape("publish", answer, "the event's position, a whole number from 0")
-        self._recent.append(position)
-        self._newest = max(self._newest, position)
-        if client in self._watchers:  # clients that only read keep their subscription, so that a stall shows
+        self._recent_positions.append(position)
+        self._newest_position = max(self._newest_position, position)
+        # Only a client that publishes may jump. Clients that only read keep their subscription, so that a stall shows.
+        if client in self._watchers:
             self._watchers[client].may_jump = True
         return position
 
     def _watcher(self, client: Any, jump: float | None) -> _Watcher:
+        """Return the client's subscription. Create a new one if the client has none, or if it jumps.
+
+        jump: a number in [0, 1) that selects a recent position to subscribe at; None to keep the subscription
+        """
         if client not in self._watchers:
             if len(self._watchers) >= MOST_WATCHERS:
-                return _Watcher(max(0, self._newest))
-            start = self._broken_off.popleft() if self._broken_off else max(0, self._newest)
+                return _Watcher(max(0, self._newest_position))
+            start = (
+                self._interrupted_positions.popleft()
+                if self._interrupted_positions
+                else max(0, self._newest_position)
+            )
             self._watchers[client] = _Watcher(start)
         elif jump is not None and self._watchers[client].may_jump:
-            starts = [self._newest + 1, *reversed(self._recent)]
-            self._watchers[client] = _Watcher(starts[int(jump**2 * len(starts))])
+            starts = [self._newest_position + 1, *reversed(self._recent_positions)]
+            # Squaring the number makes the newest positions the most likely ones.
+            start = starts[int(jump**2 * len(starts))]
+            self._watchers[client] = _Watcher(start)
         return self._watchers[client]
 
     async def _poll(self, client: Any, watcher: _Watcher, batches: Batches) -> list[list[Any]]:
@@ -138,7 +150,7 @@ class Watches(Workload):
             if not watcher.subscribed:
                 await client.watch(watcher.position)
                 watcher.subscribed = True
-            events = _events(await client.poll())
+            events = _parse_events(await client.poll())
         except Compacted as refusal:
             if refusal.oldest <= watcher.position:
                 raise Fail(
@@ -151,23 +163,23 @@ class Watches(Workload):
         batches[-1]["events"] += events
         for position, _ in events:
             watcher.position = max(watcher.position, position + 1)
-            self._newest = max(self._newest, position)
+            self._newest_position = max(self._newest_position, position)
         return events
 
-    async def _follow(self, client: Any, watcher: _Watcher, batches: Batches) -> bool:
+    async def _poll_to_newest(self, client: Any, watcher: _Watcher, batches: Batches) -> bool:
         """Poll until the newest known event arrives. Return False after `catch_up_s` seconds without any event."""
         now_s = asyncio.get_running_loop().time
-        newest = self._newest
-        heard_s = now_s()
-        while watcher.position <= newest:
-            before = watcher.position
-            asked_s = now_s()
+        target_position = self._newest_position
+        last_progress_s = now_s()
+        while watcher.position <= target_position:
+            old_position = watcher.position
+            poll_started_s = now_s()
             events = await self._poll(client, watcher, batches)
-            if watcher.position > before:
-                heard_s = now_s()
-            elif events:  # only repeated ones, of which there may be no end
-                break
-            elif asked_s - heard_s >= self.catch_up_s:
+            if watcher.position > old_position:
+                last_progress_s = now_s()
+            elif events:
+                break  # these events were all repeated ones, and there may be no end to them
+            elif poll_started_s - last_progress_s >= self.catch_up_s:
                 batches[-1]["silent_s"] = self.catch_up_s
                 return False
             else:
@@ -180,15 +192,15 @@ class Watches(Workload):
         If the subscription stops delivering events, open a new one at the same position. The new subscription shows
         whether the node has the missing events.
         """
-        if not await self._follow(client, watcher, batches):
-            await self._follow(client, _Watcher(watcher.position), batches)
+        if not await self._poll_to_newest(client, watcher, batches):
+            await self._poll_to_newest(client, _Watcher(watcher.position), batches)
 
 
 def _has_news(batch: dict[str, Any]) -> bool:
     return bool(batch["events"]) or "compacted" in batch or "silent_s" in batch
 
 
-def _events(answer: Any) -> list[list[Any]]:
+def _parse_events(answer: Any) -> list[list[Any]]:
     try:
         events = [[number(position), number(element)] for position, element in answer or ()]
         if all(type(position) is int for position, _ in events):

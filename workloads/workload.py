@@ -27,7 +27,8 @@ Value = Any
 Operation = tuple[str, Value]
 # Final reads that go on until they are done. Each yield gets its completion's value; None if it was declined.
 Reads = Generator[Operation, Value, None]
-Drain = Callable[[Any], Reads]  # begins them for a new client
+# A function that takes a new client, and begins such reads for it.
+Drain = Callable[[Any], Reads]
 
 
 class Stalled(Exception):
