@@ -15,7 +15,7 @@ _FAILED = grpc.ChannelConnectivity.TRANSIENT_FAILURE
 # The first and the longest pause between two rounds through all nodes.
 PAUSE_S = 0.05
 LONGEST_PAUSE_S = 0.2
-# With these the service refuses a request that every node would refuse.
+# The codes with which the service refuses a request that every node would refuse.
 _REFUSALS = (
     grpc.StatusCode.OUT_OF_RANGE,
     grpc.StatusCode.NOT_FOUND,
@@ -62,12 +62,12 @@ class Conversation:
     async def ask(self, method: str, message: Any, timeout_s: float) -> Any:
         """Return the response within timeout_s. Raises AttemptRefusedError or AttemptUnresolvedError."""
         loop = asyncio.get_running_loop()
-        until = loop.time() + timeout_s
+        deadline_s = loop.time() + timeout_s
         await self._connect(timeout_s)
         try:
-            return await getattr(self._stub, method)(message, timeout=max(until - loop.time(), 0.001))
+            return await getattr(self._stub, method)(message, timeout=max(deadline_s - loop.time(), 0.001))
         except grpc.aio.AioRpcError as error:
-            raise self._judge(error) from None
+            raise self._classify(error) from None
 
     async def close(self) -> None:
         if self._channel:
@@ -79,17 +79,17 @@ class Conversation:
         The request is sent only afterwards, so a failure to connect proves that the request had no effect.
         Once the request is sent, an error such as UNAVAILABLE does not prove that.
         """
-        channel = await self._dialled()
+        channel = await self._usable_channel()
         if channel.get_state(try_to_connect=True) is _READY:
             return
         try:
             async with asyncio.timeout(timeout_s):
-                await self._ready(channel)
+                await self._wait_until_ready(channel)
         except TimeoutError:
-            said = f"no connection to {self._node} within {timeout_s:.3g} s, so nothing was sent"
-            raise AttemptRefusedError(said) from None
+            message = f"no connection to {self._node} within {timeout_s:.3g} s, so nothing was sent"
+            raise AttemptRefusedError(message) from None
 
-    async def _dialled(self) -> grpc.aio.Channel:
+    async def _usable_channel(self) -> grpc.aio.Channel:
         """Return the gRPC channel. Open a new channel if there is none, or if the current channel has failed.
 
         A failed channel stays in TRANSIENT_FAILURE until a connection succeeds. If it were reused, a new connection
@@ -103,28 +103,29 @@ class Conversation:
             self._stub = self._make_stub(self._channel)
         return self._channel
 
-    async def _ready(self, channel: grpc.aio.Channel) -> None:
+    async def _wait_until_ready(self, channel: grpc.aio.Channel) -> None:
         """Wait until the channel is ready. Raises AttemptRefusedError if connecting fails."""
         while (state := channel.get_state(try_to_connect=True)) is not _READY:
             if state is _FAILED:
                 raise AttemptRefusedError(f"{self._node} refuses connections, so nothing was sent")
             await channel.wait_for_state_change(state)
 
-    def _judge(self, error: grpc.aio.AioRpcError) -> AttemptRefusedError | AttemptUnresolvedError:
+    def _classify(self, error: grpc.aio.AioRpcError) -> AttemptRefusedError | AttemptUnresolvedError:
         """Convert a gRPC error into an exception that says whether the attempt may have had an effect.
 
         FAILED_PRECONDITION and the codes in _REFUSALS prove that it had none. The gRPC library never produces these
         four codes itself, so they must come from the node. Any other code leaves the outcome unknown.
         """
         code = error.code()
-        said = f"{self._node}: {code.name}: {error.details()}"
+        message = f"{self._node}: {code.name}: {error.details()}"
         if code is grpc.StatusCode.FAILED_PRECONDITION:
-            return AttemptRefusedError(said, leader_hint(error)[0])
+            leader, _address = leader_hint(error)
+            return AttemptRefusedError(message, leader)
         if code in _REFUSALS:
-            return AttemptRefusedError(said, permanent=True)
+            return AttemptRefusedError(message, permanent=True)
         if code is grpc.StatusCode.DEADLINE_EXCEEDED:
             return AttemptUnresolvedError(f"{self._node} did not answer in time")
-        return AttemptUnresolvedError(said)
+        return AttemptUnresolvedError(message)
 
 
 class Course:

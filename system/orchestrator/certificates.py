@@ -29,11 +29,12 @@ def create(directory: Path) -> None:
     try:
         for role in ROLES:
             (directory / role).mkdir(mode=0o700, parents=True, exist_ok=True)
-        last = directory / ROLES[-1]
-        lock_fd = os.open(last, os.O_RDONLY)
+        # The last role's ca.crt is the last file to be written, so it shows that all files exist.
+        last_role_directory = directory / ROLES[-1]
+        lock_fd = os.open(last_role_directory, os.O_RDONLY)
         try:
             fcntl.flock(lock_fd, fcntl.LOCK_EX)
-            if not (last / "ca.crt").exists():
+            if not (last_role_directory / "ca.crt").exists():
                 _create(directory)
         finally:
             os.close(lock_fd)
@@ -43,18 +44,25 @@ def create(directory: Path) -> None:
 
 def _create(directory: Path) -> None:
     # The authority's key has no name on the disk, so that it is gone with this process, however that ends.
-    with TemporaryFile() as key, TemporaryFile() as certificate:
-        _issue("authority", key, certificate, "basicConstraints=critical,CA:TRUE,pathlen:0")
+    with TemporaryFile() as ca_key, TemporaryFile() as ca_certificate:
+        _issue("authority", ca_key, ca_certificate, "basicConstraints=critical,CA:TRUE,pathlen:0")
         for role in ROLES:
             with (
-                (directory / role / "tls.key").open("wb") as own,
-                (directory / role / "tls.crt").open("wb") as signed,
+                (directory / role / "tls.key").open("wb") as role_key,
+                (directory / role / "tls.crt").open("wb") as role_certificate,
             ):
-                _issue(role, own, signed, "basicConstraints=critical,CA:FALSE", key, certificate)
+                _issue(
+                    role,
+                    role_key,
+                    role_certificate,
+                    "basicConstraints=critical,CA:FALSE",
+                    ca_key,
+                    ca_certificate,
+                )
             (directory / role / "tls.key").chmod(0o644)  # the directory decides who may read
-            certificate.seek(0)
-            # Written last: where it exists, the others do.
-            (directory / role / "ca.crt").write_bytes(certificate.read())
+            ca_certificate.seek(0)
+            # This file is written last, so where it exists, the others exist too.
+            (directory / role / "ca.crt").write_bytes(ca_certificate.read())
 
 
 def _issue(
@@ -64,6 +72,7 @@ def _issue(
 
     authority: the key and the certificate of the signing authority. Without them, the certificate is self-signed
     """
+    # openssl gets each file as an open descriptor. The last two options are left out if there is no authority.
     files = dict(zip(("-keyout", "-out", "-CAkey", "-CA"), (key, certificate, *authority), strict=False))
     command = [
         "openssl",
@@ -81,10 +90,10 @@ def _issue(
         file.seek(0)
         command += [option, f"/dev/fd/{file.fileno()}"]
     descriptors = [file.fileno() for file in files.values()]
-    done = subprocess.run(command, capture_output=True, text=True, check=False, pass_fds=descriptors)
-    if done.returncode != 0:
-        said = done.stderr.strip().splitlines() or ["it gave no reason"]
-        raise CertificateError(f"`openssl req` failed (OpenSSL 3 is needed): {said[-1]}")
+    result = subprocess.run(command, capture_output=True, text=True, check=False, pass_fds=descriptors)
+    if result.returncode != 0:
+        error_lines = result.stderr.strip().splitlines() or ["it gave no reason"]
+        raise CertificateError(f"`openssl req` failed (OpenSSL 3 is needed): {error_lines[-1]}")
 
 
 if __name__ == "__main__":

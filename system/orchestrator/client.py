@@ -20,10 +20,10 @@ from crosswind.system.orchestrator.pb import orchestrator_pb2 as pb
 from crosswind.system.orchestrator.pb import orchestrator_pb2_grpc
 from crosswind.system.orchestrator.tls import Tls, connect
 
-# How often one submit sends a command without knowing its outcome. Its time limit is as many attempts long.
+# How often one `submit` may send a command without learning its outcome. Its time limit allows that many attempts.
 ATTEMPTS = 3
 
-# The service that handles a request: the control plane these, workers those in object_client.py.
+# The service that handles a request. The control plane handles those below, and workers those in object_client.py.
 Service = Literal["control-plane", "workers"]
 
 
@@ -136,26 +136,26 @@ class Client:
         Raises Unresolved if no leader opens the session in time, and Refused if the refusal is permanent.
         """
         message = pb.OpenSessionRequest(cluster_id=self._cluster_id, client_id=self._client_id)
-        until = _now_s() + deadline_s
+        end_s = _now_s() + deadline_s
         course = self._course()
-        trouble = "no attempt was made"
-        while _now_s() < until:
+        last_error = "no attempt was made"
+        while _now_s() < end_s:
             try:
-                await self._attempt(course.node, "OpenSession", message, until)
+                await self._attempt(course.node, "OpenSession", message, end_s)
             except AttemptRefusedError as error:
                 if error.permanent:
                     raise Refused(str(error), course.node) from None
-                trouble = str(error)
+                last_error = str(error)
                 await course.turn(error.leader)
             except AttemptUnresolvedError as error:
                 # Opening a session again has no effect, so a retry is safe.
-                trouble = str(error)
+                last_error = str(error)
                 await course.turn()
             else:
                 self._next_node = self._pinned or course.node
                 return
         raise Unresolved(
-            f"no session was opened within {deadline_s:.3g} s; last error: {trouble}", course.node
+            f"no session was opened within {deadline_s:.3g} s; last error: {last_error}", course.node
         )
 
     async def submit(self, request: Request, *, ask_twice: bool = False) -> Answer:
@@ -167,34 +167,36 @@ class Client:
         ask_twice: simulate delayed duplicates. After the answer, resend the previous command and then this command,
                    and return the last answer. This has no effect on a Read
         """
-        until = self._until()
+        deadline_s = self._new_deadline_s()
         if isinstance(request, Read):
             message = pb.ReadRequest(cluster_id=self._cluster_id, key=request.key)
-            return await self._resolve("Read", message, until)
+            return await self._resolve("Read", message, deadline_s)
+
         self._sequence += 1
         method, command = self._command(request)
-        earlier = self._last_command
+        previous_command = self._last_command
         self._last_command = (method, command)
         try:
-            answer = await self._resolve(method, command, until)
+            answer = await self._resolve(method, command, deadline_s)
         except Unresolved as unresolved:
             if not self._retry:
                 raise
-            retried = await self._ask_again(method, command, until)
-            raise Unresolved("; ".join([str(unresolved), *retried]), self._asked) from None
+            retry_results = await self._ask_again(method, command, deadline_s)
+            raise Unresolved("; ".join([str(unresolved), *retry_results]), self._last_asked_node) from None
         if not ask_twice:
             return answer
-        until = self._until()
-        if earlier is not None:
+
+        deadline_s = self._new_deadline_s()
+        if previous_command is not None:
             with contextlib.suppress(Refused, Unresolved):
-                await self._resolve(*earlier, until)
+                await self._resolve(*previous_command, deadline_s)
         try:
-            return await self._resolve(method, command, until)
+            return await self._resolve(method, command, deadline_s)
         except Refused as refused:
-            said = (
+            message_text = (
                 f"{answer.node} answered with index {answer.index}, but refused when asked again: {refused}"
             )
-            raise Unresolved(said, refused.node) from None
+            raise Unresolved(message_text, refused.node) from None
 
     async def close(self) -> None:
         for conversation in self._conversations.values():
@@ -216,53 +218,53 @@ class Client:
             case CompareAndSet(expected=expected):
                 return "CompareAndSet", pb.CompareAndSetRequest(**common, expected=expected)
 
-    async def _resolve(self, method: str, message: Any, until: float) -> Answer:
+    async def _resolve(self, method: str, message: Any, deadline_s: float) -> Answer:
         """Send the message and return the answer. Try another node only if the attempt definitely had no effect."""
         course = self._course()
         while True:
             try:
-                response = await self._attempt(course.node, method, message, until)
+                response = await self._attempt(course.node, method, message, deadline_s)
             except AttemptUnresolvedError as error:
                 self._next_node = self._pinned or course.after()
                 raise self.doubtful(str(error), course.node) from None
             except AttemptRefusedError as error:
-                asked = course.node
+                asked_node = course.node
                 if not error.permanent and not self._pinned:
                     await course.turn(error.leader)
                     self._next_node = course.node
-                    if _now_s() < until:
+                    if _now_s() < deadline_s:
                         continue
-                raise Refused(str(error), asked) from None
+                raise Refused(str(error), asked_node) from None
             self._next_node = course.node
             return _answer(course.node, response)
 
-    async def _ask_again(self, method: str, message: Any, until: float) -> list[str]:
+    async def _ask_again(self, method: str, message: Any, deadline_s: float) -> list[str]:
         """Retry a command whose outcome is unknown, and return a description of each retry's result.
 
         The outcome of the first attempt stays unknown, regardless of the retries' results.
         """
-        said: list[str] = []
-        while len(said) < ATTEMPTS - 1 and _now_s() < until:
+        results: list[str] = []
+        while len(results) < ATTEMPTS - 1 and _now_s() < deadline_s:
             try:
-                answer = await self._resolve(method, message, until)
+                answer = await self._resolve(method, message, deadline_s)
             except Refused as refused:
-                return [*said, f"refused on retry: {refused}"]
+                return [*results, f"refused on retry: {refused}"]
             except Unresolved as unresolved:
-                said.append(f"retried: {unresolved}")
+                results.append(f"retried: {unresolved}")
             else:
-                return [*said, f"answered on retry with index {answer.index}"]
-        return said
+                return [*results, f"answered on retry with index {answer.index}"]
+        return results
 
-    async def _attempt(self, node: str, method: str, message: Any, until: float) -> Any:
-        self._asked = node
-        timeout_s = max(0.0, min(self._attempt_timeout_s, until - _now_s()))
+    async def _attempt(self, node: str, method: str, message: Any, deadline_s: float) -> Any:
+        self._last_asked_node = node
+        timeout_s = max(0.0, min(self._attempt_timeout_s, deadline_s - _now_s()))
         return await self._conversations[node].ask(method, message, timeout_s)
 
     def doubtful(self, said: str, node: str) -> Exception:
         """Return the exception for an attempt that may or may not have had an effect."""
         return Unresolved(said, node)
 
-    def _until(self) -> float:
+    def _new_deadline_s(self) -> float:
         return _now_s() + ATTEMPTS * self._attempt_timeout_s
 
     def _course(self) -> Course:

@@ -17,7 +17,7 @@ from datetime import UTC, datetime
 LEVELS = ("DEBUG", "INFO", "WARNING", "ERROR")
 
 # The attributes that every record has. All others come from `extra`.
-_OWN_ATTRIBUTES = frozenset(vars(logging.makeLogRecord({}))) | {"message", "asctime", "taskName"}
+_STANDARD_ATTRIBUTES = frozenset(vars(logging.makeLogRecord({}))) | {"message", "asctime", "taskName"}
 
 
 class JsonFormatter(logging.Formatter):
@@ -37,7 +37,7 @@ class JsonFormatter(logging.Formatter):
             **self._context(),
             "msg": record.getMessage(),
         }
-        line |= {name: value for name, value in vars(record).items() if name not in _OWN_ATTRIBUTES}
+        line |= {name: value for name, value in vars(record).items() if name not in _STANDARD_ATTRIBUTES}
         if record.exc_info:
             line["traceback"] = self.formatException(record.exc_info)
         return json.dumps(line, default=str)
@@ -52,10 +52,10 @@ def configure(node: str, level: str, context: Callable[[], Mapping[str, object]]
     handler.setFormatter(JsonFormatter(node, context))
     logging.basicConfig(level=logging.WARNING, handlers=[handler], force=True)
     logging.getLogger("crosswind").setLevel(level)
-    logging.getLogger("aiohttp.server").addFilter(_is_worth_a_line)
+    logging.getLogger("aiohttp.server").addFilter(_is_worth_logging)
 
 
-def _is_worth_a_line(record: logging.LogRecord) -> bool:
+def _is_worth_logging(record: logging.LogRecord) -> bool:
     """Return False if the log record is about a malformed HTTP request, since any caller could flood the log."""
     from aiohttp.http_exceptions import HttpProcessingError
 

@@ -37,7 +37,7 @@ __all__ = [
 ]
 
 BUCKET = "pipeline-data"
-# The time limit of one submit is as many attempts long.
+# The time limit of one `submit` allows this many attempts.
 ATTEMPTS = 2
 
 
@@ -89,13 +89,13 @@ class ObjectClient:
         ask_twice has no effect: without sessions, a repeated put would be a second put.
         """
         now_s = asyncio.get_running_loop().time
-        until_s = now_s() + ATTEMPTS * self._attempt_timeout_s
+        deadline_s = now_s() + ATTEMPTS * self._attempt_timeout_s
         course = Course(tuple(self._conversations), self._next_worker)
         self._next_worker = self._pinned or course.after()
         message = self._message(request)
         while True:
             worker = course.node
-            timeout_s = max(0.0, min(self._attempt_timeout_s, until_s - now_s()))
+            timeout_s = max(0.0, min(self._attempt_timeout_s, deadline_s - now_s()))
             try:
                 response = await self._conversations[worker].ask("RunTask", message, timeout_s)
             except AttemptUnresolvedError as error:
@@ -103,7 +103,7 @@ class ObjectClient:
             except AttemptRefusedError as error:
                 if not error.permanent and not self._pinned:
                     await course.turn()
-                    if now_s() < until_s:
+                    if now_s() < deadline_s:
                         continue
                 raise Refused(str(error), worker) from None
             return _answer(worker, response.result)
@@ -120,8 +120,10 @@ class ObjectClient:
             )
         arguments |= {"number": str(request.number), "size_bytes": str(request.size_bytes)}
         if isinstance(request, ReplaceObject):
-            expected = request.expected
-            arguments |= {"if_none_match": "*"} if expected is None else {"if_match": f'"{expected}"'}
+            if request.expected is None:
+                arguments["if_none_match"] = "*"
+            else:
+                arguments["if_match"] = f'"{request.expected}"'
         return worker_pb2.RunTaskRequest(cluster_id=self._cluster_id, task="put-object", arguments=arguments)
 
 

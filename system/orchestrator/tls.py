@@ -52,13 +52,13 @@ def tls_from_env(env: Mapping[str, str], role: Role) -> Tls | None:
         _shake_hands(authority, key, certificate, role)
         return tls
     except ssl.SSLCertVerificationError as error:
-        wrong = f"{certificate} is refused: {error.verify_message}"
+        problem = f"{certificate} is refused: {error.verify_message}"
     except ssl.SSLError as error:
-        wrong = f"{certificate} and tls.key cannot be used: {error.reason}"
+        problem = f"{certificate} and tls.key cannot be used: {error.reason}"
     except OSError as error:
-        wrong = f"cannot read {error.filename}: {error.strerror}"
+        problem = f"cannot read {error.filename}: {error.strerror}"
     raise SettingError(
-        f"TLS_DIR={text!r}: {wrong}; create the certificates with"
+        f"TLS_DIR={text!r}: {problem}; create the certificates with"
         " `python -m crosswind.system.orchestrator.certificates DIRECTORY`"
     )
 
@@ -73,10 +73,12 @@ def _shake_hands(authority: Path, key: Path, certificate: Path, role: Role) -> N
     client = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     server.load_cert_chain(certificate, key)
     client.load_verify_locations(authority)
-    one = ssl.MemoryBIO()
-    other = ssl.MemoryBIO()
-    ends = client.wrap_bio(one, other, server_hostname=role), server.wrap_bio(other, one, server_side=True)
-    for end in ends * 2:
+    to_client = ssl.MemoryBIO()
+    to_server = ssl.MemoryBIO()
+    client_end = client.wrap_bio(to_client, to_server, server_hostname=role)
+    server_end = server.wrap_bio(to_server, to_client, server_side=True)
+    # A handshake takes two round trips. Each end goes as far as it can, and then has to wait for the other.
+    for end in (client_end, server_end, client_end, server_end):
         with contextlib.suppress(ssl.SSLWantReadError):
             end.do_handshake()
 
@@ -91,7 +93,7 @@ def connect(address: str, server: Role, tls: Tls | None) -> grpc.aio.Channel:
 
 
 def make_server(tls: Tls | None) -> grpc.aio.Server:
-    return grpc.aio.server(options=SERVER_OPTIONS, interceptors=[_Gate()] if tls else [])
+    return grpc.aio.server(options=SERVER_OPTIONS, interceptors=[_RoleCheck()] if tls else [])
 
 
 def listen(server: grpc.aio.Server, address: str, tls: Tls | None) -> None:
@@ -104,7 +106,7 @@ def listen(server: grpc.aio.Server, address: str, tls: Tls | None) -> None:
         server.add_secure_port(address, credentials)
 
 
-class _Gate(grpc.aio.ServerInterceptor):
+class _RoleCheck(grpc.aio.ServerInterceptor):
     """Refuses callers whose role is not in CALLERS."""
 
     async def intercept_service(
@@ -113,18 +115,19 @@ class _Gate(grpc.aio.ServerInterceptor):
         handler = await continuation(details)
         if handler is None:  # there is no such method
             return None
-        roles = [role.encode() for role in CALLERS.get(details.method.split("/")[1], ())]
-        kind = "_".join(
-            "stream" if streams else "unary"
-            for streams in (handler.request_streaming, handler.response_streaming)
-        )
-        serve = getattr(handler, kind)
+        service = details.method.split("/")[1]  # the method's name has the form /SERVICE/METHOD
+        allowed_roles = [role.encode() for role in CALLERS.get(service, ())]
+        # The handler keeps its function in a field such as `unary_unary` or `stream_unary`.
+        request_kind = "stream" if handler.request_streaming else "unary"
+        response_kind = "stream" if handler.response_streaming else "unary"
+        field = f"{request_kind}_{response_kind}"
+        serve = getattr(handler, field)
 
         async def guarded(request: Any, context: grpc.aio.ServicerContext[Any, Any]) -> Any:
-            if not any(name in roles for name in context.auth_context()["x509_common_name"]):
+            if not any(name in allowed_roles for name in context.auth_context()["x509_common_name"]):
                 await context.abort(
                     grpc.StatusCode.PERMISSION_DENIED, "this certificate is for other services"
                 )
             return await serve(request, context)
 
-        return handler._replace(**{kind: guarded})
+        return handler._replace(**{field: guarded})

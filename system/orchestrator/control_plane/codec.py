@@ -23,13 +23,13 @@ MAX_NUMBER = 2**62
 # The data in one message of a snapshot's stream.
 PIECE_BYTES = 256 * 1024
 
-_KINDS = {
+_WIRE_KINDS = {
     EntryKind.NO_OP: raft_pb2.ENTRY_KIND_NO_OP,
     EntryKind.COMMAND: raft_pb2.ENTRY_KIND_COMMAND,
     EntryKind.SESSION: raft_pb2.ENTRY_KIND_SESSION,
     EntryKind.CONFIG: raft_pb2.ENTRY_KIND_CONFIG,
 }
-_KINDS_BACK = {number: kind for kind, number in _KINDS.items()}
+_KINDS_FROM_WIRE = {number: kind for kind, number in _WIRE_KINDS.items()}
 
 
 class BadMessageError(ValueError):
@@ -73,7 +73,7 @@ def append_to_wire(message: AppendEntries, cluster_id: str) -> raft_pb2.AppendEn
         prev_log_term=message.prev_log_term,
         entries=[
             raft_pb2.LogEntry(
-                index=entry.index, term=entry.term, kind=_KINDS[entry.kind], command=entry.command
+                index=entry.index, term=entry.term, kind=_WIRE_KINDS[entry.kind], command=entry.command
             )
             for entry in message.entries
         ],
@@ -86,7 +86,7 @@ def append_from_wire(wire: raft_pb2.AppendEntriesRequest) -> AppendEntries:
     _check_numbers(wire.term, wire.prev_log_index, wire.prev_log_term, wire.leader_commit, wire.round)
     entries = []
     for index, entry in enumerate(wire.entries, start=wire.prev_log_index + 1):
-        kind = _KINDS_BACK.get(entry.kind)
+        kind = _KINDS_FROM_WIRE.get(entry.kind)
         if kind is None:
             raise BadMessageError(f"entry {index} has the unknown kind {entry.kind}")
         if entry.index != index:

@@ -71,11 +71,11 @@ def config_from_env(env: Mapping[str, str]) -> Config:
         http_addr=read(env, "HTTP_ADDR", settings.address),
         data_dir=read(env, "DATA_DIR", _directory),
         event_dir=read(env, "EVENT_DIR", _directory, env.get("DATA_DIR", "")),
-        heartbeat_ms=read(env, "RAFT_HEARTBEAT_MS", _whole(1, 60_000), "150"),
+        heartbeat_ms=read(env, "RAFT_HEARTBEAT_MS", _integer_between(1, 60_000), "150"),
         election_timeout_ms=read(env, "RAFT_ELECTION_TIMEOUT_MS", _range_ms, "300-600"),
-        max_batch=read(env, "RAFT_MAX_BATCH", _whole(1, 10_000), "64"),
-        snapshot_entries=read(env, "RAFT_SNAPSHOT_ENTRIES", _whole(1, 10_000_000), "50000"),
-        event_log=read(env, "EVENT_LOG", _events, "on"),
+        max_batch=read(env, "RAFT_MAX_BATCH", _integer_between(1, 10_000), "64"),
+        snapshot_entries=read(env, "RAFT_SNAPSHOT_ENTRIES", _integer_between(1, 10_000_000), "50000"),
+        event_log=read(env, "EVENT_LOG", _event_log_mode, "on"),
         seed=env.get("RAFT_SEED") or None,
         worker_offline_after_s=read(env, "WORKER_OFFLINE_AFTER_S", settings.seconds, "15"),
         tls=tls_from_env(env, "control-plane"),
@@ -92,18 +92,18 @@ def config_from_env(env: Mapping[str, str]) -> Config:
 
 
 def _peers(text: str) -> dict[str, str]:
-    book: dict[str, str] = {}
+    peers: dict[str, str] = {}
     for item in filter(None, (part.strip() for part in text.split(","))):
         peer, equals, address = item.partition("=")
         try:
-            if not equals or settings.name(peer) in book:
+            if not equals or settings.name(peer) in peers:
                 raise ValueError
-            book[peer] = settings.address(address)
+            peers[peer] = settings.address(address)
         except ValueError:
             raise ValueError(
                 f"expected id=host:port,id=host:port with each id once, found {item!r}"
             ) from None
-    return book
+    return peers
 
 
 def _directory(text: str) -> Path:
@@ -112,13 +112,13 @@ def _directory(text: str) -> Path:
     return Path(text)
 
 
-def _events(text: str) -> str:
+def _event_log_mode(text: str) -> str:
     if text not in ("on", "recent", "off"):
         raise ValueError("expected on, recent or off")
     return text
 
 
-def _whole(low: int, high: int) -> Callable[[str], int]:
+def _integer_between(low: int, high: int) -> Callable[[str], int]:
     def parse(text: str) -> int:
         if not (text.isascii() and text.isdigit() and low <= int(text) <= high):
             raise ValueError(f"expected a whole number from {low} to {high}")
@@ -128,13 +128,15 @@ def _whole(low: int, high: int) -> Callable[[str], int]:
 
 
 def _range_ms(text: str) -> tuple[int, int]:
-    low, dash, high = text.partition("-")
+    """Parse a range of milliseconds such as "300-600". A single number N means the range from N to 2N."""
+    problem = 'expected a range of milliseconds such as "300-600", or one number N for N-2N'
+    parse_ms = _integer_between(2, 600_000)
+    low_text, dash, high_text = text.partition("-")
     try:
-        first = _whole(2, 600_000)(low)
-        last = _whole(2, 600_000)(high) if dash else 2 * first
+        low_ms = parse_ms(low_text)
+        high_ms = parse_ms(high_text) if dash else 2 * low_ms
     except ValueError:
-        first = 1
-        last = 0
-    if last <= first:
-        raise ValueError('expected a range of milliseconds such as "300-600", or one number N for N-2N')
-    return first, last
+        raise ValueError(problem) from None
+    if high_ms <= low_ms:
+        raise ValueError(problem)
+    return low_ms, high_ms

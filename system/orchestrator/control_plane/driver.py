@@ -113,12 +113,12 @@ class Driver:
         self._lingering.append(hand_over)
 
     def _end_linger(self) -> None:
-        together = self._lingering
+        batch = self._lingering
         self._lingering = []
 
         def hand_over(now_ns: int) -> None:
-            for one in together:
-                one(now_ns)
+            for hand_over_request in batch:
+                hand_over_request(now_ns)
 
         self.take_in(hand_over)
 

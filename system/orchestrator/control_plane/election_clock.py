@@ -17,20 +17,22 @@ class ElectionClock:
 
     def __init__(self, on_won: Callable[[float, float | None], None]) -> None:
         self._on_won = on_won
-        self._stood_ns: int | None = None
-        self._led_ns: int | None = None
+        self._campaign_started_ns: int | None = None
+        self._last_led_ns: int | None = None
 
     def look(self, node: RaftNode, now_ns: int) -> None:
         if node.state is State.LEADER:
-            if self._stood_ns is not None:
-                self._on_won((now_ns - self._stood_ns) / 1e9, self._silence_s(node, now_ns))
-            self._stood_ns = None
-            self._led_ns = now_ns
+            if self._campaign_started_ns is not None:
+                self._on_won((now_ns - self._campaign_started_ns) / 1e9, self._silence_s(node, now_ns))
+            self._campaign_started_ns = None
+            self._last_led_ns = now_ns
         elif node.leader_id is not None:
-            self._stood_ns = None
-        elif node.ballot is not None and self._stood_ns is None:
-            self._stood_ns = now_ns
+            self._campaign_started_ns = None
+        elif node.ballot is not None and self._campaign_started_ns is None:
+            self._campaign_started_ns = now_ns
 
     def _silence_s(self, node: RaftNode, now_ns: int) -> float | None:
-        known_ns = [at_ns for at_ns in (node.heard_leader_ns, self._led_ns) if at_ns is not None]
-        return (now_ns - max(known_ns)) / 1e9 if known_ns else None
+        leader_seen_times = [
+            time_ns for time_ns in (node.heard_leader_ns, self._last_led_ns) if time_ns is not None
+        ]
+        return (now_ns - max(leader_seen_times)) / 1e9 if leader_seen_times else None

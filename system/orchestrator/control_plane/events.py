@@ -40,13 +40,13 @@ class EventFile:
     ) -> None:
         self._enabled = enabled
         self._recent_bytes = recent_bytes
-        earlier = sorted(directory.glob("events-*.jsonl"), key=_boot_of)
-        self.boot = 1 + (_boot_of(earlier[-1]) if earlier else 0)
-        self._head = f'{{"v":{SCHEMA_VERSION},"node":{json.dumps(node)},"boot":{self.boot},"seq":'
+        earlier_files = sorted(directory.glob("events-*.jsonl"), key=_boot_of)
+        self.boot = 1 + (_boot_of(earlier_files[-1]) if earlier_files else 0)
+        self._line_prefix = f'{{"v":{SCHEMA_VERSION},"node":{json.dumps(node)},"boot":{self.boot},"seq":'
         self._path = directory / f"events-{self.boot:04d}.jsonl"
         self._fd = _create(self._path)
         if recent_bytes is not None:
-            for path in earlier:
+            for path in earlier_files:
                 path.replace(directory / LAST)
         # The fields of the `boot` event that the replica does not know.
         self._boot_fields = {"pid": os.getpid(), "cluster": cluster, "shares_silence": True}
@@ -60,16 +60,18 @@ class EventFile:
         if event == "boot":
             fields = self._boot_fields | fields
         body = _encode({"time_ns": self._now_ns(), "event": event, **fields})
-        self._lines.append(f"{self._head}{self._seq},{body[1:]}\n")
+        # The prefix has the opening brace and the first fields, so the body's own brace is dropped.
+        self._lines.append(f"{self._line_prefix}{self._seq},{body[1:]}\n")
         self._seq += 1
 
     def flush(self) -> None:
         if not self._lines:
             return
-        rest = memoryview("".join(self._lines).encode("ascii"))
+        unwritten = memoryview("".join(self._lines).encode("ascii"))
         self._lines.clear()
-        while rest:
-            rest = rest[os.write(self._fd, rest) :]
+        while unwritten:
+            written_bytes = os.write(self._fd, unwritten)
+            unwritten = unwritten[written_bytes:]
         if self._recent_bytes is not None and os.fstat(self._fd).st_size >= self._recent_bytes:
             os.close(self._fd)
             self._path.replace(self._path.with_name(LAST))

@@ -64,8 +64,8 @@ class HttpServer:
                 now = datetime.now(UTC)
                 return web.json_response([view.to_json(now) for view in outcome.value])
             leader = outcome.leader_id
-        where = {"leader": leader, "address": self._peers.get(leader or "")}
-        return web.json_response(where, status=421 if leader else 503)
+        redirect = {"leader": leader, "address": self._peers.get(leader or "")}
+        return web.json_response(redirect, status=421 if leader else 503)
 
     async def _show_metrics(self, _request: web.Request) -> web.Response:
         return web.Response(body=self._metrics.render(), headers={"Content-Type": CONTENT_TYPE_LATEST})

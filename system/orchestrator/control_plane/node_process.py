@@ -53,7 +53,8 @@ EXIT_WAL = 3
 EXIT_BROKEN = 4
 LAG_TICK_S = 0.1
 MS = 1_000_000
-# One value of up to 1 MiB may exceed this. With JSON's escapes the message still fits into gRPC's limit.
+# The limit for the entries in one message. A single value of up to 1 MiB may exceed it. Even with JSON's escapes, the
+# message then still fits into gRPC's limit.
 MAX_BATCH_BYTES = 1024 * 1024
 
 
@@ -74,9 +75,9 @@ def main() -> int:
             recent_bytes=RECENT_BYTES if config.event_log == "recent" else None,
         )
     except SettingError as error:
-        return _complain(str(error))
+        return _report_bad_config(str(error))
     except OSError as error:
-        return _complain(f"DATA_DIR: {error}; expected a directory that this node may write to")
+        return _report_bad_config(f"DATA_DIR: {error}; expected a directory that this node may write to")
     except WalError as error:
         log.error("%s", error)
         return EXIT_WAL
@@ -86,7 +87,7 @@ def main() -> int:
     try:
         return asyncio.run(process.run())
     except _AddressError as error:
-        return _complain(str(error))
+        return _report_bad_config(str(error))
 
 
 class NodeProcess:
@@ -167,8 +168,8 @@ class NodeProcess:
 
 def _replica(config: Config, wal: Wal, transport: GrpcTransport, events: EventFile) -> Replica:
     low_ns, high_ns = (bound * MS for bound in config.election_timeout_ms)
-    stream = f"{config.seed}/election-timeout/{config.node_id}/{events.boot}"
-    random = SystemRandom() if config.seed is None else Random(stream)
+    seed = f"{config.seed}/election-timeout/{config.node_id}/{events.boot}"
+    rng = SystemRandom() if config.seed is None else Random(seed)
     return Replica(
         RaftConfig(
             node_id=config.node_id,
@@ -185,7 +186,7 @@ def _replica(config: Config, wal: Wal, transport: GrpcTransport, events: EventFi
         transport,
         events,
         machine=StateMachine(),
-        draw_election_timeout_ns=lambda: random.randint(low_ns, high_ns),
+        draw_election_timeout_ns=lambda: rng.randint(low_ns, high_ns),
         now_ns=time.monotonic_ns(),
         on_transition=log.info,
     )
@@ -200,37 +201,37 @@ async def _grpc_server(raft: GrpcTransport, service: Service, tls: Tls | None) -
     raft_pb2_grpc.add_RaftServiceServicer_to_server(raft, server)  # type: ignore[no-untyped-call]
     orchestrator_pb2_grpc.add_OrchestratorServiceServicer_to_server(service, server)  # type: ignore[no-untyped-call]
     worker_pb2_grpc.add_WorkerRegistryServiceServicer_to_server(service, server)  # type: ignore[no-untyped-call]
-    checks = health.aio.HealthServicer()
-    health_pb2_grpc.add_HealthServicer_to_server(checks, server)
+    health_service = health.aio.HealthServicer()
+    health_pb2_grpc.add_HealthServicer_to_server(health_service, server)
     for module, name in (
         (raft_pb2, "RaftService"),
         (orchestrator_pb2, "OrchestratorService"),
         (worker_pb2, "WorkerRegistryService"),
     ):
         full_name = module.DESCRIPTOR.services_by_name[name].full_name
-        await checks.set(full_name, health_pb2.HealthCheckResponse.SERVING)
+        await health_service.set(full_name, health_pb2.HealthCheckResponse.SERVING)
     return server
 
 
 async def _measure_lag(observe: Callable[[float], None]) -> None:
     loop = asyncio.get_running_loop()
     while True:
-        due = loop.time() + LAG_TICK_S
+        due_s = loop.time() + LAG_TICK_S
         await asyncio.sleep(LAG_TICK_S)
-        observe(max(loop.time() - due, 0.0))
+        observe(max(loop.time() - due_s, 0.0))
 
 
 def _disk_failed(error: BaseException) -> NoReturn:
     log.error("the log cannot be written any more: %s; repair the disk, then start this node again", error)
-    _end()
+    _exit_at_once()
 
 
 def _die(error: BaseException) -> NoReturn:
     log.error("internal error, so this node stops: %s: %s", type(error).__name__, error, exc_info=error)
-    _end()
+    _exit_at_once()
 
 
-def _end() -> NoReturn:
+def _exit_at_once() -> NoReturn:
     """Exit the process at once, so that the node sends no further message."""
     sys.stdout.flush()
     os._exit(EXIT_BROKEN)
@@ -241,6 +242,6 @@ def _on_loop_error(_loop: asyncio.AbstractEventLoop, context: dict[str, Any]) ->
     log.error("event loop: %s", context.get("message"), exc_info=context.get("exception"))
 
 
-def _complain(message: str) -> int:
+def _report_bad_config(message: str) -> int:
     print(f"control plane: {message}", file=sys.stderr)
     return EXIT_CONFIG

@@ -25,16 +25,16 @@ class WorkerView:
 
     def to_json(self, now: datetime) -> dict[str, str | None]:
         """Return the worker's JSON for /cluster-state. `last_seen` is computed from the wall-clock time `now`."""
-        seen = None
+        last_seen = None
         if self.last_seen_s is not None:
-            seen = (now - timedelta(seconds=self.last_seen_s)).isoformat(timespec="milliseconds")
+            last_seen = (now - timedelta(seconds=self.last_seen_s)).isoformat(timespec="milliseconds")
         status = "online" if self.online else "offline"
         return {
             "id": self.id,
             "address": self.address,
             "cloud": self.cloud,
             "status": status,
-            "last_seen": seen,
+            "last_seen": last_seen,
         }
 
 

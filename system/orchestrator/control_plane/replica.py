@@ -53,7 +53,7 @@ class ReadDone:
     applied_index: int
 
 
-# Take a snapshot after so many bytes of commands, or as many as the last snapshot has if those are more.
+# A snapshot is due after this many bytes of commands, or after as many as the last snapshot has, if those are more.
 SNAPSHOT_BYTES = 64 * 1024 * 1024
 NO_SNAPSHOT = Snapshot(0, 0, b"")
 
@@ -119,7 +119,8 @@ class Replica:
     ) -> None:
         self.machine = machine
         self.reporter: Reporter | None = None
-        self.applied_index = self.applied_term = 0
+        self.applied_index = 0
+        self.applied_term = 0
         self._snapshot_entries = config.snapshot_entries
         # The size of the commands that were applied since the last snapshot was taken.
         self._new_bytes = 0
@@ -143,7 +144,9 @@ class Replica:
         # (read index, read id) of confirmed reads whose read index is not applied yet, in order of index.
         self._confirmed_reads: deque[tuple[int, int]] = deque()
         self._answers: list[tuple[Callable[[Any], None], Outcome | ReadOutcome]] = []
+        # The term in which this node was the leader at the last flush; None if it was not the leader.
         self._tenure: int | None = None
+        # The term and the role that the event log has recorded. Only these may be reported to others.
         self._shown_term = recovered.state.term
         self._shown_role = State.FOLLOWER
         self._note_boot(recovered)
@@ -167,7 +170,9 @@ class Replica:
         self._report(now_ns)
 
     def _report(self, now_ns: int) -> None:
-        if self.reporter is not None and self.is_current and (command := self.reporter.report()):
+        if self.reporter is None or not self.is_current:
+            return
+        if command := self.reporter.report():
             self.node.propose(now_ns, EntryKind.COMMAND, command)
 
     def on_message(self, now_ns: int, src: str, message: Message) -> str | None:
@@ -212,7 +217,7 @@ class Replica:
             self._answer(done, NotLeader(error.leader_id))
         else:
             self._reads[read_id] = _PendingRead(self.node.current_term, query, done)
-            self._report(now_ns)  # reads put the timer off
+            self._report(now_ns)  # reads postpone the timer, so `on_time` alone would report too rarely
 
     def status(self) -> Status:
         node = self.node
@@ -238,6 +243,7 @@ class Replica:
         self._committed += outputs.committed
         if outputs.reads:
             self._confirmed_reads.extend((index, read_id) for read_id, index in outputs.reads)
+
         if self._held_events:
             self._note_events()
         if self._committed:
@@ -249,6 +255,7 @@ class Replica:
         if self._confirmed_reads:
             self._serve_reads()
         self._give_up_lost_tenure()
+
         # An event reaches the event log before the messages and answers that it explains leave.
         self._events.flush()
         if self._held_messages:
@@ -288,11 +295,11 @@ class Replica:
 
     def _note_events(self) -> None:
         """Write the buffered events to the event log. Keep an event buffered until its WAL records are durable."""
-        durable = self.node.durable_mark
-        held = self._held_events
+        durable_mark = self.node.durable_mark
+        events = self._held_events
         self._held_events = []
-        for event in held:
-            if event.after > durable:
+        for event in events:
+            if event.after > durable_mark:
                 self._held_events.append(event)
                 continue
             self._events.write(event.kind, **event.fields)
@@ -312,16 +319,16 @@ class Replica:
 
     def _apply_committed(self, now_ns: int) -> None:
         """Apply committed entries and install received snapshots, each only after its WAL records are durable."""
-        durable = self.node.durable_mark
-        due: list[LogEntry] = []
-        while self._committed and self._committed[0].after <= durable:
+        durable_mark = self.node.durable_mark
+        entries: list[LogEntry] = []
+        while self._committed and self._committed[0].after <= durable_mark:
             step = self._committed.popleft()
             if isinstance(step, Install):
-                due.clear()  # the snapshot contains these entries
+                entries.clear()  # the snapshot contains these entries
                 self._restore(step.snapshot)
             else:
-                due += step.entries
-        for entry in due:
+                entries += step.entries
+        for entry in entries:
             if entry.command == TICK:
                 self._ticked_ns = now_ns
             self._apply(entry)
@@ -331,8 +338,9 @@ class Replica:
     def _restore(self, snapshot: Snapshot) -> None:
         prepared = self._prepared
         self._prepared = None
-        if prepared is not None and prepared[0] is snapshot.data:
-            self.machine = prepared[1]
+        prepared_data, prepared_machine = prepared or (None, None)
+        if prepared_machine is not None and prepared_data is snapshot.data:
+            self.machine = prepared_machine
         else:
             self.machine = self.machine.restored(snapshot.data)
         self.applied_index = snapshot.index
@@ -345,10 +353,9 @@ class Replica:
         if received is not None and self.node.needs(received):
             self.save(received.index, received.term, lambda: self._prepare(received.data))
             return
-        last = self.node.snapshot or NO_SNAPSHOT
-        if self.applied_index - last.index >= self._snapshot_entries or self._new_bytes >= max(
-            SNAPSHOT_BYTES, len(last.data)
-        ):
+        last_snapshot = self.node.snapshot or NO_SNAPSHOT
+        has_enough_entries = self.applied_index - last_snapshot.index >= self._snapshot_entries
+        if has_enough_entries or self._new_bytes >= max(SNAPSHOT_BYTES, len(last_snapshot.data)):
             self.save(self.applied_index, self.applied_term, self.machine.freeze())
 
     def _prepare(self, data: bytes) -> bytes:
@@ -385,8 +392,11 @@ class Replica:
             self._answer(pending.done, applied if pending.term == entry.term else Lost())
 
     def _serve_reads(self) -> None:
-        while self._confirmed_reads and self._confirmed_reads[0][0] <= self.applied_index:
-            _, read_id = self._confirmed_reads.popleft()
+        while self._confirmed_reads:
+            read_index, read_id = self._confirmed_reads[0]
+            if read_index > self.applied_index:
+                break
+            self._confirmed_reads.popleft()
             pending = self._reads.pop(read_id, None)
             if pending is not None:
                 value = pending.query(self.machine, self.applied_index)
@@ -396,23 +406,30 @@ class Replica:
         """Fail the requests that are still pending from a term in which this node has lost its leadership."""
         node = self.node
         tenure = node.current_term if node.state is State.LEADER else None
-        # Without a change there may still be requests of a tenure that began and ended since the last flush.
-        if tenure == self._tenure and (tenure is not None or not (self._commands or self._reads)):
+        # Even if the tenure looks unchanged, a node that does not lead may still have requests. They belong to a tenure
+        # that began and ended since the last flush.
+        has_orphaned_requests = tenure is None and (self._commands or self._reads)
+        if tenure == self._tenure and not has_orphaned_requests:
             return
         self._tenure = tenure
-        for index in [index for index, command in self._commands.items() if command.term != tenure]:
+
+        lost_indices = [index for index, command in self._commands.items() if command.term != tenure]
+        for index in lost_indices:
             self._answer(self._commands.pop(index).done, Lost())
-        for read_id in [read_id for read_id, read in self._reads.items() if read.term != tenure]:
+        lost_read_ids = [read_id for read_id, read in self._reads.items() if read.term != tenure]
+        for read_id in lost_read_ids:
             self._answer(self._reads.pop(read_id).done, NotLeader(node.leader_id))
         # Reads of the lost tenure must not block those of a later one, whose read index may be lower.
-        self._confirmed_reads = deque(read for read in self._confirmed_reads if read[1] in self._reads)
+        self._confirmed_reads = deque(
+            (read_index, read_id) for read_index, read_id in self._confirmed_reads if read_id in self._reads
+        )
 
     def _send(self) -> None:
-        durable = self.node.durable_mark
-        held = self._held_messages
+        durable_mark = self.node.durable_mark
+        messages = self._held_messages
         self._held_messages = []
-        for outgoing in held:
-            if outgoing.after <= durable:
+        for outgoing in messages:
+            if outgoing.after <= durable_mark:
                 self._transport.send(outgoing.to, outgoing.message)
             else:
                 self._held_messages.append(outgoing)

@@ -135,7 +135,8 @@ class Requests:
             case worker_pb2.HeartbeatRequest():
                 return self._heartbeat(request.worker_id)
             case worker_pb2.RegisterWorkerRequest():
-                self._heartbeat(request.worker_id)  # a sign of life, however long the commit takes
+                # The request is a sign of life, no matter how long its commit takes. It is proposed below.
+                self._heartbeat(request.worker_id)
             case pb.OpenSessionRequest():
                 return Proposal(EntryKind.SESSION, _encode({"client": request.client_id}).encode())
         return Proposal(EntryKind.COMMAND, _encode(_command(request)).encode())
@@ -206,10 +207,10 @@ class Requests:
         status = self._replica.status()
         if status.role is not State.LEADER:
             return self.redirect(status.leader_id)
-        known = worker_id in self._replica.machine.workers
-        if known:
+        is_registered = worker_id in self._replica.machine.workers
+        if is_registered:
             self._registry.hear(worker_id)
-        return worker_pb2.HeartbeatResponse(known=known)
+        return worker_pb2.HeartbeatResponse(known=is_registered)
 
 
 def _texts(message: Any) -> Iterator[tuple[str, str]]:

@@ -47,16 +47,18 @@ class ReplicatedRegistry(Registry):
         # The term in which this node counts, and each worker's silence at the time _counted_s.
         self._tenure: int | None = None
         self._silent_s: dict[str, float] = {}
-        self._counted_s = self._next_report_s = now_s()
-        # The last report that this node applied, when it did, and the last one that it proposed.
+        self._counted_s = now_s()
+        self._next_report_s = self._counted_s
+        # The last report that this node has applied, and the time at which it did so.
         self._applied = replica.machine.silent_ms
         self._applied_s = now_s()
+        # The silences in the last report that this node has proposed.
         self._proposed_s: dict[str, float] = {}
         replica.reporter = self
 
     def views(self) -> Iterator[WorkerView]:
         """Yield all registered workers, ordered by id. The result is reliable only if the replica `is_current`."""
-        self._count()
+        self._update_silences()
         for view in super().views():
             yield replace(view, online=self._silent_s[view.id] < self.offline_after_s)
 
@@ -65,7 +67,7 @@ class ReplicatedRegistry(Registry):
         if not self._replica.machine.workers or self._now_s() < self._next_report_s:
             return None
         self._next_report_s = self._now_s() + min(SMALL_STEP * self._interval_s, self._stalled_s) / 4
-        self._count()
+        self._update_silences()
         if not any(map(self._is_due, self._silent_s)):
             return None
         self._proposed_s = self._silent_s
@@ -73,23 +75,30 @@ class ReplicatedRegistry(Registry):
         return json.dumps({"op": "worker_silence", "silent_ms": silent_ms}, separators=(",", ":")).encode()
 
     def _is_due(self, worker: str) -> bool:
+        """Return whether a worker's silence has changed enough since the last report to need a new one."""
         silent_s = self._silent_s[worker]
         proposed_s = self._proposed_s.get(worker)
-        if proposed_s is None or silent_s < proposed_s or proposed_s < silent_s == self.offline_after_s:
+        if proposed_s is None or silent_s < proposed_s:
             return True
-        is_missed = worker not in self._heard_s or silent_s > self._interval_s
-        step = SMALL_STEP if is_missed else STEP
+        has_gone_offline = silent_s == self.offline_after_s and proposed_s < silent_s
+        if has_gone_offline:
+            return True
+        is_overdue = worker not in self._heard_s or silent_s > self._interval_s
+        step = SMALL_STEP if is_overdue else STEP
         return silent_s - proposed_s >= step * self._interval_s
 
     def note_applied(self) -> None:
         """Note the time at which a new report was applied."""
         if self._replica.machine.silent_ms is not self._applied:
-            self._applied, self._applied_s = self._replica.machine.silent_ms, self._now_s()
+            self._applied = self._replica.machine.silent_ms
+            self._applied_s = self._now_s()
 
-    def _count(self) -> None:
+    def _update_silences(self) -> None:
         """Update the time since each worker's last heartbeat."""
         self._forget_earlier_terms()
         now_s = self._now_s()
+
+        # Unless this node has counted in the same term before, it continues from the last applied report.
         tenure = self._replica.node.current_term if self._replica.is_current else None
         takes_over = tenure is None or tenure != self._tenure
         if takes_over:
@@ -97,16 +106,22 @@ class ReplicatedRegistry(Registry):
             self._counted_s = self._applied_s
             self._proposed_s = {}
             self._silent_s = {name: silent_ms / 1000 for name, silent_ms in self._applied.items()}
-        passed_s = now_s - self._counted_s
-        listened = not takes_over and passed_s <= self._stalled_s
-        most_s = self.offline_after_s - (0 if listened else self._interval_s)
-        counted = {}
+
+        # Time in which no leader could receive heartbeats must not make a worker count as offline.
+        elapsed_s = now_s - self._counted_s
+        was_listening = not takes_over and elapsed_s <= self._stalled_s
+        max_silent_s = self.offline_after_s
+        if not was_listening:
+            max_silent_s -= self._interval_s
+
+        new_silent_s = {}
         for name in self._replica.machine.workers:
-            before_s = self._silent_s.get(name, 0.0)
+            old_silent_s = self._silent_s.get(name, 0.0)
             heard_s = self._heard_s.get(name)
             if heard_s is not None and (takes_over or heard_s >= self._counted_s):
-                counted[name] = min(now_s - heard_s, most_s)
+                new_silent_s[name] = min(now_s - heard_s, max_silent_s)
             else:
-                counted[name] = max(before_s, min(before_s + passed_s, most_s))
-        self._silent_s = counted
+                # Without a new heartbeat the silence grows up to the limit, and it never shrinks.
+                new_silent_s[name] = max(old_silent_s, min(old_silent_s + elapsed_s, max_silent_s))
+        self._silent_s = new_silent_s
         self._counted_s = now_s

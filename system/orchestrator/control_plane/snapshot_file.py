@@ -46,28 +46,30 @@ def read_snapshot(directory: Path, *, cluster: str, node: str) -> Snapshot | Non
     """Return the newest snapshot, or None. Raises WalError if the file is damaged or belongs to another node."""
     path = directory / NAME
     try:
-        line, _, data = path.read_bytes().partition(b"\n")
+        header_line, _, data = path.read_bytes().partition(b"\n")
     except FileNotFoundError:
         return None
+
     try:
-        header = json.loads(line)
+        header = json.loads(header_line)
         snapshot = Snapshot(header["index"], header["term"], data)
-        expected = _header(cluster, node)
-        found = {name: header[name] for name in expected}
+        expected_identity = _header(cluster, node)
+        identity = {name: header[name] for name in expected_identity}
         checksum = header.pop("crc32", None)  # older files have none
-        if header.keys() != {*expected, "index", "term", "digest"}:
+        if header.keys() != {*expected_identity, "index", "term", "digest"}:
             raise KeyError
     except (ValueError, TypeError, KeyError):
         raise WalError(path, 1, 0, "this is not the header of a snapshot") from None
+
     if checksum not in (None, _checksum(header)):
         raise WalError(path, 1, 0, "the header of the snapshot is damaged: it does not match its checksum")
-    if found != expected:
-        raise WalError(path, 1, 0, f"this snapshot belongs to {found}, expected {expected}")
+    if identity != expected_identity:
+        raise WalError(path, 1, 0, f"this snapshot belongs to {identity}, expected {expected_identity}")
     if snapshot.digest != header["digest"]:
         problem = (
             f"the snapshot is damaged: its digest is {header['digest']!r}, its data give {snapshot.digest!r}"
         )
-        raise WalError(path, 2, len(line) + 1, problem)
+        raise WalError(path, 2, len(header_line) + 1, problem)
     return snapshot
 
 

@@ -139,8 +139,8 @@ class StateMachine:
                     self.lists.setdefault(key, []).extend(values)
                 case ["register", key, value]:
                     self.registers[key] = value
-                case ["worker", worker, facts]:
-                    self.workers[worker] = facts
+                case ["worker", worker, registration]:
+                    self.workers[worker] = registration
                 case ["silence", worker, silent_ms]:
                     self.silent_ms[worker] = silent_ms
                 case ["session", client, *fields]:
@@ -192,9 +192,9 @@ class StateMachine:
 
     def _tick(self, index: int) -> Applied:
         self.ticks += 1
-        oldest = self.ticks - SESSION_TICKS
+        expired_tick = self.ticks - SESSION_TICKS
         self.sessions = {
-            client: session for client, session in self.sessions.items() if session.used > oldest
+            client: session for client, session in self.sessions.items() if session.used > expired_tick
         }
         return Applied(index, "applied", {"index": index})
 
@@ -237,7 +237,8 @@ def _lines(data: bytes) -> Iterator[str]:
     start = 0
     while start < len(data):
         end = data.find(b"\n", start)
-        end = end if end >= 0 else len(data)
+        if end < 0:
+            end = len(data)
         yield data[start:end].decode("utf-8", "surrogatepass")
         start = end + 1
 

@@ -87,8 +87,8 @@ class GrpcTransport(raft_pb2_grpc.RaftServiceServicer):
                     stream.put(message)
             case RequestVoteReply():
                 # Votes are answered in the order of the calls. If no call waits any more, the reply is lost.
-                waiting = (f for f in self._votes[to, message.pre_vote] if not f.done())
-                if answer := next(waiting, None):
+                waiting_calls = (future for future in self._votes[to, message.pre_vote] if not future.done())
+                if answer := next(waiting_calls, None):
                     answer.set_result(message)
 
     async def RequestVote(  # noqa: N802 - the name in the proto
@@ -100,8 +100,8 @@ class GrpcTransport(raft_pb2_grpc.RaftServiceServicer):
         except codec.BadMessageError as error:
             await self._refuse(context, str(error))
         answer: asyncio.Future[RequestVoteReply] = asyncio.get_running_loop().create_future()
-        waiting = self._votes[message.candidate_id, message.pre_vote]
-        waiting.append(answer)
+        waiting_calls = self._votes[message.candidate_id, message.pre_vote]
+        waiting_calls.append(answer)
         try:
             self._deliver(message.candidate_id, message)
             async with asyncio.timeout(VOTE_DEADLINE_S):
@@ -111,7 +111,7 @@ class GrpcTransport(raft_pb2_grpc.RaftServiceServicer):
                 grpc.StatusCode.DEADLINE_EXCEEDED, f"the node did not vote within {VOTE_DEADLINE_S} s"
             )
         finally:
-            waiting.remove(answer)
+            waiting_calls.remove(answer)
 
     async def AppendEntries(  # noqa: N802 - the name in the proto
         self, _requests: object, context: grpc.aio.ServicerContext[Any, Any]
@@ -119,7 +119,10 @@ class GrpcTransport(raft_pb2_grpc.RaftServiceServicer):
         answers: Outbox[AppendEntriesReply] = Outbox(OUTBOX_LIMIT)
         writer = self.background.spawn(_write_answers(context, answers))
         try:
-            while (request := await context.read()) is not grpc.aio.EOF:
+            while True:
+                request = await context.read()
+                if request is grpc.aio.EOF:
+                    break
                 await self._check_sender(request.cluster_id, request.leader_id, context)
                 try:
                     message = codec.append_from_wire(request)
@@ -140,7 +143,10 @@ class GrpcTransport(raft_pb2_grpc.RaftServiceServicer):
             await self._refuse(context, "the stream of a snapshot is empty")
         await self._check_sender(first.cluster_id, first.leader_id, context)
         data = bytearray(first.data)
-        while isinstance(piece := await context.read(), raft_pb2.InstallSnapshotRequest):
+        while True:
+            piece = await context.read()
+            if not isinstance(piece, raft_pb2.InstallSnapshotRequest):
+                break  # the stream has ended
             data += piece.data
             if len(data) > first.size_bytes:
                 await self._refuse(context, f"the snapshot is longer than its {first.size_bytes} bytes")
@@ -163,7 +169,7 @@ class GrpcTransport(raft_pb2_grpc.RaftServiceServicer):
     async def _check_sender(
         self, cluster_id: str, sender: str, context: grpc.aio.ServicerContext[Any, Any]
     ) -> None:
-        # The caller may be a stranger, so the answer names neither this cluster nor its voters.
+        # The caller may not belong to this cluster, so the answer names neither the cluster nor its voters.
         if cluster_id != self.cluster_id:
             await self._refuse(context, f"this node is not of cluster {cluster_id!r}")
         if sender not in self._links:
@@ -182,8 +188,8 @@ class _Link:
         self.outbox: Outbox[AppendEntries] = Outbox(OUTBOX_LIMIT)
         self._address = address
         self._transport = transport
-        self._last_trouble = ""
-        self._sends_snapshot = False
+        self._last_error = ""
+        self._is_sending_snapshot = False
 
     def open(self) -> None:
         self._channel = connect(self._address, "control-plane", self._transport.tls)
@@ -198,14 +204,14 @@ class _Link:
         try:
             answer = await self._stub.RequestVote(wire, timeout=VOTE_DEADLINE_S, wait_for_ready=True)
         except grpc.aio.AioRpcError as error:
-            self._note(error)
+            self._log_error(error)
             return
         self._transport.deliver_reply(self.peer, lambda: codec.vote_reply_from_wire(answer, message.pre_vote))
 
     def send_snapshot(self, message: InstallSnapshot) -> None:
         """Start to send a snapshot, unless another is still being sent."""
-        if not self._sends_snapshot:
-            self._sends_snapshot = True
+        if not self._is_sending_snapshot:
+            self._is_sending_snapshot = True
             self._transport.background.spawn(self._stream_snapshot(message))
 
     async def _stream_snapshot(self, message: InstallSnapshot) -> None:
@@ -218,9 +224,9 @@ class _Link:
                 await call.done_writing()
                 await call
         except (grpc.aio.AioRpcError, asyncio.InvalidStateError) as error:
-            self._note(error)
+            self._log_error(error)
         finally:
-            self._sends_snapshot = False
+            self._is_sending_snapshot = False
 
     async def _keep_streaming(self) -> None:
         while True:
@@ -230,7 +236,7 @@ class _Link:
                 # Reading ends when the call ends.
                 await self._read(call)
             except grpc.aio.AioRpcError as error:
-                self._note(error)
+                self._log_error(error)
             finally:
                 writer.cancel()
                 call.cancel()
@@ -245,21 +251,21 @@ class _Link:
         with contextlib.suppress(grpc.aio.AioRpcError, asyncio.InvalidStateError):
             # Do not wait for the call's initial metadata: it never comes if only the way back is cut.
             await self._channel.channel_ready()
-            self._last_trouble = ""
+            self._last_error = ""
             # Of the messages that were queued without a stream, only the last still matters.
             self.outbox.keep_newest()
             while True:
                 message = await self.outbox.get()
                 await call.write(codec.append_to_wire(message, self._transport.cluster_id))
 
-    def _note(self, error: BaseException) -> None:
+    def _log_error(self, error: BaseException) -> None:
         """Log a connection error, unless it repeats the previous error."""
-        trouble = str(error)
+        description = str(error)
         if isinstance(error, grpc.aio.AioRpcError):
-            trouble = f"{error.code().name}: {error.details()}"
-        if trouble != self._last_trouble:
-            log.warning("connection to %s: %s", self.peer, trouble)
-        self._last_trouble = trouble
+            description = f"{error.code().name}: {error.details()}"
+        if description != self._last_error:
+            log.warning("connection to %s: %s", self.peer, description)
+        self._last_error = description
 
 
 async def _write_answers(

@@ -27,7 +27,7 @@ from crosswind.system.orchestrator.raft.records import Record, Recovered, Rewrit
 
 __all__ = ["Wal", "WalError"]
 
-# In wal.synced: the log is being replaced.
+# The value in wal.synced while the log is being replaced.
 REPLACING = 2**64 - 1
 
 
@@ -47,29 +47,36 @@ class Wal:
         self._cluster = cluster
         self._node = node
         directory.mkdir(parents=True, exist_ok=True)
-        with contextlib.ExitStack() as opened:
+        # If a step fails, the stack closes what is open by then. Otherwise `close` does so later.
+        with contextlib.ExitStack() as cleanup:
             self._directory = directory
             self._directory_fd = _lock(directory)
-            opened.callback(os.close, self._directory_fd)
-            path = self._path = directory / "wal.jsonl"
+            cleanup.callback(os.close, self._directory_fd)
+
+            path = directory / "wal.jsonl"
+            self._path = path
             promised_bytes = _read_synced(directory)
             data = path.read_bytes() if path.exists() else None
             snapshot = read_snapshot(directory, cluster=cluster, node=node)
-            found = recover(path, data, promised_bytes, cluster, node, snapshot)
-            if found is None:
+            replayed = recover(path, data, promised_bytes, cluster, node, snapshot)
+            if replayed is None:
                 self._create(path, b"")
-                found = replay(path, path.read_bytes(), cluster, node)
+                replayed = replay(path, path.read_bytes(), cluster, node)
+
             self._fd = _open_log(path)
-            opened.callback(lambda: os.close(self._fd))
-            self._build_on(found)
-            self._synced = opened.enter_context(_map_synced(directory))
-            rewrite = settle(path, found.recovered, snapshot)
-            self._opened = opened.pop_all()
-        self.recovered: Recovered = found.recovered
+            cleanup.callback(
+                lambda: os.close(self._fd)
+            )  # a lambda, because `_replace` changes the descriptor
+            self._build_on(replayed)
+            self._synced = cleanup.enter_context(_map_synced(directory))
+            rewrite = settle(path, replayed.recovered, snapshot)
+            self._opened = cleanup.pop_all()
+
+        self.recovered: Recovered = replayed.recovered
         # A description of the torn end that was removed; "" if there was none.
-        self.torn: str = found.torn
-        self._frames = found.frames
-        self.length_bytes = found.good_bytes
+        self.torn: str = replayed.torn
+        self._frames = replayed.frames
+        self.length_bytes = replayed.good_bytes
         self._store_synced(self.length_bytes)
         self._queue: list[tuple[Sequence[Record], int]] = []
         self._changed = threading.Condition()
@@ -77,6 +84,7 @@ class Wal:
         self._thread: threading.Thread | None = None
         self._saver: threading.Thread | None = None
         self._on_sync: Callable[[float], None] | None = None
+
         if rewrite is not None:
             self._replace([rewrite])
             self._store_synced(self.length_bytes)
@@ -137,13 +145,15 @@ class Wal:
         with self._changed:
             batch = self._queue
             self._queue = []
-        records = [record for records, _ in batch for record in records]
-        rewrites = [place for place, record in enumerate(records) if isinstance(record, Rewrite)]
-        if rewrites:
-            self._replace(records[rewrites[-1] :])
+        records = [record for queued_records, _ in batch for record in queued_records]
+        # A Rewrite holds the whole log, so it makes all earlier records obsolete.
+        rewrite_indices = [index for index, record in enumerate(records) if isinstance(record, Rewrite)]
+        if rewrite_indices:
+            self._replace(records[rewrite_indices[-1] :])
         else:
             self._write_frame(records)
-        return batch[-1][1]
+        _, last_mark = batch[-1]
+        return last_mark
 
     def sync(self, length_bytes: int) -> None:
         """Sync the log, then store length_bytes in wal.synced."""
@@ -166,10 +176,10 @@ class Wal:
         try:
             while self._wait():
                 mark = self.write_queued()
-                started = time.perf_counter()
+                started_s = time.perf_counter()
                 self.sync(self.length_bytes)
                 if self._on_sync:
-                    self._on_sync(time.perf_counter() - started)
+                    self._on_sync(time.perf_counter() - started_s)
                 on_durable(mark)
         except Exception as error:
             # Never retry: after a failed fsync the kernel may have dropped the data and marked it clean.
@@ -184,22 +194,24 @@ class Wal:
 
     def _write_frame(self, records: Sequence[Record]) -> None:
         frame = encode_frame(self._frames + 1, records)
-        rest = memoryview(frame)
-        while rest:
-            rest = rest[os.write(self._fd, rest) :]
+        unwritten = memoryview(frame)
+        while unwritten:
+            written_bytes = os.write(self._fd, unwritten)
+            unwritten = unwritten[written_bytes:]
         self._frames += 1
         self.length_bytes += len(frame)
 
     def _replace(self, records: Sequence[Record]) -> None:
         """Replace the log with a new file that holds `records` in one frame. The first record must be a Rewrite."""
         frame = encode_frame(1, records)
-        # Until the new log has its name, a crash leaves one log or the other, both with another length.
+        # A crash during the replacement leaves the old log or the new one, so no single length would be right.
         self._store_synced(REPLACING)
         self._synced.flush()
         self._create(self._path, frame)
         os.close(self._fd)
         self._fd = _open_log(self._path)
-        self._frames, self.length_bytes = 1, os.fstat(self._fd).st_size
+        self._frames = 1
+        self.length_bytes = os.fstat(self._fd).st_size
 
     def _create(self, path: Path, frames: bytes) -> None:
         """Create the log file. It is synced under a temporary name first, so the log is never incomplete."""
@@ -211,9 +223,10 @@ class Wal:
         draft.rename(path)
         os.fsync(self._directory_fd)
 
-    def _build_on(self, found: Replay) -> None:
-        if found.torn:
-            os.ftruncate(self._fd, found.good_bytes)
+    def _build_on(self, replayed: Replay) -> None:
+        """Prepare the recovered log for appending: remove its torn end, and make the rest durable."""
+        if replayed.torn:
+            os.ftruncate(self._fd, replayed.good_bytes)
         # The last process may have been killed before it synced what is read back here.
         os.fsync(self._fd)
         os.fsync(self._directory_fd)
@@ -243,11 +256,12 @@ def recover(
         if snapshot is not None:
             raise WalError(path, 1, 0, "the log is missing, though there is a snapshot")
         return None
-    found = replay(path, data, cluster, node)
-    if found.good_bytes < promised_bytes:
+    replayed = replay(path, data, cluster, node)
+    if replayed.good_bytes < promised_bytes:
         problem = f"the log ends here, though {promised_bytes} bytes of it were synced"
-        raise WalError(path, found.frames + 2, found.good_bytes, problem)
-    return found
+        line = replayed.frames + 2  # the line after the header and the complete frames
+        raise WalError(path, line, replayed.good_bytes, problem)
+    return replayed
 
 
 def settle(path: PurePath, recovered: Recovered, snapshot: Snapshot | None) -> Rewrite | None:

@@ -75,10 +75,11 @@ class Replay:
 def replay(path: PurePath, data: bytes, cluster: str, node: str) -> Replay:
     """Parse a whole log. Raises WalError if it belongs to another node or is damaged. A torn last write is allowed."""
     lines = data.split(b"\n")
-    tail = lines.pop()
+    tail = lines.pop()  # the bytes after the last newline
     if not lines:
         raise WalError(path, 1, 0, "the header is missing or incomplete, which no crash can cause")
     _check_header(path, lines[0], cluster, node)
+
     recovered = Recovered()
     offset = len(lines[0]) + 1
     for number, line in enumerate(lines[1:], start=1):
@@ -90,10 +91,12 @@ def replay(path: PurePath, data: bytes, cluster: str, node: str) -> Replay:
                 path, number + 1, offset, f"{error}; the line is complete, so this is not a torn write"
             ) from None
         offset += len(line) + 1
-    return Replay(recovered, len(lines) - 1, offset, _torn(path, tail, len(lines) + 1, offset))
+
+    torn = _describe_torn_tail(path, tail, line=len(lines) + 1, offset=offset)
+    return Replay(recovered, frames=len(lines) - 1, good_bytes=offset, torn=torn)
 
 
-def _torn(path: PurePath, tail: bytes, line: int, offset: int) -> str:
+def _describe_torn_tail(path: PurePath, tail: bytes, line: int, offset: int) -> str:
     """Describe the bytes after the log's last newline. Raises WalError if a torn write cannot explain them."""
     if not tail:
         return ""
@@ -155,7 +158,8 @@ def restore(recovered: Recovered, record: Record) -> None:
         case Truncate(from_index):
             recovered.log.truncate_from(from_index)
         case Rewrite(base_index, base_term, state, entries):
-            recovered.state, recovered.log = state, Log(list(entries), base_index, base_term)
+            recovered.log = Log(list(entries), base_index, base_term)
+            recovered.state = state
 
 
 def _record_to_json(record: Record) -> dict[str, Any]:
@@ -203,6 +207,7 @@ def _record_from_json(fields: Any) -> Record:
             "base_term": int(base_term),
             "entries": list(rows),
         }:
+            # A rewrite also has the fields of a "term" record.
             state = _record_from_json({**fields, "type": "term"})
             appends = [_record_from_json(row) for row in rows]
             if isinstance(state, HardState):

@@ -36,7 +36,7 @@ def resolve(name: str) -> Mutant | None:
 
 def plant(name: str) -> None:
     """Inject the named bug into this process permanently. Real nodes use this function."""
-    for mutant in _with_others(name):
+    for mutant in _with_companions(name):
         place = mutant.place
         setattr(place.find(), place.method, place.override)
 
@@ -45,12 +45,14 @@ def plant(name: str) -> None:
 def planted(name: str | None) -> Iterator[None]:
     """Inject the named bug, if any, into this process during a `with` block. The simulator uses this function."""
     with contextlib.ExitStack() as stack:
-        for mutant in _with_others(name) if name is not None else ():
-            stack.enter_context(replaced(mutant.simulated or mutant.place))
+        if name is not None:
+            for mutant in _with_companions(name):
+                stack.enter_context(replaced(mutant.simulated or mutant.place))
         yield
 
 
-def _with_others(name: str) -> list[Mutant]:
+def _with_companions(name: str) -> list[Mutant]:
+    """Return the named mutant, and the mutants without which it has no effect. Raises MutantError."""
     mutant = resolve(name)
     if mutant is None:
         raise MutantError(f"no such mutant: {name}")

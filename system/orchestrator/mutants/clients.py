@@ -48,8 +48,8 @@ def _boot_without_answers(self: Replica, recovered: Recovered) -> None:
     machine.apply = apply_and_forget  # type: ignore[method-assign]
 
 
-def _timed_out_is_failed(self: Client, said: str, node: str) -> Exception:
-    return Refused(said, node)
+def _timed_out_is_failed(self: Client, message: str, node: str) -> Exception:
+    return Refused(message, node)
 
 
 def _know_the_last_only(self: StateMachine, index: int, command: dict[str, Any]) -> Applied:

@@ -53,8 +53,8 @@ def _start_empty(
 ) -> Replay | None:
     """Start with an empty log if the old one cannot be used."""
     with contextlib.suppress(WalError):
-        found: Replay | None = _recover(path, data, promised_bytes, cluster, node, snapshot)
-        return found
+        replayed: Replay | None = _recover(path, data, promised_bytes, cluster, node, snapshot)
+        return replayed
     return None
 
 

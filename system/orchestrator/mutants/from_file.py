@@ -39,11 +39,13 @@ def load(reference: str) -> Mutant:
     path = Path(file).resolve()
     mutants = {name: value for name, value in _variables(path).items() if isinstance(value, Mutant)}
     if variable not in mutants:
-        there = ", ".join(mutants) or "none"
+        variable_names = ", ".join(mutants) or "none"
         raise MutantError(
-            f"{file} has no variable {variable} that holds a Mutant; variables that do: {there}"
+            f"{file} has no variable {variable} that holds a Mutant; variables that do: {variable_names}"
         )
     mutant = mutants[variable]
+
+    # Check now that the methods to replace exist.
     for place in (mutant.place, mutant.simulated):
         try:
             if place is not None:

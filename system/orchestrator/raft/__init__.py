@@ -1,0 +1,1 @@
+"""The Raft algorithm as a pure state machine, without I/O, clock or randomness. node.py lists its layers."""

@@ -65,8 +65,8 @@ class Election(Reads):
         """Return whether this node is the leader or has recently heard from a leader. If so, no election is needed."""
         if self.state is State.LEADER:
             return True
-        heard = self.heard_leader_ns
-        return heard is not None and now_ns - heard < self.config.election_min_ns
+        heard_ns = self.heard_leader_ns
+        return heard_ns is not None and now_ns - heard_ns < self.config.election_min_ns
 
     def on_request_vote_reply(self, now_ns: int, src: str, message: RequestVoteReply) -> None:
         ballot = self.ballot

@@ -47,17 +47,19 @@ class Following(Roles):
         Install the snapshot if this node needs it. Otherwise only remove log entries that the snapshot covers.
         """
         self.snapshot = snapshot
-        restored = self.needs(snapshot)
-        if restored:
+        is_restored = self.needs(snapshot)
+        if is_restored:
             self.restart_log(snapshot)
             self.commit_index = snapshot.index
             self.outputs.committed.append(Install(snapshot, self.mark))
         fields = {"index": snapshot.index, "term": snapshot.term, "digest": snapshot.digest}
         self.outputs.events.append(
-            Event("snapshot", fields | {"restored": restored}, self.mark if restored else 0)
+            Event("snapshot", fields | {"restored": is_restored}, self.mark if is_restored else 0)
         )
-        contained = min(snapshot.index, self.durable_index, self.commit_index)
-        index = self.log.before_tail(contained, self.config.snapshot_entries // 10, TAIL_BYTES)
+
+        # Compact only the entries that are in the snapshot, durable and committed, and keep a tail of those.
+        last_removable_index = min(snapshot.index, self.durable_index, self.commit_index)
+        index = self.log.before_tail(last_removable_index, self.config.snapshot_entries // 10, TAIL_BYTES)
         if index > self.log.base_index:
             self.compact(index)
 
@@ -143,7 +145,7 @@ class Following(Roles):
         the reply arrives, and would then take the echoed round as a confirmation of newer reads.
         """
         conflict_term = self.log.term_at(message.prev_log_index) or 0
-        first = self.log.first_index_of(conflict_term) if conflict_term else None
+        first_conflict_index = self.log.first_index_of(conflict_term) if conflict_term else None
         return AppendEntriesReply(
             term=self.current_term,
             success=False,
@@ -151,7 +153,7 @@ class Following(Roles):
             round=message.round if message.term == self.current_term else 0,
             prev_log_index=message.prev_log_index,
             conflict_term=conflict_term,
-            conflict_index=self.log.last_index + 1 if first is None else first,
+            conflict_index=self.log.last_index + 1 if first_conflict_index is None else first_conflict_index,
         )
 
 

@@ -113,8 +113,8 @@ class Leading(Following):
 
     def check_quorum(self, now_ns: int) -> None:
         """Step down if no majority has answered since the last check (Ongaro's dissertation, 6.2)."""
-        answered = sum(progress.answered for progress in self.progress.values())
-        if answered + 1 < self.quorum:
+        answered_count = sum(progress.answered for progress in self.progress.values())
+        if answered_count + 1 < self.quorum:
             self.become_follower(now_ns, self.current_term)
             return
         for progress in self.progress.values():
@@ -137,26 +137,30 @@ class Leading(Following):
         if self.state is not State.LEADER:
             super().compact(index)
             return
-        index = self._not_needed(index)
+        index = self._compaction_limit(index)
         if index > self.log.base_index:
             super().compact(index)
             for progress in self.progress.values():
                 if progress.next_index <= index:
                     self._go_back(progress, progress.next_index)
 
-    def _not_needed(self, index: int) -> int:
+    def _compaction_limit(self, index: int) -> int:
         """Return the highest index up to which the leader may compact its log. The result is at most `index`.
 
         A follower that is receiving a snapshot needs the entries after that snapshot, so the leader keeps them.
         Otherwise a slow follower would need one snapshot after another. The leader keeps only a limited amount,
         since the follower may be down.
         """
-        needed = [p.snapshot_index for p in self.progress.values() if p.lacks_entries and p.snapshot_index]
-        if not needed:
+        snapshot_indices = [
+            progress.snapshot_index
+            for progress in self.progress.values()
+            if progress.lacks_entries and progress.snapshot_index
+        ]
+        if not snapshot_indices:
             return index
-        entries = max(self.config.snapshot_entries, LEAST_FOR_SNAPSHOT)
-        limit = self.log.before_tail(self.log.last_index, entries, FOR_SNAPSHOT_BYTES)
-        return min(index, max(min(needed), limit))
+        max_kept_entries = max(self.config.snapshot_entries, LEAST_FOR_SNAPSHOT)
+        before_longest_tail = self.log.before_tail(self.log.last_index, max_kept_entries, FOR_SNAPSHOT_BYTES)
+        return min(index, max(min(snapshot_indices), before_longest_tail))
 
     def advance_commit(self) -> None:
         if self.commit_index == self.log.last_index:
@@ -167,7 +171,9 @@ class Leading(Following):
 
     def commit_candidate(self) -> int:
         """Return the last index that is durable on a majority of disks, this node's included."""
-        return self.reached_by_quorum(self.durable_index, [p.match_index for p in self.progress.values()])
+        return self.reached_by_quorum(
+            self.durable_index, [progress.match_index for progress in self.progress.values()]
+        )
 
     def may_commit(self, index: int) -> bool:
         """Return whether the entry is from the current term. Older entries commit only indirectly (5.4.2, figure 8)."""
@@ -180,18 +186,21 @@ class Leading(Following):
             progress.next_index = max(progress.next_index, match_index + 1)
             while progress.inflight and progress.inflight[0] <= match_index:
                 progress.inflight.popleft()
+        # The logs match right before `next_index`, so normal replication can go on.
         if max(message.prev_log_index, progress.match_index) >= progress.next_index - 1:
-            progress.probing = progress.lacks_entries = False
+            progress.probing = False
+            progress.lacks_entries = False
             progress.snapshot_index = 0
 
     def _on_refused(self, src: str, progress: Progress, message: AppendEntriesReply) -> None:
-        prev = message.prev_log_index
-        # Outdated: the follower has acknowledged more since, or this does not answer the latest probe.
-        if prev <= progress.match_index or (progress.probing and prev != progress.next_index - 1):
+        refused_index = message.prev_log_index
+        # Ignore an outdated refusal: the follower has acknowledged more since, or it does not answer the latest probe.
+        if refused_index <= progress.match_index:
             return
-        self._go_back(
-            progress, max(progress.match_index + 1, min(prev, self.next_index_after_refusal(message)))
-        )
+        if progress.probing and refused_index != progress.next_index - 1:
+            return
+        next_index = min(refused_index, self.next_index_after_refusal(message))
+        self._go_back(progress, max(progress.match_index + 1, next_index))
         if not progress.lacks_entries:
             self._send_append(src, progress, ())
 
@@ -202,7 +211,8 @@ class Leading(Following):
         progress.lacks_entries = next_index <= self.log.base_index
         if next_index > progress.snapshot_index:
             # The follower has installed the last snapshot.
-            progress.snapshot_index = progress.snapshot_due_ns = 0
+            progress.snapshot_index = 0
+            progress.snapshot_due_ns = 0
         progress.next_index = max(next_index, self.log.base_index + 1)
 
     def next_index_after_refusal(self, message: AppendEntriesReply) -> int:

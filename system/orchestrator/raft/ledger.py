@@ -102,8 +102,12 @@ class Ledger:
     def note_durable(self, mark: int) -> None:
         """Note that every record up to the sequence number `mark` is durable. An outdated mark has no effect."""
         self.durable_mark = max(self.durable_mark, mark)
-        while self._unsynced and self._unsynced[0][0] <= mark:
-            self.durable_index = max(self.durable_index, self._unsynced.popleft()[1])
+        while self._unsynced:
+            entry_mark, entry_index = self._unsynced[0]
+            if entry_mark > mark:
+                break
+            self._unsynced.popleft()
+            self.durable_index = max(self.durable_index, entry_index)
 
     def note(self, kind: str, /, **fields: object) -> None:
         """Queue an event for the event log. It may be written only after all current WAL records are durable."""
@@ -114,9 +118,14 @@ class Ledger:
         self.outputs.records.append(record)
 
     def _note_append(self, entry: LogEntry) -> None:
-        last = self.outputs.events[-1] if self.outputs.events else None
-        if last is not None and last.kind == "append" and len(last.fields["entries"]) < ENTRIES_PER_EVENT:
-            last.fields["entries"].append(entry.row)
-            last.after = self.mark
+        """Add the entry to the last event if that is an `append` event with room left, or else to a new event."""
+        last_event = self.outputs.events[-1] if self.outputs.events else None
+        if (
+            last_event is not None
+            and last_event.kind == "append"
+            and len(last_event.fields["entries"]) < ENTRIES_PER_EVENT
+        ):
+            last_event.fields["entries"].append(entry.row)
+            last_event.after = self.mark
         else:
             self.note("append", entries=[entry.row])

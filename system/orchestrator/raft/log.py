@@ -109,19 +109,19 @@ class Log:
 
     def first_index_of(self, term: int) -> int | None:
         """Return the index of the first entry of `term`, or None."""
-        at = bisect_left(self._entries, term, key=_TERM)
-        return self._index_if(at, term)
+        position = bisect_left(self._entries, term, key=_TERM)
+        return self._index_if(position, term)
 
     def last_index_of(self, term: int) -> int | None:
         """Return the index of the last entry of `term`, or None. The result may be `base_index`."""
-        at = bisect_right(self._entries, term, key=_TERM) - 1
-        if at < 0 and self.base_index and term == self.base_term:
+        position = bisect_right(self._entries, term, key=_TERM) - 1
+        if position < 0 and self.base_index and term == self.base_term:
             return self.base_index
-        return self._index_if(at, term)
+        return self._index_if(position, term)
 
-    def _index_if(self, at: int, term: int) -> int | None:
-        found = 0 <= at < len(self._entries) and self._entries[at].term == term
-        return self.base_index + at + 1 if found else None
+    def _index_if(self, position: int, term: int) -> int | None:
+        has_term = 0 <= position < len(self._entries) and self._entries[position].term == term
+        return self.base_index + position + 1 if has_term else None
 
     def append(self, entry: LogEntry) -> None:
         if entry.index != self.last_index + 1:

@@ -60,13 +60,16 @@ class Reads(Leading):
         Each reply carries the round of the message that it answers. So a reply to a message that was sent before a read
         arrived cannot confirm that read.
         """
-        return self.reached_by_quorum(self.round, [p.round for p in self.progress.values()])
+        return self.reached_by_quorum(self.round, [progress.round for progress in self.progress.values()])
 
     def release_reads(self) -> None:
         """Move reads to `Outputs.reads` once a majority has answered the heartbeats that were sent for those reads."""
         if not self._read_rounds:
             return
-        confirmed = self.confirmed_round()
-        while self._read_rounds and self._read_rounds[0][0] <= confirmed:
-            _, index, ids = self._read_rounds.popleft()
-            self.outputs.reads.extend((read_id, index) for read_id in ids)
+        confirmed_round = self.confirmed_round()
+        while self._read_rounds:
+            read_round, read_index, read_ids = self._read_rounds[0]
+            if read_round > confirmed_round:
+                break
+            self._read_rounds.popleft()
+            self.outputs.reads.extend((read_id, read_index) for read_id in read_ids)

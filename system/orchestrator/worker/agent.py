@@ -43,26 +43,26 @@ class Agent:
 
     async def run(self) -> None:
         """Run until cancelled."""
-        ready = False
+        has_logged_ready = False
         while True:
             await self._register()
             self.registered = True
-            if not ready:
+            if not has_logged_ready:
                 log.info("Worker ready")
-                ready = True
+                has_logged_ready = True
             await self._heartbeat_until_lost()
             self.registered = False
 
     async def _register(self) -> None:
         """Try until a leader has accepted the registration."""
-        said = ""
+        logged_reason = ""
         for delay_s in retry_delays_s(self._random):
             try:
                 response = await self._registry.find_leader(self._send_registration)
             except NoLeader as error:
-                if str(error) != said:  # log each new reason once
+                if str(error) != logged_reason:  # log each new reason once
                     log.warning("No leader accepted this worker's registration, trying again: %s", error)
-                    said = str(error)
+                    logged_reason = str(error)
                 await asyncio.sleep(delay_s)
             else:
                 break
@@ -81,10 +81,10 @@ class Agent:
     async def _heartbeat_until_lost(self) -> None:
         """Send heartbeats until the leader does not answer, no longer leads, or does not know this worker."""
         now_s = asyncio.get_running_loop().time
-        next_s = now_s() + self._interval_s
+        next_heartbeat_s = now_s() + self._interval_s
         while True:
-            await asyncio.sleep(next_s - now_s())
-            next_s = now_s() + self._interval_s
+            await asyncio.sleep(next_heartbeat_s - now_s())
+            next_heartbeat_s = now_s() + self._interval_s
             leader = self._registry.leader
             try:
                 response = await self._registry.ask_leader(self._send_heartbeat)

@@ -57,7 +57,7 @@ class Config:
 def from_environment(env: Mapping[str, str]) -> Config:
     """Read the settings. Raises settings.SettingError for the first one that is missing or wrong."""
     listen_address = settings.read(env, "LISTEN_ADDR", settings.address)
-    store = "MINIO_ENDPOINT" if env.get("MINIO_ENDPOINT") else "AWS_ENDPOINT_URL"
+    store_variable = "MINIO_ENDPOINT" if env.get("MINIO_ENDPOINT") else "AWS_ENDPOINT_URL"
     return Config(
         worker_id=settings.read(env, "WORKER_ID", settings.name),
         cluster_id=settings.read(env, "CLUSTER_ID", settings.name),
@@ -68,7 +68,7 @@ def from_environment(env: Mapping[str, str]) -> Config:
         orchestrator=settings.read(env, "ORCHESTRATOR_ADDR", parse_address_book),
         heartbeat_interval_s=settings.read(env, "HEARTBEAT_INTERVAL_S", settings.seconds, default="5"),
         seed=settings.read(env, "WORKER_SEED", _whole_number) if env.get("WORKER_SEED") else None,
-        store_endpoint=settings.read(env, store, settings.url) if env.get(store) else None,
+        store_endpoint=settings.read(env, store_variable, settings.url) if env.get(store_variable) else None,
         tls=tls_from_env(env, "worker"),
         log_level=settings.read(env, "LOG_LEVEL", settings.log_level, default="INFO"),
     )
@@ -87,8 +87,10 @@ def parse_address_book(text: str) -> AddressBook:
                 by_id[settings.name(node_id)] = address
         except ValueError:
             raise ValueError(f"{expected}; found {item!r}") from None
+    has_duplicates = len(set(addresses)) < len(addresses)
     # With only some ids, the worker could follow redirects to some leaders only.
-    if not addresses or len(set(addresses)) < len(addresses) or len(by_id) not in (0, len(addresses)):
+    has_all_ids_or_none = len(by_id) in (0, len(addresses))
+    if not addresses or has_duplicates or not has_all_ids_or_none:
         raise ValueError(expected)
     return AddressBook(tuple(addresses), by_id)
 

@@ -45,10 +45,10 @@ def main(env: Mapping[str, str]) -> int:
 
 async def _serve(config: Config) -> None:
     """Serve until a signal cancels the task."""
-    this = asyncio.current_task()
-    assert this is not None
+    this_task = asyncio.current_task()
+    assert this_task is not None
     for number in (signal.SIGTERM, signal.SIGINT):
-        asyncio.get_running_loop().add_signal_handler(number, this.cancel)
+        asyncio.get_running_loop().add_signal_handler(number, this_task.cancel)
     async with AsyncExitStack() as stack:
         registry = Registry(config.orchestrator, config.tls)
         stack.push_async_callback(registry.close)
@@ -76,13 +76,13 @@ async def _grpc_server(config: Config) -> AsyncIterator[None]:
             f"LISTEN_ADDR={config.listen_address!r}: cannot listen there; is the port taken?"
         ) from None
     await server.start()
-    # Tasks will surely need the store only if the settings name one.
-    warming_up = asyncio.create_task(store.warm_up()) if config.store_endpoint else None
+    # Create the store's client in advance only if the settings name a store. Otherwise no task may ever need it.
+    warm_up_task = asyncio.create_task(store.warm_up()) if config.store_endpoint else None
     try:
         yield
     finally:
-        if warming_up is not None:
-            warming_up.cancel()
+        if warm_up_task is not None:
+            warm_up_task.cancel()
         await server.stop(grace=0.5)
 
 

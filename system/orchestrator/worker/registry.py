@@ -52,18 +52,19 @@ class Registry:
         """Try the gRPC call on each node, following redirects, and return the first successful response.
         Remember the answering node as the leader. Raises NoLeader if the call fails once on every node.
         """
-        asked: dict[str, str] = {}
-        while address := next((other for other in self._order if other not in asked), None):
+        errors: dict[str, str] = {}  # by address
+        # A redirect changes the order, so the next address is looked up anew each time.
+        while address := next((other for other in self._order if other not in errors), None):
             try:
                 answer = await call(self._stub(address))
             except grpc.aio.AioRpcError as error:
-                asked[address] = f"{error.code().name} {error.details() or ''}".strip()
+                errors[address] = f"{error.code().name} {error.details() or ''}".strip()
                 self._prefer(self._redirect(error))
             else:
                 self.leader = address
                 return answer
         self._order = list(self._book.addresses)
-        raise NoLeader("; ".join(f"{address}: {answer}" for address, answer in asked.items()))
+        raise NoLeader("; ".join(f"{address}: {message}" for address, message in errors.items()))
 
     async def close(self) -> None:
         for channel in self._channels.values():

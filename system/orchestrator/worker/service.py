@@ -37,8 +37,8 @@ class TaskService(TaskServiceServicer):
     async def RunTask(  # noqa: N802 - gRPC's name
         self, request: worker_pb2.RunTaskRequest, context: Context
     ) -> worker_pb2.RunTaskResponse:
-        if wrong := self._why_not(request):
-            await context.abort(grpc.StatusCode.INVALID_ARGUMENT, wrong)
+        if problem := self._why_invalid(request):
+            await context.abort(grpc.StatusCode.INVALID_ARGUMENT, problem)
         task = self._tasks[request.task]
         arguments = dict(request.arguments)
         log.info("Task started", extra={"task": task.name, "arguments": arguments})
@@ -56,18 +56,18 @@ class TaskService(TaskServiceServicer):
         log.info("Task done", extra={"task": task.name, "arguments": arguments, "result": result})
         return worker_pb2.RunTaskResponse(result=result)
 
-    def _why_not(self, request: worker_pb2.RunTaskRequest) -> str | None:
+    def _why_invalid(self, request: worker_pb2.RunTaskRequest) -> str | None:
         """Return why the request is invalid, or None."""
         if request.cluster_id != self._cluster_id:
             return f"this node is not of cluster {request.cluster_id!r}"
         task = self._tasks.get(request.task)
         if task is None:
             return f"there is no task {request.task!r}; expected one of: {', '.join(self._tasks)}"
-        takes = (*task.arguments, *task.optional)
+        parameters = (*task.arguments, *task.optional)
         if missing := [name for name in task.arguments if not request.arguments.get(name)]:
-            return f"task {task.name} needs {', '.join(missing)}; it takes {', '.join(takes)}"
-        if unknown := sorted(name for name in request.arguments if name not in takes):
-            return f"task {task.name} does not take {', '.join(unknown)}; it takes {', '.join(takes)}"
+            return f"task {task.name} needs {', '.join(missing)}; it takes {', '.join(parameters)}"
+        if unknown := sorted(name for name in request.arguments if name not in parameters):
+            return f"task {task.name} does not take {', '.join(unknown)}; it takes {', '.join(parameters)}"
         return None
 
 

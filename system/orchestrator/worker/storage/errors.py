@@ -40,18 +40,18 @@ def translated(doing: str) -> Iterator[None]:
         raise StoreError(f"cannot {doing}: {error}") from error
 
 
-def _from_answer(doing: str, response: Mapping[str, Any]) -> StoreError:
+def _from_answer(action: str, response: Mapping[str, Any]) -> StoreError:
     """Return the exception for an error response from the store. `response` comes from botocore's ClientError."""
     error = response.get("Error", {})
     metadata = response.get("ResponseMetadata", {})
     code = error.get("Code", "unknown")
     status = metadata.get("HTTPStatusCode", 0)
-    told = f"cannot {doing}: {code} {error.get('Message', '')}".rstrip()
-    # A 404 may come from any server. Only a store names what is missing.
+    message = f"cannot {action}: {code} {error.get('Message', '')}".rstrip()
+    # A 404 may come from any server, so rely on the codes with which a store names what is missing.
     if code in ("NoSuchKey", "NoSuchBucket"):
-        return NoSuchObject(told)
+        return NoSuchObject(message)
     if status == 412:
-        return PreconditionFailed(told)
+        return PreconditionFailed(message)
     if status < 300 or status >= 500 or code in ("SlowDown", "RequestTimeout"):
-        return StoreUnavailable(told)
-    return StoreError(told)
+        return StoreUnavailable(message)
+    return StoreError(message)

@@ -60,8 +60,8 @@ class ObjectStore:
 
     def __init__(self, endpoint: str | None) -> None:
         self._endpoint = endpoint
-        self._made: S3Client | None = None
-        self._making = asyncio.Lock()
+        self._cached_client: S3Client | None = None
+        self._client_lock = asyncio.Lock()
 
     async def get(self, bucket: str, key: str) -> Object:
         async with self.open(bucket, key) as stream:
@@ -117,12 +117,12 @@ class ObjectStore:
             await self._client()
 
     async def _client(self) -> S3Client:
-        async with self._making:
-            if self._made is None:
-                self._made = await asyncio.to_thread(self._make)
-            return self._made
+        async with self._client_lock:
+            if self._cached_client is None:
+                self._cached_client = await asyncio.to_thread(self._create_client)
+            return self._cached_client
 
-    def _make(self) -> S3Client:
+    def _create_client(self) -> S3Client:
         import boto3
         from botocore.config import Config
 
