@@ -17,8 +17,9 @@ class CommandFailed(subprocess.CalledProcessError):
     node = ""
 
     def __str__(self) -> str:
-        said = "; ".join(str(self.stderr).strip().splitlines()[-3:])
-        return f"`{self.cmd}` on {self.node} ended with code {self.returncode}{said and ': '}{said}"
+        last_lines = "; ".join(str(self.stderr).strip().splitlines()[-3:])
+        message = f"`{self.cmd}` on {self.node} ended with code {self.returncode}"
+        return f"{message}: {last_lines}" if last_lines else message
 
 
 class Shell:
@@ -34,25 +35,29 @@ class Shell:
         self._execute = execute
 
     def __reduce__(self) -> tuple[object, ...]:
-        return type(None), ()  # a copy of a node, as in a client's process, has no cluster
+        # A pickled shell becomes None, because a copy of a node, as in a client's process, has no cluster.
+        return type(None), ()
 
     def run(
         self, command: str | Sequence[object], stdin: str, check: bool, timeout_s: float
     ) -> subprocess.CompletedProcess[str]:
         argv = ["sh", "-c", command] if isinstance(command, str) else list(map(str, command))
-        done = self._execute(argv, stdin.encode(), timeout_s)
+        result = self._execute(argv, stdin.encode(), timeout_s)
         if check:
-            self._check(command if isinstance(command, str) else " ".join(argv), done)
-        given = command if isinstance(command, str) else argv
-        return subprocess.CompletedProcess(given, done.returncode, _text(done.stdout), _text(done.stderr))
+            self._check(command if isinstance(command, str) else " ".join(argv), result)
+        arguments = command if isinstance(command, str) else argv
+        return subprocess.CompletedProcess(
+            arguments, result.returncode, _text(result.stdout), _text(result.stderr)
+        )
 
     def upload(self, source: Path, target: str) -> None:
+        """Copy a local file or directory to the path `target` on the node."""
         if source.is_dir():
-            packed = io.BytesIO()
-            with tarfile.open(fileobj=packed, mode="w") as archive:
+            buffer = io.BytesIO()
+            with tarfile.open(fileobj=buffer, mode="w") as archive:
                 archive.add(source.resolve(), ".")
             script = 'mkdir -p -- "$1" && tar -xof - -C "$1"'
-            data = packed.getvalue()
+            data = buffer.getvalue()
         else:
             mode = source.stat().st_mode & 0o777
             data = source.read_bytes()
@@ -60,29 +65,37 @@ class Shell:
             script = (
                 f'mkdir -p -- "$(dirname -- "$1")" && rm -f -- "$1" && cat >"$1" && chmod {mode:o} -- "$1"'
             )
-        self._check(
-            f"upload {target}", self._execute(["sh", "-c", script, "sh", target], data, COPIED_WITHIN_S)
-        )
+        result = self._execute(["sh", "-c", script, "sh", target], data, COPIED_WITHIN_S)
+        self._check(f"upload {target}", result)
 
     def download(self, source: str, target: Path) -> None:
+        """Copy a file or directory from the node to the local path `target`."""
+        # The script prints "d" and a tar archive for a directory, or "f" and the content for a file.
         script = 'if [ -d "$1" ]; then printf d && tar -cf - -C "$1" .; else printf f && cat -- "$1"; fi'
-        done = self._execute(["sh", "-c", script, "sh", source], b"", COPIED_WITHIN_S)
-        if (done.stdout[:1], done.returncode) != (b"d", 1):  # tar says 1 if a file grew meanwhile
-            self._check(f"download {source}", done)
-        if done.stdout[:1] == b"f":
-            _write(target, done.stdout[1:])
+        result = self._execute(["sh", "-c", script, "sh", source], b"", COPIED_WITHIN_S)
+        kind = result.stdout[:1]
+        content = result.stdout[1:]
+        # tar exits with 1 if a file grew while it was being read, which is not an error here.
+        has_file_grown = kind == b"d" and result.returncode == 1
+        if not has_file_grown:
+            self._check(f"download {source}", result)
+        if kind == b"f":
+            _write(target, content)
             return
-        with tarfile.open(fileobj=io.BytesIO(done.stdout[1:])) as archive:
+
+        with tarfile.open(fileobj=io.BytesIO(content)) as archive:
             target.mkdir(parents=True, exist_ok=True)
             for entry in archive:
                 name = PurePosixPath(entry.name)
                 is_inside = not name.is_absolute() and ".." not in name.parts
-                if is_inside and (entry.isfile() or entry.islnk()) and (file := archive.extractfile(entry)):
+                if not (is_inside and (entry.isfile() or entry.islnk())):
+                    continue
+                if file := archive.extractfile(entry):
                     _write(target / name, file.read())
 
-    def _check(self, command: str, done: subprocess.CompletedProcess[bytes]) -> None:
-        if done.returncode:
-            error = CommandFailed(done.returncode, command, _text(done.stdout), _text(done.stderr))
+    def _check(self, command: str, result: subprocess.CompletedProcess[bytes]) -> None:
+        if result.returncode:
+            error = CommandFailed(result.returncode, command, _text(result.stdout), _text(result.stderr))
             error.node = self._node
             raise error
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import inspect
 import shutil
 import sys
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass, field, fields, replace
 from functools import cached_property, partial
 from importlib.util import find_spec
@@ -20,8 +20,21 @@ from crosswind.system.sql.schema_changes import SCHEMA_CHANGES, change_schema
 
 Hook = Callable[..., Any]
 _MAX_VALUE = "max_value_bytes"
-_OF_A_ROLE: tuple[str, ...] = ("start", "ready", "leads", "restart", "parser", "idle_udp", "direct_ports")
-_OF_A_ROLE += ("versions", "can_downgrade", "upgrade_requires", "version_of", "binds_all")
+# The attributes that a role may set for its own nodes, in place of the system's.
+_ROLE_ATTRIBUTES = (
+    "start",
+    "ready",
+    "leads",
+    "restart",
+    "parser",
+    "idle_udp",
+    "direct_ports",
+    "versions",
+    "can_downgrade",
+    "upgrade_requires",
+    "version_of",
+    "binds_all",
+)
 
 
 @dataclass(frozen=True, slots=True, eq=False, repr=False)
@@ -94,32 +107,44 @@ class Description:
         """Return the description of a system's class or object. A description is returned unchanged."""
         if isinstance(system, Description):
             return system
-        said = {name: value for name in KNOWN if (value := getattr(system, name, None)) is not None}
-        if _is_sql(said.get("Client")):
-            # An included system does not list them, since a user's subclass may have a client without them.
-            is_included = _kind(system).__module__.startswith("crosswind.system.")
-            if is_included or "maintenance" not in said:
-                said["maintenance"] = (*said.get("maintenance", ()), *SCHEMA_CHANGES)
-        has_parts = said.keys().isdisjoint(("start", "compose", "nodes"))
-        roles = said["roles"] if has_parts and isinstance(said.get("roles"), Mapping) else {}
-        return cls(system, {role: cls.of(_ready_made(part)) for role, part in roles.items()}, **said)
+        attributes: dict[str, Any] = {}
+        for name in KNOWN:
+            value = getattr(system, name, None)
+            if value is not None:
+                attributes[name] = value
+
+        # A SQL client brings maintenance actions that change the schema. An included system does not list them itself,
+        # since a user's subclass may have a client without them.
+        if _is_sql(attributes.get("Client")):
+            is_included = _class_of(system).__module__.startswith("crosswind.system.")
+            if is_included or "maintenance" not in attributes:
+                attributes["maintenance"] = (*attributes.get("maintenance", ()), *SCHEMA_CHANGES)
+
+        # If another attribute defines the nodes, `roles` only groups them, and has no objects that start them.
+        parts = {}
+        roles = attributes.get("roles")
+        if attributes.keys().isdisjoint(("start", "compose", "nodes")) and isinstance(roles, Mapping):
+            parts = {role: cls.of(_instantiate_if_built_in(part)) for role, part in roles.items()}
+        return cls(system, parts, **attributes)
 
     def instantiated(self) -> Description:
         """Instantiate the class and each role's class, and read the objects, since `__init__` may set attributes."""
-        made = self.of(self.source() if self.source is self.kind else self.source)
-        return replace(made, parts={role: part.instantiated() for role, part in made.parts.items()})
+        description = self.of(self.source() if self.source is self.kind else self.source)
+        return replace(
+            description, parts={role: part.instantiated() for role, part in description.parts.items()}
+        )
 
     def for_role(self, role: str) -> Description:
         """Return the description for the nodes of a role. The role's methods and settings override the system's."""
-        own = {name: getattr(self.parts.get(role), name, None) for name in _OF_A_ROLE}
-        said: dict[str, Any] = {name: value for name, value in own.items() if value is not None}
-        return replace(self, **said)
+        role_values = {name: getattr(self.parts.get(role), name, None) for name in _ROLE_ATTRIBUTES}
+        overrides: dict[str, Any] = {name: value for name, value in role_values.items() if value is not None}
+        return replace(self, **overrides)
 
     @property
     def way(self) -> str | None:
         """Return the name of the attribute that defines the nodes, such as "compose"; None if this is not a system."""
         return next(
-            (it for it in ("start", "compose", "nodes", "roles") if getattr(self, it) is not None), None
+            (name for name in ("start", "compose", "nodes", "roles") if getattr(self, name) is not None), None
         )
 
     @property
@@ -130,11 +155,13 @@ class Description:
     @property
     def external(self) -> dict[str, str]:
         """Return {role: host} for the servers that are already running."""
-        return {role: it.source.host for role, it in self.parts.items() if isinstance(it.source, External)}
+        return {
+            role: part.source.host for role, part in self.parts.items() if isinstance(part.source, External)
+        }
 
     @property
     def has_leaders(self) -> bool:
-        return any(it.leads is not None for it in (self, *self.parts.values()))
+        return any(part.leads is not None for part in (self, *self.parts.values()))
 
     @property
     def has_members(self) -> bool:
@@ -160,38 +187,43 @@ class Description:
 
         A subclass that overrides `read`, `write` or `cas` must declare the size again.
         """
-        for kind in getattr(self.Client, "__mro__", ()):
-            if not vars(kind).keys().isdisjoint((_MAX_VALUE, "read", "write", "cas")):
-                return vars(kind).get(_MAX_VALUE, 0)
+        for base in getattr(self.Client, "__mro__", ()):
+            if not vars(base).keys().isdisjoint((_MAX_VALUE, "read", "write", "cas")):
+                return vars(base).get(_MAX_VALUE, 0)
         return 0
 
     def method(self, name: object) -> Hook | None:
         """Return the system's method with this name, such as a maintenance action; None if there is no such method."""
-        found = getattr(self.source, name, None) if isinstance(name, str) else None
-        if found is None and self.has_sql and str(name) in SCHEMA_CHANGES:
+        method = getattr(self.source, name, None) if isinstance(name, str) else None
+        if method is None and self.has_sql and str(name) in SCHEMA_CHANGES:
             return partial(change_schema, self.Client, str(name))
-        return found if callable(found) else None
+        return method if callable(method) else None
 
     @property
     def kind(self) -> type:
         """Return the class of the system or role, even if `source` is an object."""
-        return _kind(self.source)
+        return _class_of(self.source)
 
     def owner(self, name: str) -> type | None:
         """Return the first class in the method resolution order that defines the attribute `name`, or None."""
-        return next((it for it in self.kind.__mro__ if name in vars(it)), None)
+        return next((base for base in self.kind.__mro__ if name in vars(base)), None)
 
     def is_set_on_object(self, name: str) -> bool:
         return self.source is not self.kind and name in getattr(self.source, "__dict__", ())
 
     def hint(self, client_methods: Collection[str] = ()) -> str:
         """Return the spelling warnings as text to append to an error message, since a typo may explain the error."""
-        return "".join(f"; {it}" for it in self.misspelled(client_methods))
+        return "".join(f"; {warning}" for warning in self.misspelled(client_methods))
 
     def not_installed(self) -> dict[str, str]:
         """Return the entries in `requires` of the system and its roles that are not installed on this machine."""
         parts = (self, *self.parts.values())
-        return {name: how for part in parts for name, how in part.requires.items() if lacks(name)}
+        return {
+            name: install_command
+            for part in parts
+            for name, install_command in part.requires.items()
+            if lacks(name)
+        }
 
     def misspelled(self, client_methods: Collection[str] = ()) -> list[str]:
         """Return a warning for each name in the system, its Client or its roles that looks like a typo.
@@ -199,81 +231,105 @@ class Description:
         A name looks like a typo if it is unknown, but close to a known name.
         """
         actions = self.maintenance if isinstance(self.maintenance, Collection) else ()
-        found = _misspelled(self.source, self.kind.__name__, KNOWN, actions)
+        warnings = _misspelled(self.source, self.kind.__name__, KNOWN, actions)
         if isinstance(self.Client, type):
-            found += _misspelled(self.Client, "Client", client_methods, (), methods_only=True)
-        return found + [f"role {role}: {it}" for role, part in self.parts.items() for it in part.misspelled()]
+            warnings += _misspelled(self.Client, "Client", client_methods, (), methods_only=True)
+        for role, part in self.parts.items():
+            warnings += [f"role {role}: {warning}" for warning in part.misspelled()]
+        return warnings
 
 
-KNOWN = tuple(it.name for it in fields(Description))[2:]
+# The attributes that Crosswind reads from a system: all fields after `source` and `parts`.
+KNOWN = tuple(attribute.name for attribute in fields(Description))[2:]
 
 
 def lacks(name: str) -> bool:
     """Return whether this machine lacks a program or a Python package. A name with a slash refers to a file."""
-    return not Path(name).exists() if "/" in name else shutil.which(name) is None and find_spec(name) is None
+    if "/" in name:
+        return not Path(name).exists()
+    return shutil.which(name) is None and find_spec(name) is None
 
 
 def is_package(name: str) -> bool:
     """Return whether `name` is a package or module that the current Python interpreter can import."""
-    return name.isidentifier() and (spec := find_spec(name)) is not None and spec.origin is not None
+    if not name.isidentifier():
+        return False
+    spec = find_spec(name)
+    return spec is not None and spec.origin is not None
 
 
 def _is_sql(client: object) -> bool:
     return isinstance(client, type) and issubclass(client, SqlClient) and client._is_managed
 
 
-def _ready_made(role: object) -> object:
+def _instantiate_if_built_in(role: object) -> object:
     """Instantiate a built-in role that was given as a class, since only an instance knows what it `requires`."""
-    if isinstance(role, type) and not issubclass(role, External) and _is_made_by_us(role):
+    if isinstance(role, type) and not issubclass(role, External) and _has_built_in_init(role):
         return role()
     return role
 
 
-def _is_made_by_us(kind: type) -> bool:
-    return next(it for it in kind.__mro__ if "__init__" in vars(it)).__module__.startswith(
-        "crosswind.system.servers."
-    )
+def _has_built_in_init(cls: type) -> bool:
+    init_owner = next(base for base in cls.__mro__ if "__init__" in vars(base))
+    return init_owner.__module__.startswith("crosswind.system.servers.")
 
 
-def _kind(thing: object) -> type:
+def _class_of(thing: object) -> type:
     return thing if isinstance(thing, type) else type(thing)
 
 
 def _misspelled(
-    thing: object,
+    source: object,
     title: str,
-    known: Collection[str],
-    named: Collection[object],
+    known_names: Collection[str],
+    helper_names: Collection[object],
     *,
     methods_only: bool = False,
 ) -> list[str]:
     """Return the spelling warnings for one class or object.
 
-    named: helper methods that the class refers to by name in a string. They are not reported
+    title:        the name of `source` in the warnings
+    helper_names: the methods that the class refers to by name in a string. They are not reported
     """
-    kinds = [it for it in _kind(thing).__mro__ if it is _kind(thing) or not _is_from_library(it)]
+    own_class = _class_of(source)
+    classes = [base for base in own_class.__mro__ if base is own_class or not _is_from_library(base)]
+    object_attributes = dict(getattr(source, "__dict__", {}))
+
+    # A name is no typo if the same class or a subclass also defines the correct name. A base class that defines it does
+    # not excuse the typo. So go from the subclass to its bases, and collect the names on the way.
     warnings: list[str] = []
-    seen: dict[str, object] = {**getattr(thing, "__dict__", {})}
-    for kind in kinds:  # a known name of a base class does not excuse a slip in a subclass
-        names = {**vars(kind), **(seen if kind is kinds[0] else {})}
-        seen |= names
-        for name, value in names.items():
-            if name.startswith("_") or name in known or name in named:
+    defined_names: set[str] = set()
+    for cls in classes:
+        attributes = dict(vars(cls))
+        if cls is own_class:
+            attributes |= object_attributes
+        defined_names.update(attributes)
+        for name, value in attributes.items():
+            if name.startswith("_") or name in known_names or name in helper_names:
                 continue
-            close = (it for it in known if it not in seen and is_close(name, it))
-            meant = next(
-                (it for it in close if (_is_method(value) if methods_only else _fits(value, it))), None
-            )
-            if meant and not is_used(name, kinds):
-                warnings.append(f"{title}.{name} {UNKNOWN}; did you mean {meant}?")
+            unused_names = (known for known in known_names if known not in defined_names)
+            intended_name = _intended_name(name, value, unused_names, methods_only=methods_only)
+            if intended_name and not is_used(name, classes):
+                warnings.append(f"{title}.{name} {UNKNOWN}; did you mean {intended_name}?")
     return list(dict.fromkeys(warnings))
 
 
-def _is_from_library(kind: type) -> bool:
-    file = getattr(sys.modules.get(kind.__module__), "__file__", None) or ""
+def _intended_name(name: str, value: object, candidates: Iterable[str], *, methods_only: bool) -> str | None:
+    """Return the first candidate that is spelled almost like `name`, and that takes a value like `value`."""
+    for candidate in candidates:
+        if not is_close(name, candidate):
+            continue
+        has_right_type = _is_method(value) if methods_only else _has_type_of(value, candidate)
+        if has_right_type:
+            return candidate
+    return None
+
+
+def _is_from_library(cls: type) -> bool:
+    file = getattr(sys.modules.get(cls.__module__), "__file__", None) or ""
     return (
-        kind in (System, *SqlClient.__mro__)
-        or kind.__module__.partition(".")[0] in sys.stdlib_module_names
+        cls in (System, *SqlClient.__mro__)
+        or cls.__module__.partition(".")[0] in sys.stdlib_module_names
         or "-packages/" in file
     )
 
@@ -282,17 +338,17 @@ def _is_method(value: object) -> bool:
     return inspect.isroutine(value) and not isinstance(value, cached_property)
 
 
-def _fits(value: object, known: str) -> bool:
-    """Return whether a value has the type that the attribute `known` takes.
+def _has_type_of(value: object, attribute: str) -> bool:
+    """Return whether a value has the type that the attribute `attribute` takes.
 
     This check keeps `port = 80` from being reported as a typo of `ports`.
     """
-    if known == "Client":
+    if attribute == "Client":
         return isinstance(value, type)
-    if known in ("ports", "roles", "nodes", "faults", "versions", "services"):
+    if attribute in ("ports", "roles", "nodes", "faults", "versions", "services"):
         return isinstance(value, Mapping | tuple | list) and bool(value)
-    if known == "ready":
+    if attribute == "ready":
         return _is_method(value) or isinstance(value, str)
-    if known in (*System.__annotations__, "count", "restart", "parser"):
+    if attribute in (*System.__annotations__, "count", "restart", "parser"):
         return isinstance(value, str | int | float | Path | type | Mapping | tuple | list | set | frozenset)
     return _is_method(value)

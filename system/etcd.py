@@ -31,10 +31,10 @@ from typing import Any
 from crosswind.system.interface import Address, Compacted, Fail, Network, Node, System
 from crosswind.system.updates import ACCOUNTS, Updates, Values
 
-# Errors of requests that were not even begun.
+# The errors of requests that etcd has not even begun to process.
 REFUSED = ("etcdserver: too many requests",)
-# How long a request waits for its answer. An update makes two, in less than the 2 s after which nobody would know
-# whether it happened.
+# How long a request waits for its answer. An update makes two requests. Together they must stay below an operation's
+# time limit of 2 s, after which its outcome would be unknown.
 TIMEOUT_S = 0.9
 # After this time a lock is free again; etcd has no shorter lease.
 LEASE_S = 2
@@ -49,15 +49,16 @@ def programs() -> dict[str, str]:
 
     If an executable is missing, the keys are "previous" and "current" instead of version numbers.
     """
-    found = {"previous": PREVIOUS, "current": "etcd"}
-    if not all(map(shutil.which, found.values())):
-        return found
-    said = [
-        subprocess.run([it, "--version"], capture_output=True, text=True, check=False).stdout
-        for it in found.values()
-    ]
-    versions = [number[1] for text in said if (number := re.match(r"etcd Version: (\S+)", text))]
-    return dict(zip(versions, found.values(), strict=True)) if len(set(versions)) == len(found) else found
+    executables = {"previous": PREVIOUS, "current": "etcd"}
+    if not all(map(shutil.which, executables.values())):
+        return executables
+    executable_by_version = {}
+    for executable in executables.values():
+        output = subprocess.run([executable, "--version"], capture_output=True, text=True, check=False).stdout
+        if match := re.match(r"etcd Version: (\S+)", output):
+            executable_by_version[match[1]] = executable
+    has_two_versions = len(executable_by_version) == len(executables)
+    return executable_by_version if has_two_versions else executables
 
 
 PROGRAMS = programs()
@@ -74,9 +75,8 @@ class Etcd(System):
     not_promised: tuple[str, ...] = ("lock",)
     maintenance = ("compact", "defragment", "move_leader")
     versions = tuple(PROGRAMS)
-    can_downgrade: bool | str = (
-        "while-mixed"  # once all members have a new minor version, the cluster keeps it
-    )
+    # Once all members have a new minor version, the cluster keeps it.
+    can_downgrade: bool | str = "while-mixed"
     upgrade_requires = {
         PREVIOUS: "micromamba create -p ~/etcd-3.3 -c conda-forge etcd=3.3"
         f" && ln -s ~/etcd-3.3/bin/etcd ~/.local/bin/{PREVIOUS}  # if etcd is 3.4"
@@ -85,7 +85,7 @@ class Etcd(System):
     def start(self, node: Node, nodes: Sequence[Node]) -> list[object]:
         cluster = ",".join(f"{other.name}={peer_url(other)}" for other in nodes)
         program = PROGRAMS.get(node.version, "etcd")
-        return [
+        command: list[object] = [
             program,
             f"--name={node.name}",
             "--data-dir=data",
@@ -96,8 +96,10 @@ class Etcd(System):
             f"--initial-cluster={cluster}",
             f"--initial-cluster-state={'existing' if node.joins else 'new'}",
             f"--snapshot-count={self.snapshot_entries}",
-            *(f"{flag}={self.snapshot_entries}" for flag in catch_up_flags(program)[:1]),
         ]
+        if flags := catch_up_flags(program):
+            command.append(f"{flags[0]}={self.snapshot_entries}")
+        return command
 
     def ready(self, node: Node) -> bool:
         return "header" in ask(node.address["client"], "maintenance/status", {})
@@ -107,8 +109,8 @@ class Etcd(System):
         return bool(status.get("leader") == status["header"]["member_id"])
 
     def members(self, node: Node) -> list[str]:
-        listed = ask(node.address["client"], "cluster/member/list", {})["members"]
-        return [member["name"] for member in listed if not member.get("isLearner")]
+        members = ask(node.address["client"], "cluster/member/list", {})["members"]
+        return [member["name"] for member in members if not member.get("isLearner")]
 
     def remove(self, node: Node, other: Node) -> None:
         for member in find(node, other):
@@ -189,16 +191,22 @@ class Etcd(System):
             self._watch = Watch(address, max(1, position))  # 0 would mean "from now on"
 
         def poll(self) -> list[tuple[str, Any]]:
+            """Return (revision, element) for each event that has arrived."""
+            if not self._watch:
+                return []
             events = []
-            for event in self._watch.take() if self._watch else ():
-                pair = event["kv"]
-                text = base64.b64decode(pair["key" if event.get("type") == "DELETE" else "value"])
-                if text != b"null":  # the put before a delete
-                    events.append((pair["mod_revision"], text.removeprefix(b"watch/")))
+            for event in self._watch.take():
+                key_value = event["kv"]
+                # A delete has no value, so its element is taken from its key.
+                field = "key" if event.get("type") == "DELETE" else "value"
+                text = base64.b64decode(key_value[field])
+                if text != b"null":  # the put that `publish` makes before a delete
+                    events.append((key_value["mod_revision"], text.removeprefix(b"watch/")))
             return events
 
         def read(self, key: str) -> Any:
-            return self.get([key])[key][0]
+            value, _revision = self.get([key])[key]
+            return value
 
         def write(self, key: str, value: int) -> None:
             self.post("kv/put", put(key, value))
@@ -215,7 +223,9 @@ class Etcd(System):
             self.append("set", element)
 
         def remove(self, element: int) -> None:
-            self.update(["set"], lambda old: {"set": [it for it in old["set"] or () if it != element]})
+            self.update(
+                ["set"], lambda old: {"set": [member for member in old["set"] or () if member != element]}
+            )
 
         def members(self) -> Any:
             return self.read("set") or []
@@ -235,8 +245,9 @@ class Etcd(System):
 
         def acquire(self) -> bool:
             """Acquire the lock if it is free. Check that first, since etcd would block while the lock is held."""
-            taken = self.post("kv/range", {"key": encode_text("lock/"), "range_end": encode_text("lock0")})
-            if "kvs" in taken:
+            # "0" is the character after "/", so this range has all keys that begin with "lock/".
+            locks = self.post("kv/range", {"key": encode_text("lock/"), "range_end": encode_text("lock0")})
+            if "kvs" in locks:
                 return False
             lease = self.post("lease/grant", {"TTL": LEASE_S})["ID"]
             self.lock = self.post("lock/lock", {"name": encode_text("lock"), "lease": lease})["key"]
@@ -250,30 +261,30 @@ class Etcd(System):
 
             Retry if another client writes one of the keys first.
             """
-            began_s = time.monotonic()
-            while time.monotonic() < began_s + TIMEOUT_S:
+            started_s = time.monotonic()
+            while time.monotonic() < started_s + TIMEOUT_S:
                 try:
-                    found = self.get(keys)
+                    entries = self.get(keys)
                 except OSError as error:
                     raise Fail(f"before writing: {error}") from None
-                old = {key: value for key, (value, _) in found.items()}
-                new = change(old)
-                unchanged = {
-                    key: {"target": "MOD", "mod_revision": revision} for key, (_, revision) in found.items()
+                old_values = {key: value for key, (value, _) in entries.items()}
+                new_values = change(old_values)
+                guards = {
+                    key: {"target": "MOD", "mod_revision": revision} for key, (_, revision) in entries.items()
                 }
-                if not new or self.put_if(new, unchanged):
-                    return old
+                if not new_values or self.put_if(new_values, guards):
+                    return old_values
             raise Fail("in every attempt, another client changed the keys first")
 
         def get(self, keys: Collection[str]) -> dict[str, tuple[Any, str]]:
             """Return {key: (value, revision of its last write)}, with (None, "0") for a key that does not exist."""
-            found: dict[str, tuple[Any, str]] = dict.fromkeys(keys, (None, "0"))
+            entries: dict[str, tuple[Any, str]] = dict.fromkeys(keys, (None, "0"))
             reads = [{"key": encode_text(key), "serializable": self.serializable} for key in keys]
             answer = self.post("kv/txn", {"success": [{"request_range": read} for read in reads]})
-            for key, read in zip(keys, answer["responses"], strict=True):
-                for pair in read["response_range"].get("kvs", ()):
-                    found[key] = json.loads(base64.b64decode(pair["value"])), pair["mod_revision"]
-            return found
+            for key, response in zip(keys, answer["responses"], strict=True):
+                for key_value in response["response_range"].get("kvs", ()):
+                    entries[key] = json.loads(base64.b64decode(key_value["value"])), key_value["mod_revision"]
+            return entries
 
         def put_if(self, new: Values, guards: dict[str, dict[str, str]]) -> bool:
             request = {
@@ -298,7 +309,8 @@ class Watch:
 
     def __init__(self, address: Address, revision: int) -> None:
         self._answers: SimpleQueue[dict[str, Any]] = SimpleQueue()
-        self._end: Exception | None = None
+        self._error: Exception | None = None
+        # "0" is the character after "/", so this range has all keys that begin with "watch/".
         keys = {"key": encode_text("watch/"), "range_end": encode_text("watch0"), "start_revision": revision}
         connection = connect(address)
         self._socket = connection.sock
@@ -309,7 +321,7 @@ class Watch:
             connection.close()
             raise
         self._socket.settimeout(None)
-        # A connection whose end was lost in a fault must not look like a stalled watch.
+        # Keepalives reveal a connection whose other end was lost in a fault. It must not look like a stalled watch.
         self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
         for option in (socket.TCP_KEEPIDLE, socket.TCP_KEEPINTVL):
             self._socket.setsockopt(socket.IPPROTO_TCP, option, 1)
@@ -319,16 +331,17 @@ class Watch:
         """Return the events that have arrived. If the watch has ended and no event is left, raise its error."""
         events: list[dict[str, Any]] = []
         with suppress(Empty):
-            while not self._end:
+            while not self._error:
+                # Wait only for the first event. After that, take just what has arrived already.
                 answer = self._answers.get(block=not events, timeout=POLL_S)
                 result = answer.get("result", {})
                 events += result.get("events", ())
                 if oldest := int(result.get("compact_revision", 0)):
-                    self._end = Compacted(oldest)
+                    self._error = Compacted(oldest)
                 elif not result or result.get("canceled"):
-                    self._end = ConnectionError(f"the watch ended: {answer.get('error', answer)}")
-        if self._end and not events:
-            raise self._end
+                    self._error = ConnectionError(f"the watch ended: {answer.get('error', answer)}")
+        if self._error and not events:
+            raise self._error
         return events
 
     def close(self) -> None:
@@ -366,8 +379,8 @@ def find(node: Node, other: Node) -> list[dict[str, Any]]:
     A key is read first, so that `other` catches up with the cluster.
     """
     ask(other.address["client"], "kv/range", {"key": encode_text("any")})
-    listed = ask(other.address["client"], "cluster/member/list", {})["members"]
-    return [member for member in listed if peer_url(node) in member["peerURLs"]]
+    members = ask(other.address["client"], "cluster/member/list", {})["members"]
+    return [member for member in members if peer_url(node) in member["peerURLs"]]
 
 
 def connect(address: Address) -> http.client.HTTPConnection:

@@ -23,7 +23,7 @@ from crosswind.system.sql.tables import Schema, Table
 
 SERVER = shutil.which("mariadbd") or "/usr/sbin/mariadbd"
 PROVIDER = "/usr/lib/galera/libgalera_smm.so"
-# The timeouts are less than half of the defaults, and the files are small, so that runs are short.
+# The timeouts are less than half of the defaults, and the files are small, so that runs can be short.
 # InnoDB writes pages and checkpoints as soon as a page is dirty.
 CONFIG = """\
 [mysqld]
@@ -82,7 +82,7 @@ class Galera(System):
         config = f"--defaults-file={node.directory}/my.cnf"
         if not node.first_start:
             return Start(["sh", "-c", RESTART, "restart", SERVER, config], root=False)
-        if node != nodes[0]:  # it gets its data from another node
+        if node != nodes[0]:  # such a node gets its data from another node
             return Start([SERVER, config], files=files, setup=["mkdir", "data"], root=False)
         install = ["mariadb-install-db", config]
         return Start([SERVER, config, "--wsrep-new-cluster"], files=files, setup=install, root=False)
@@ -90,7 +90,8 @@ class Galera(System):
     def ready(self, node: Node) -> bool:
         with connect(node) as db, db.cursor() as cursor:
             cursor.execute("SHOW STATUS LIKE 'wsrep_local_state_comment'")
-            return bool(cursor.fetchone()[1] == "Synced")
+            _name, state = cursor.fetchone()
+            return bool(state == "Synced")
 
     def prepare(self, nodes: Sequence[Node]) -> None:
         for node in nodes:  # a node may apply the statements of others late
@@ -123,7 +124,7 @@ class Galera(System):
         def connect(self, node: Node, nodes: Sequence[Node]) -> Any:
             return connect(node)
 
-        # The rest keeps what users' subclasses call and override.
+        # The remaining methods exist because users' subclasses call and override them.
         def sql(self, statement: str, *values: object) -> list[Any]:
             """Run a statement, and return the first column of its result.
 
@@ -134,7 +135,8 @@ class Galera(System):
                     cursor.execute(statement, values)
                     return [row[0] for row in cursor]
             except self.db.OperationalError as error:
-                if error.args[0] in REFUSALS or (error.args[0] == DEADLOCK and not self.commits):
+                code = error.args[0]
+                if code in REFUSALS or (code == DEADLOCK and not self.commits):
                     raise Fail(error.args[1]) from None
                 raise
 
@@ -143,13 +145,13 @@ class Galera(System):
             return element
 
         def read_list(self, key: str) -> Any:
-            found = self._varied.get(SCHEMA.lists[0], key)
-            return found.split(",") if found else []
+            text = self._varied.get(SCHEMA.lists[0], key)
+            return text.split(",") if text else []
 
         def _send_sql(self, statement: str, *values: object) -> list[Any]:
             if self._is_managed:
                 return self.execute(statement, *values)
-            return [(it,) for it in self.sql(statement, *values)]
+            return [(value,) for value in self.sql(statement, *values)]
 
         def _sql_transaction(self) -> Any:
             return self.transaction() if self._is_managed else self._transaction_by_sql()

@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 
     from crosswind.system.commands import Shell
 
-# What says where the nodes of a system come from; a class has one of these attributes.
+# The attributes that say where the nodes of a system come from. A system's class has one of them.
 WAYS = ("start", "roles", "compose", "nodes")
 # A class whose subclasses change one of these attributes must annotate it: `network: Network = "auto"`.
 Network = Literal["hosts", "proxies", "auto"]
@@ -273,7 +273,8 @@ class System:
     log_patterns: str | re.Pattern[str] | Collection[str | re.Pattern[str]]
     """Regular expressions, such as `("panic", "corrupt")`. A line of output or of a log file with one fails the run."""
 
-    if TYPE_CHECKING:  # a method that exists would claim an ability
+    # The methods are declared only for type checkers. Crosswind would take a method that exists for an ability.
+    if TYPE_CHECKING:
 
         def start(
             self, node: Node, nodes: list[Node], /

@@ -44,7 +44,7 @@ class Kafka(System):
             "node.id": broker_id(node),
             "listeners": "PLAINTEXT://:9092,CONTROLLER://:9093",
             "advertised.listeners": f"PLAINTEXT://{node.name}:9092",
-            "controller.quorum.voters": ",".join(f"{broker_id(it)}@{it.name}:9093" for it in nodes),
+            "controller.quorum.voters": ",".join(f"{broker_id(other)}@{other.name}:9093" for other in nodes),
             "num.partitions": PARTITIONS,
             "default.replication.factor": replicas,
             "offsets.topic.replication.factor": replicas,
@@ -53,7 +53,8 @@ class Kafka(System):
             "transaction.state.log.min.isr": replicas // 2 + 1,
             "controller.quorum.election.timeout.ms": 2000,
             "controller.quorum.fetch.timeout.ms": 3000,
-            "initial.broker.registration.timeout.ms": 300_000,  # then a broker without a controller exits
+            # After this time, a broker that has found no controller exits.
+            "initial.broker.registration.timeout.ms": 300_000,
             # By default, these take 10 to 30 s.
             "replica.lag.time.max.ms": 3000,
             "replica.socket.timeout.ms": 3000,
@@ -67,15 +68,16 @@ class Kafka(System):
     def prepare(self, nodes: Sequence[Node]) -> None:
         """Make the brokers create the topics, and wait until all replicas are in sync."""
         for node in nodes:
-            led = kafka.partitions(node, TOPIC, create=True)
-            coordinators = [kafka.has_coordinator(node, of_transactions=it) for it in (False, True)]
-            if (
-                not all(coordinators)
-                or [it.in_sync for it in led.values()] != [min(3, len(nodes))] * PARTITIONS
-            ):
+            partitions = kafka.partitions(node, TOPIC, create=True)
+            has_group_coordinator = kafka.has_coordinator(node, of_transactions=False)
+            has_transaction_coordinator = kafka.has_coordinator(node, of_transactions=True)
+            in_sync_counts = [partition.in_sync for partition in partitions.values()]
+            are_in_sync = in_sync_counts == [min(3, len(nodes))] * PARTITIONS
+            if not (has_group_coordinator and has_transaction_coordinator and are_in_sync):
                 raise ConnectionError(
-                    f"{node.name} is not ready yet: its partitions are {led};"
-                    f" group coordinator found: {coordinators[0]}; transaction coordinator found: {coordinators[1]}"
+                    f"{node.name} is not ready yet: its partitions are {partitions};"
+                    f" group coordinator found: {has_group_coordinator};"
+                    f" transaction coordinator found: {has_transaction_coordinator}"
                 )
 
     def leads(self, node: Node) -> bool:
@@ -89,7 +91,7 @@ class Kafka(System):
         def __init__(self, node: Node, nodes: Sequence[Node]) -> None:
             self.library = library("confluent_kafka")
             self.settings = {
-                "bootstrap.servers": ",".join(it.address["kafka"] for it in nodes),
+                "bootstrap.servers": ",".join(other.address["kafka"] for other in nodes),
                 "log_level": 0,
                 "enable.metrics.push": False,
                 "socket.timeout.ms": 3000,
@@ -97,16 +99,17 @@ class Kafka(System):
                 "reconnect.backoff.max.ms": 500,
                 "topic.metadata.refresh.interval.ms": 1000,
             }
-            waits = {"linger.ms": 0, "message.timeout.ms": 1000 * WAIT_S}
-            self.producer = self.library.Producer({**self.settings, **waits, **self.producing})
+            timeouts = {"linger.ms": 0, "message.timeout.ms": 1000 * WAIT_S}
+            self.producer = self.library.Producer({**self.settings, **timeouts, **self.producing})
             self.consumer: Any = None
             self.is_member = False
-            self.polled: dict[int, int] = {}
+            self.polled: dict[int, int] = {}  # {partition: the next offset to read}
 
         def close(self) -> None:
             self.producer.purge()
             if self.is_member:
                 # `close` can hang in a rebalance (librdkafka's issue 4041), and then keeps the GIL from all threads.
+                # So a member only leaves its group.
                 with suppress(self.library.KafkaException):
                     self.consumer.unsubscribe()
                     self.consumer.consume(500, LEAVE_S)
@@ -115,21 +118,23 @@ class Kafka(System):
             self.consumer = None
 
         def send(self, partition: int, value: int) -> int | None:
-            reports: list[Any] = []
-            self.producer.produce(
-                TOPIC, str(value), partition=partition, on_delivery=lambda *it: reports.extend(it)
-            )
+            reports: list[tuple[Any, Any]] = []
+
+            def on_delivery(error: Any, record: Any) -> None:
+                reports.append((error, record))
+
+            self.producer.produce(TOPIC, str(value), partition=partition, on_delivery=on_delivery)
             self.producer.flush(WAIT_S + 1)
             if not reports:
                 raise TimeoutError("no delivery report")
-            error, record = reports
+            ((error, record),) = reports
             if error:
                 raise self.library.KafkaException(error)
             return record.offset()  # type: ignore[no-any-return]
 
         def assign(self, offsets: Mapping[int, int]) -> None:
             self.consumer = self.consumer or self._consumer("none", {"auto.offset.reset": "error"})
-            self.consumer.assign([self.library.TopicPartition(TOPIC, *it) for it in offsets.items()])
+            self.consumer.assign(self._topic_partitions(offsets))
 
         def subscribe(self, group: str, partitions: Sequence[int]) -> None:
             self.consumer = self._consumer(
@@ -139,27 +144,32 @@ class Kafka(System):
             self.is_member = True
 
         def _consumer(self, group: str, settings: Mapping[str, object]) -> Any:
-            usual = {"group.id": group, "enable.auto.commit": False, "fetch.wait.max.ms": 200}
-            return self.library.Consumer({**self.settings, **usual, **settings})
+            defaults = {"group.id": group, "enable.auto.commit": False, "fetch.wait.max.ms": 200}
+            return self.library.Consumer({**self.settings, **defaults, **settings})
 
         def poll(self) -> list[tuple[int, int, bytes]]:
             records = self.consumer.consume(500, 0.05)
             for record in records:
                 if record.error():
                     raise self.library.KafkaException(record.error())
-            self.polled |= {it.partition(): it.offset() + 1 for it in records}
-            return [(it.partition(), it.offset(), it.value()) for it in records]
+            self.polled |= {record.partition(): record.offset() + 1 for record in records}
+            return [(record.partition(), record.offset(), record.value()) for record in records]
 
         def commit(self) -> None:
-            for one in self.consumer.commit(offsets=self._positions(), asynchronous=False):
-                if one.error:
-                    raise self.library.KafkaException(one.error)
+            for partition in self.consumer.commit(offsets=self._positions(), asynchronous=False):
+                if partition.error:
+                    raise self.library.KafkaException(partition.error)
 
         def _positions(self) -> list[Any]:
             """Return the next offset to read in each partition that has delivered records since the previous call."""
             polled = self.polled
             self.polled = {}
-            return [self.library.TopicPartition(TOPIC, *it) for it in polled.items()]
+            return self._topic_partitions(polled)
+
+        def _topic_partitions(self, offsets: Mapping[int, int]) -> list[Any]:
+            return [
+                self.library.TopicPartition(TOPIC, partition, offset) for partition, offset in offsets.items()
+            ]
 
 
 class AcksOne(Kafka):

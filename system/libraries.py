@@ -22,24 +22,28 @@ def library(name: str) -> Any:
 
 @cache
 def _package(name: str) -> Any:
-    first = find_spec(name)
-    if first is None or first.submodule_search_locations:
+    first_spec = find_spec(name)
+    if first_spec is None or first_spec.submodule_search_locations:
         return import_module(name)
+
+    # A single file hides the package, so search each folder of the import path for the package itself.
     for folder in sys.path:
         spec = PathFinder.find_spec(name, [folder])
         if spec and spec.loader and spec.submodule_search_locations:
             break
     else:
         raise ModuleNotFoundError(
-            f"the package {name} is not installed; the only module with that name is {first.origin}"
+            f"the package {name} is not installed; the only module with that name is {first_spec.origin}"
         )
+
     # The package needs its name while its modules import each other. Then the user's file gets the name back.
-    own = sys.modules.get(name)
-    package = sys.modules[name] = module_from_spec(spec)
+    user_module = sys.modules.get(name)
+    package = module_from_spec(spec)
+    sys.modules[name] = package
     try:
         spec.loader.exec_module(package)
     finally:
         del sys.modules[name]
-        if own is not None:
-            sys.modules[name] = own
+        if user_module is not None:
+            sys.modules[name] = user_module
     return package

@@ -37,11 +37,12 @@ class Kind:
     fits: Callable[[Any], bool]
 
 
-SYSTEM = Kind(
-    "system",
-    f"a class `Client` and {' or '.join(f'`{way}`' for way in WAYS)}",
-    lambda thing: None not in ((said := Description.of(thing)).Client, said.way),
-)
+def _is_system(thing: Any) -> bool:
+    description = Description.of(thing)
+    return description.Client is not None and description.way is not None
+
+
+SYSTEM = Kind("system", f"a class `Client` and {' or '.join(f'`{way}`' for way in WAYS)}", _is_system)
 WORKLOAD = Kind("workload", "a method `draw`", lambda thing: hasattr(thing, "draw"))
 FAULT = Kind("nemesis", "a method `inject`", lambda thing: hasattr(thing, "inject"))
 CHECK = Kind(
@@ -77,17 +78,22 @@ class Reference(str):
 
 def word_of(thing: Any) -> str:
     """Return the name, such as `file.py:Name`, of a class, function or instance. Return a string unchanged."""
-    if isinstance(thing, (str, Path)):
-        return thing if isinstance(thing, str) else str(thing)
-    named = thing if isinstance(thing, type) or inspect.isroutine(thing) else type(thing)
-    module = sys.modules.get(named.__module__)
+    if isinstance(thing, str):
+        return thing
+    if isinstance(thing, Path):
+        return str(thing)
+
+    definition = thing if isinstance(thing, type) or inspect.isroutine(thing) else type(thing)
+    module = sys.modules.get(definition.__module__)
     file = Path(getattr(module, "__file__", None) or "unknown.py").resolve()
-    here = Path.cwd()
-    word = Reference(f"{file.relative_to(here) if file.is_relative_to(here) else file}:{named.__name__}")
-    word.thing = thing
-    is_top = getattr(module, named.__name__, None) is named and file.is_file()
-    word.loadable = is_top and (thing is named or _is_as_new(thing))
-    return word
+    cwd = Path.cwd()
+    shown_path = file.relative_to(cwd) if file.is_relative_to(cwd) else file
+
+    reference = Reference(f"{shown_path}:{definition.__name__}")
+    reference.thing = thing
+    is_top_level = getattr(module, definition.__name__, None) is definition and file.is_file()
+    reference.loadable = is_top_level and (thing is definition or _is_like_new_instance(thing))
+    return reference
 
 
 def is_own(word: str) -> bool:
@@ -121,27 +127,31 @@ def load(word: str, kind: Kind = SYSTEM) -> Any:
     where = f"--{kind.flag}={word}"
     if isinstance(word, Reference):
         if not kind.fits(word.thing):
-            wanted = kind.expected.partition(",")[0]
+            expected = kind.expected.partition(",")[0]
             raise LoadError(
-                f"{name} is not a {kind.flag}: expected a class with {wanted}{_hint(kind, word.thing)}"
+                f"{name} is not a {kind.flag}: expected a class with {expected}{_hint(kind, word.thing)}"
             )
         return word.thing
+
     if kind is SYSTEM and file in SYSTEMS:
-        return _pick(import_module(f"crosswind.system.{file}"), name, kind, where)
+        return _find_in_module(import_module(f"crosswind.system.{file}"), name, kind, where)
     if not is_own(word):
-        known = f"there are: {', '.join((ORCHESTRATOR, *SYSTEMS))}, or" if kind is SYSTEM else "expected"
-        raise LoadError(f"{where}: no such {kind.flag}; {known} the path of a Python file")
+        alternatives = (
+            f"there are: {', '.join((ORCHESTRATOR, *SYSTEMS))}, or" if kind is SYSTEM else "expected"
+        )
+        raise LoadError(f"{where}: no such {kind.flag}; {alternatives} the path of a Python file")
     if not Path(file).is_file():
         hint = f"; `crosswind new {file}` writes an example" if kind is SYSTEM else ""
         raise LoadError(f"{where}: there is no such file{hint}")
+
     try:
         module = _execute(Path(file).resolve())
     except Exception as error:
-        at = traceback.extract_tb(error.__traceback__)[-1]
+        frame = traceback.extract_tb(error.__traceback__)[-1]
         raise LoadError(
-            f"{where}: {type(error).__name__}: {error} ({Path(at.filename).name}:{at.lineno})"
+            f"{where}: {type(error).__name__}: {error} ({Path(frame.filename).name}:{frame.lineno})"
         ) from error
-    return _pick(module, name, kind, where)
+    return _find_in_module(module, name, kind, where)
 
 
 @cache
@@ -159,32 +169,40 @@ def _execute(path: Path) -> ModuleType:
     return module
 
 
-def _pick(module: ModuleType, name: str, kind: Kind, where: str) -> Any:
+def _find_in_module(module: ModuleType, name: str, kind: Kind, where: str) -> Any:
+    """Return the object `name` of a module or, if `name` is empty, an object of this kind. Raises LoadError.
+
+    where: the command-line option, with which each error message begins
+    """
     if hasattr(module, name) and kind.fits(getattr(module, name)):
         return getattr(module, name)
-    own = {
-        known: it for known, it in vars(module).items() if getattr(it, "__module__", None) == module.__name__
+
+    # Only what the module defines itself counts, not what it imports.
+    definitions = {
+        attribute: value
+        for attribute, value in vars(module).items()
+        if getattr(value, "__module__", None) == module.__name__
     }
-    found = {known: thing for known, thing in own.items() if kind.fits(thing)}
+    candidates = {attribute: value for attribute, value in definitions.items() if kind.fits(value)}
     if name:
         raise LoadError(
-            f"{where}: no class {name} with {kind.expected}; there are: {', '.join(found) or 'none'}"
-            + _hint(kind, own.get(name))
+            f"{where}: no class {name} with {kind.expected}; there are: {', '.join(candidates) or 'none'}"
+            + _hint(kind, definitions.get(name))
         )
-    if not found:
-        raise LoadError(f"{where}: no class in it has {kind.expected}{_hint(kind, *own.values())}")
-    if kind is not SYSTEM and len(found) > 1:
+    if not candidates:
+        raise LoadError(f"{where}: no class in it has {kind.expected}{_hint(kind, *definitions.values())}")
+    if kind is not SYSTEM and len(candidates) > 1:
         raise LoadError(
-            f"{where}: several classes fit; add a colon and one of these names: {', '.join(found)}"
+            f"{where}: several classes fit; add a colon and one of these names: {', '.join(candidates)}"
         )
-    return next(iter(found.values()))
+    return next(iter(candidates.values()))
 
 
 def _hint(kind: Kind, *things: object) -> str:
     return "".join(Description.of(thing).hint() for thing in things if kind is SYSTEM)
 
 
-def _is_as_new(thing: Any) -> bool:
+def _is_like_new_instance(thing: Any) -> bool:
     """Return whether calling the object's class without arguments gives an equivalent object."""
     return getattr(thing, "__dict__", None) == {} and type(thing).__init__ is object.__init__
 
@@ -192,9 +210,10 @@ def _is_as_new(thing: Any) -> bool:
 def _copy(thing: Any) -> Any:
     try:
         return copy.deepcopy(thing)
-    except Exception:  # it holds a connection or the like, which the copies then share
-        shallow = copy.copy(thing)
+    except Exception:
+        # The object holds a connection or the like, which the copies then share. Copy only its containers.
+        shallow_copy = copy.copy(thing)
         for name, value in getattr(thing, "__dict__", {}).items():
             if isinstance(value, (list, dict, set)):
-                vars(shallow)[name] = copy.copy(value)
-        return shallow
+                vars(shallow_copy)[name] = copy.copy(value)
+        return shallow_copy

@@ -21,7 +21,7 @@ from crosswind.system import servers
 from crosswind.system.interface import Fail, Network, Node, Start, System
 from crosswind.system.libraries import library
 
-# Without MINIO_CI_CD it refuses drives that are on the root file system.
+# Without MINIO_CI_CD, MinIO refuses drives that are on the root file system.
 SERVER = servers.Minio(port=9000, MINIO_CI_CD="on")
 BUCKET = "test"
 _SESSION_LOCK = threading.Lock()  # a session of boto3 is not thread-safe
@@ -36,7 +36,7 @@ class Minio(System):
     requires = SERVER.requires | {"boto3": "pip install boto3"}
     uncertain = ("botocore.exceptions.BotoCoreError", "botocore.exceptions.ClientError")
     failed = ("botocore.exceptions.EndpointConnectionError", "botocore.exceptions.ConnectTimeoutError")
-    failover_s = 3.0  # for a dead peer; it gives up on a silent one only after 20 s
+    failover_s = 3.0  # for a dead peer. MinIO gives up on a silent peer only after 20 s
     timeout_s = 5.0
     start_s = 120
 
@@ -92,7 +92,7 @@ class Minio(System):
 
         def members(self) -> list[str]:
             pages = self.s3.get_paginator("list_objects_v2").paginate(Bucket=BUCKET, Prefix="set/")
-            return [it["Key"].removeprefix("set/") for page in pages for it in page.get("Contents", ())]
+            return [entry["Key"].removeprefix("set/") for page in pages for entry in page.get("Contents", ())]
 
         def replace(self, key: str, old: object, new: object) -> bool:
             """Write `new` if the object's current value is `old`. Return whether the write happened.

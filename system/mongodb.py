@@ -35,10 +35,22 @@ class MongoDb(System):
         self.admins: dict[str, Any] = {}
 
     def start(self, node: Node, nodes: Sequence[Node]) -> list[str]:
-        small = ["--oplogSize=64", "--wiredTigerCacheSizeGB=0.25", "--syncdelay=2"]  # a checkpoint every 2 s
+        size_flags = [
+            "--oplogSize=64",
+            "--wiredTigerCacheSizeGB=0.25",
+            "--syncdelay=2",
+        ]  # a checkpoint every 2 s
         # By default a node waits for 15 s after SIGTERM.
-        prompt = "--setParameter=shutdownTimeoutMillisForSignaledShutdown=1000"
-        return ["mongod", "--replSet=main", "--bind_ip_all", "--dbpath=.", "--nounixsocket", *small, prompt]
+        quick_shutdown_flag = "--setParameter=shutdownTimeoutMillisForSignaledShutdown=1000"
+        return [
+            "mongod",
+            "--replSet=main",
+            "--bind_ip_all",
+            "--dbpath=.",
+            "--nounixsocket",
+            *size_flags,
+            quick_shutdown_flag,
+        ]
 
     def prepare(self, nodes: Sequence[Node]) -> None:
         if "setName" not in self.command(nodes[0], "hello"):
@@ -108,8 +120,8 @@ class MongoDb(System):
             return self.db.elements.distinct("_id")
 
         def read(self, key: str) -> Any:
-            found = self.db.values.find_one(key)
-            return found["value"] if found else None
+            document = self.db.values.find_one(key)
+            return document["value"] if document else None
 
         def write(self, key: str, value: int) -> None:
             self.db.values.replace_one({"_id": key}, {"value": value}, upsert=True)

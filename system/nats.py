@@ -36,11 +36,11 @@ STREAM = "crosswind"
 # Errors of the JetStream API, by err_code.
 NO_MESSAGE = 10037
 WRONG_SEQUENCE = (10071, 10164)
-# How often an update is tried again whose guard failed, since another client was faster.
+# How often an update is tried if its condition fails because another client was faster.
 ATTEMPTS = 20
 # How long a request waits for its reply.
 TIMEOUT_S = 5
-# How long a poll waits for the first message, and how often an idle consumer says that it is there.
+# How long a poll waits for the first message, and how often an idle consumer sends a heartbeat.
 POLL_S = 0.05
 HEARTBEAT_S = 1
 # Five of these fill a block of the stream. NATS has no setting for the size of its blocks or of its Raft log.
@@ -74,7 +74,8 @@ class Nats(System):
                 routes: [{routes}]
             }}
         """
-        configuration += cluster if routes else ""  # JetStream refuses a cluster of one
+        if routes:  # JetStream refuses a cluster of one
+            configuration += cluster
         return Start(["nats-server", "-c", "nats.conf"], files={"nats.conf": configuration})
 
     def ready(self, node: Node) -> bool:
@@ -82,12 +83,12 @@ class Nats(System):
 
     def leads(self, node: Node) -> bool:
         """Return whether the node leads the stream or, if no stream exists yet, whether it leads the cluster."""
-        said = monitor(node, "jsz?accounts=true&streams=true")
-        if "meta_cluster" not in said:
+        status = monitor(node, "jsz?accounts=true&streams=true")
+        if "meta_cluster" not in status:
             return not monitor(node, "varz").get("cluster")  # a single server
-        accounts = said.get("account_details", ())
+        accounts = status.get("account_details", ())
         streams = [stream for account in accounts for stream in account.get("stream_detail", ())]
-        cluster = streams[0]["cluster"] if streams else said["meta_cluster"]
+        cluster = streams[0]["cluster"] if streams else status["meta_cluster"]
         return bool(cluster.get("leader") == node.name)
 
     def roll_block(self, node: Node) -> None:
@@ -130,11 +131,13 @@ class Nats(System):
             self.connection = Connection(self._address)
 
         def close(self) -> None:
-            for opened in vars(self).keys() & {"connection", "file", "socket"}:
-                getattr(self, opened).close()
+            # `file` and `socket` are opened on first use, so close only the attributes that exist.
+            for name in vars(self).keys() & {"connection", "file", "socket"}:
+                getattr(self, name).close()
 
         def read(self, key: str) -> str | None:
-            return self.get(key)[0]
+            value, _sequence = self.get(key)
+            return value
 
         def write(self, key: str, value: int) -> None:
             self.put(key, value)
@@ -145,7 +148,8 @@ class Nats(System):
 
         def cas(self, key: str, expected: int | None, new: int) -> bool:
             value, sequence = self.look(key)
-            return value == (None if expected is None else str(expected)) and self.put(key, new, sequence)
+            expected_text = None if expected is None else str(expected)
+            return value == expected_text and self.put(key, new, after=sequence)
 
         def append(self, key: str, element: int) -> None:
             for _ in range(ATTEMPTS):
@@ -176,10 +180,11 @@ class Nats(System):
                     "STREAM.INFO", {"subjects_filter": f"{STREAM}.set.>", "offset": len(subjects)}
                 )
                 if "cluster" in page and not page["cluster"].get("leader"):
-                    raise Fail("the stream has no leader")  # then any replica answers, however far behind
-                listed = page["state"].get("subjects") or ()
-                subjects += listed
-                if not listed or len(subjects) >= page.get("total", 0):
+                    # Without a leader any replica answers, no matter how far behind it is.
+                    raise Fail("the stream has no leader")
+                page_subjects = page["state"].get("subjects") or ()
+                subjects += page_subjects
+                if not page_subjects or len(subjects) >= page.get("total", 0):
                     return [subject.rpartition(".")[2] for subject in dict.fromkeys(subjects)]
 
         def new_id(self) -> Any:
@@ -211,12 +216,12 @@ class Nats(System):
             Return (None, 0) if the key has no message. A deleted key has the value None and a sequence number.
             """
             try:
-                found = self.api("STREAM.MSG.GET", {"last_by_subj": f"{STREAM}.{key}"})["message"]
+                message = self.api("STREAM.MSG.GET", {"last_by_subj": f"{STREAM}.{key}"})["message"]
             except ApiError as error:
                 if error.code != NO_MESSAGE:
                     raise
                 return None, 0
-            return base64.b64decode(found.get("data", "")).decode() or None, found["seq"]
+            return base64.b64decode(message.get("data", "")).decode() or None, message["seq"]
 
         def put(self, key: str, value: object, after: int | None = None) -> bool:
             """Write a value if the key's last message has the sequence number `after`. Otherwise return False."""
@@ -296,6 +301,8 @@ class Connection:
             raise ConnectionError(str(error)) from None
 
     async def _connect(self, address: Address) -> None:
+        # This future tells waiting requests that the connection has ended. It is cancelled instead of resolved, because
+        # both callbacks may run, and only cancelling works more than once.
         self._closed = self._loop.create_future()
 
         async def on_end(error: Exception | None = None) -> None:
@@ -310,6 +317,7 @@ class Connection:
             closed_cb=on_end,
             error_cb=on_end,
         )
+        # nats-py may have connected at its second attempt. But then `error_cb` has already used up the future.
         if self._closed.done():
             raise ConnectionError("the first attempt to connect failed")
 
@@ -334,10 +342,10 @@ class Consumer:
 
     def __init__(self, connection: Connection, start: int) -> None:
         self._connection = connection
-        self._start = start
+        self._first_position = start
         self._messages: SimpleQueue[Any] = SimpleQueue()
-        self._count = 0
-        self._heard_s = time.monotonic()
+        self._received_count = 0
+        self._last_message_s = time.monotonic()
         inbox = connection.nats.new_inbox()
         self._subscription = connection.run(connection.nats.subscribe(inbox, cb=self._receive))
         self.config = {
@@ -356,20 +364,24 @@ class Consumer:
         events: list[tuple[int, bytes]] = []
         with suppress(Empty):
             while True:
+                # Wait only for the first event. After that, take just what has arrived already.
                 message = self._messages.get(block=not events, timeout=POLL_S)
                 if message.data:
-                    self._count += 1
-                    sent = message.metadata.sequence.consumer
+                    self._received_count += 1
+                    sent_count = message.metadata.sequence.consumer
                     position = message.metadata.sequence.stream
-                    # A replica that is behind the wanted start begins at its own end instead.
-                    if position >= self._start:
-                        self._start = 0
+                    # A replica that is behind the wanted start begins at its own end instead. So skip early messages,
+                    # but only until the wanted start is reached.
+                    if position >= self._first_position:
+                        self._first_position = 0
                         events.append((position, message.data))
-                else:
-                    sent = int((message.headers or {}).get("Nats-Last-Consumer", self._count))
-                if sent != self._count:
-                    raise ConnectionError(f"the consumer sent {sent} messages, and {self._count} arrived")
-        if not events and time.monotonic() > self._heard_s + 3 * HEARTBEAT_S:
+                else:  # a heartbeat, which says how many messages the server has sent
+                    sent_count = int((message.headers or {}).get("Nats-Last-Consumer", self._received_count))
+                if sent_count != self._received_count:
+                    raise ConnectionError(
+                        f"the consumer sent {sent_count} messages, and {self._received_count} arrived"
+                    )
+        if not events and time.monotonic() > self._last_message_s + 3 * HEARTBEAT_S:
             raise ConnectionError("the consumer sends no heartbeats")
         return events
 
@@ -377,7 +389,7 @@ class Consumer:
         self._connection.run(self._subscription.unsubscribe())
 
     async def _receive(self, message: Any) -> None:
-        self._heard_s = time.monotonic()
+        self._last_message_s = time.monotonic()
         self._messages.put(message)
 
 
@@ -393,8 +405,8 @@ def monitor(node: Node, path: str) -> dict[str, Any]:
     """Fetch JSON from the node's monitoring endpoint. This uses http.client, since urllib would obey `http_proxy`."""
     with closing(http.client.HTTPConnection(node.address["monitor"], timeout=1)) as connection:
         connection.request("GET", f"/{path}")
-        answer = connection.getresponse()
-        if answer.status != http.client.OK:
-            raise ConnectionError(f"/{path}: HTTP {answer.status}")
-        said: dict[str, Any] = json.load(answer)
-        return said
+        response = connection.getresponse()
+        if response.status != http.client.OK:
+            raise ConnectionError(f"/{path}: HTTP {response.status}")
+        status: dict[str, Any] = json.load(response)
+        return status

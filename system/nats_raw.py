@@ -19,9 +19,9 @@ class Requests:
 
     @cached_property
     def socket(self) -> sockets.socket:
-        opened = sockets.create_connection((self._address.host, self._address.port), timeout=5)
-        opened.sendall(f"{CONNECT}SUB answers.{id(self)} 1\r\n".encode())
-        return opened
+        connection = sockets.create_connection((self._address.host, self._address.port), timeout=5)
+        connection.sendall(f"{CONNECT}SUB answers.{id(self)} 1\r\n".encode())
+        return connection
 
     @cached_property
     def file(self) -> BinaryIO:
@@ -30,19 +30,22 @@ class Requests:
     def answer(self) -> bytes:
         """Return the next message's body."""
         for line in self.file:
-            verb, *words = line.split()
-            if verb == b"PING":
+            operation, *arguments = line.split()
+            if operation == b"PING":
                 self.socket.sendall(b"PONG\r\n")
-            elif verb == b"-ERR":
+            elif operation == b"-ERR":
                 raise ConnectionError(line.decode().strip())
-            elif verb in (b"MSG", b"HMSG"):
-                size = int(words[-1])
+            elif operation in (b"MSG", b"HMSG"):
+                # The line ends with the total size, and in an HMSG the size of the headers comes before that.
+                # The message itself is followed by "\r\n".
+                size = int(arguments[-1])
                 message = self.file.read(size + 2)
                 if len(message) < size + 2:
                     break
                 if message.startswith(b"NATS/1.0 503"):
                     raise Fail("no server handles requests to JetStream")
-                return message[int(words[-2]) if verb == b"HMSG" else 0 : size]
+                header_size = int(arguments[-2]) if operation == b"HMSG" else 0
+                return message[header_size:size]
         raise ConnectionError("the server closed the connection")
 
     def _is_raw(self) -> bool:
@@ -50,9 +53,9 @@ class Requests:
         return "socket" in vars(self) or type(self).answer is not Requests.answer
 
     def _raw_request(self, subject: str, body: bytes, header: str) -> bytes:
-        reply = f"answers.{uuid4().hex}"
-        head = f"NATS/1.0\r\n{header}\r\n".encode()
-        once = f"SUB {reply} {reply}\r\nUNSUB {reply} 1\r\n"
-        publish = f"HPUB {subject} {reply} {len(head)} {len(head) + len(body)}\r\n"
-        self.socket.sendall(b"".join([(once + publish).encode(), head, body, b"\r\n"]))
+        reply_subject = f"answers.{uuid4().hex}"
+        header_block = f"NATS/1.0\r\n{header}\r\n".encode()
+        subscribe_once = f"SUB {reply_subject} {reply_subject}\r\nUNSUB {reply_subject} 1\r\n"
+        publish = f"HPUB {subject} {reply_subject} {len(header_block)} {len(header_block) + len(body)}\r\n"
+        self.socket.sendall(b"".join([(subscribe_once + publish).encode(), header_block, body, b"\r\n"]))
         return self.answer()

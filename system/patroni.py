@@ -40,7 +40,7 @@ class Database:
         self.settings = settings
 
     def start(self, node: Node, nodes: Sequence[Node]) -> Start:
-        shared = {
+        cluster_settings = {
             "ttl": TTL_S,
             "loop_wait": 2,
             "retry_timeout": 4,
@@ -54,9 +54,9 @@ class Database:
             "name": node.name,
             "etcd3": {"hosts": [other.address["main"] for other in nodes if other.role == "etcd"]},
             "restapi": {"listen": node.listen["rest"], "connect_address": node.address["rest"]},
-            "watchdog": {"mode": "off"},  # it would reset this machine
+            "watchdog": {"mode": "off"},  # a watchdog would reset this machine
             "bootstrap": {
-                "dcs": shared | self.settings,
+                "dcs": cluster_settings | self.settings,
                 "initdb": ["no-locale", "data-checksums", {"encoding": "UTF8"}, {"wal-segsize": "1"}],
             },
             "postgresql": {

@@ -13,6 +13,7 @@ from typing import Any
 from crosswind.system.interface import Address, Node, Start
 
 Command = str | Sequence[object]
+# Matches {{name}}, which stands for the literal text {name}, or the placeholder {name}.
 # Other braces, as in JSON or a shell's ${NAME}, stay as they are.
 _PLACEHOLDER = re.compile(r"\{\{([\w.-]+)\}\}|(?<!\$)\{([A-Za-z_][\w.-]*)\}")
 
@@ -64,7 +65,11 @@ class Program:
         self.command = _split(command)
         self.setup = _split(setup)
         self.env = dict(env or {})
-        self.ports = dict(port) if isinstance(port, Mapping) else {} if port is None else {"main": port}
+        self.ports: dict[str, int] = {}
+        if isinstance(port, Mapping):
+            self.ports = dict(port)
+        elif port is not None:
+            self.ports = {"main": port}
         self.restart = restart
         self.count = count
         self.root = root
@@ -73,46 +78,56 @@ class Program:
         self.log_patterns = log_patterns
         self.versions = versions
         self.can_downgrade = can_downgrade
-        if ready is not None:
+        if ready is not None:  # otherwise keep the method `ready`, if a subclass has one
             self.ready = ready
-        self.here = Path(sys._getframe(1).f_globals.get("__file__", "-")).resolve().parent
+        caller_file = sys._getframe(1).f_globals.get("__file__", "-")
+        self.here = Path(caller_file).resolve().parent
 
     def start(self, node: Node, nodes: Sequence[Node]) -> Start:
         """Return the command of one node. Raises PlaceholderError."""
         values = self._values(node, nodes)
 
-        def value(found: re.Match[str]) -> str:
-            if found[1]:
-                return f"{{{found[1]}}}"
-            if found[2] not in values:
-                known = ", ".join(name for name in values if "." not in name)
+        def replacement(match: re.Match[str]) -> str:
+            placeholder = match[0]
+            escaped_name, name = match.groups()
+            if escaped_name:
+                return "{" + escaped_name + "}"
+            if name not in values:
+                known_names = ", ".join(known for known in values if "." not in known)
                 raise PlaceholderError(
-                    f"role {node.role}: {found[0]} has no value; the placeholders are {known},"
-                    f" and an address also has .host and .port. For literal braces, write {{{found[0]}}}"
+                    f"role {node.role}: {placeholder} has no value; the placeholders are {known_names},"
+                    f" and an address also has .host and .port. For literal braces, write {{{placeholder}}}"
                 )
-            return str(values[found[2]])
+            return str(values[name])
 
-        def fill(word: object) -> str:
-            return _PLACEHOLDER.sub(value, word) if isinstance(word, str) else str(word)
+        def fill(argument: object) -> str:
+            return _PLACEHOLDER.sub(replacement, argument) if isinstance(argument, str) else str(argument)
 
         env = self._environment() | {name: fill(text) for name, text in self.env.items()}
         return Start(list(map(fill, self.command)), env, setup=list(map(fill, self.setup)), root=self.root)
 
     def _values(self, node: Node, nodes: Sequence[Node]) -> dict[str, object]:
-        books: dict[str, Mapping[str, Address]] = {}
+        """Return {placeholder: its value} for one node."""
+        # A role's name stands for the first node of that role.
+        addresses_by_name: dict[str, Mapping[str, Address]] = {}
         for other in nodes:
-            books.setdefault(other.role, other.address)
-            books[other.name] = other.address
+            addresses_by_name.setdefault(other.role, other.address)
+            addresses_by_name[other.name] = other.address
+        addresses_by_name["listen"] = node.listen
+        addresses_by_name["address"] = node.address
+
         values: dict[str, object] = {
             "name": node.name,
             "directory": node.directory,
             "python": sys.executable,
             "here": self.here,
-            **({"version": node.version} if node.version else {}),
         }
-        for name, book in (books | {"listen": node.listen, "address": node.address}).items():
-            for port, address in reversed(list(book.items())):  # the first port also goes without its name
-                for key in (name, f"{name}.{port}"):
+        if node.version:
+            values["version"] = node.version
+        for name, addresses in addresses_by_name.items():
+            # Without a port's name, a placeholder means the first port. So that port is written last.
+            for port_name, address in reversed(list(addresses.items())):
+                for key in (name, f"{name}.{port_name}"):
                     values |= {key: address, f"{key}.host": address.host, f"{key}.port": address.port}
         return values
 

@@ -54,7 +54,7 @@ class PySyncObj(System):
         return [sys.executable, "-P", __file__, *addresses, self.journal, str(self.snapshot_entries), LIBRARY]
 
     def ready(self, node: Node) -> bool:
-        return self.leads(node) in (True, False)
+        return self.leads(node) in (True, False)  # any answer shows that the node serves
 
     def leads(self, node: Node) -> Any:
         client = self.Client(node, [])
@@ -169,13 +169,13 @@ def serve(
             for line in self.rfile:
                 self.wfile.write(json.dumps(self.answer(*json.loads(line))).encode() + b"\n")
 
-        def answer(self, what: str, *arguments: Any) -> dict[str, Any]:
-            if what == "leads":
+        def answer(self, method: str, *arguments: Any) -> dict[str, Any]:
+            if method == "leads":
                 return {"ok": raft._isLeader()}
-            if what == "compact":
+            if method == "compact":
                 return {"ok": raft.forceLogCompaction()}
             try:
-                return {"ok": getattr(store, what)(*arguments, sync=True, timeout=5)}
+                return {"ok": getattr(store, method)(*arguments, sync=True, timeout=5)}
             except SyncObjException as error:
                 return {"error": reasons.get(error.errorCode, str(error.errorCode))}
 

@@ -38,7 +38,7 @@ redis.call('HINCRBY', 'accounts', ARGV[2], ARGV[3])
 return 1
 """
 RELEASE = "return redis.call('GET', 'lock') == ARGV[1] and redis.call('DEL', 'lock')"
-# In a cluster, a set is spread over so many keys. Each shard gets at least one of them.
+# In a cluster, a set is spread over this many keys. Each shard gets at least one of them.
 SET_PARTS = 4
 # The log is rewritten within seconds, and a replica that was away soon needs a full copy.
 SMALL_LOGS = ("auto-aof-rewrite-min-size 8kb", "repl-backlog-size 16kb")
@@ -80,8 +80,8 @@ class Redis(_Maintained):
         Both rewrite their configuration files, so these files are written only before the first start.
         """
         self.announced[node.name] = node.address["redis"]
-        first, *replicas = (other.address["redis"] for other in nodes)
-        redis = [
+        master, *replicas = (other.address["redis"] for other in nodes)
+        redis_config = [
             f"bind {node.listen['redis'].host}",
             f"port {node.listen['redis'].port}",
             f"replica-announce-ip {node.address['redis'].host}",
@@ -90,23 +90,27 @@ class Redis(_Maintained):
             f"appendfsync {self.appendfsync}",
             *SMALL_LOGS,
             "repl-diskless-sync-delay 0",
-            *([] if node is nodes[0] else [f"replicaof {first.host} {first.port}"]),
         ]
-        sentinel = [
+        if node is not nodes[0]:
+            redis_config.append(f"replicaof {master.host} {master.port}")
+        sentinel_config = [
             f"bind {node.listen['sentinel'].host}",
             f"port {node.listen['sentinel'].port}",
             f"sentinel announce-ip {node.address['sentinel'].host}",
             f"sentinel announce-port {node.address['sentinel'].port}",
             "protected-mode no",
-            f"sentinel monitor main {first.host} {first.port} {len(nodes) // 2 + 1}",
+            f"sentinel monitor main {master.host} {master.port} {len(nodes) // 2 + 1}",
             f"sentinel down-after-milliseconds main {self.noticed_ms}",
             "sentinel failover-timeout main 3000",
-            # By itself it asks the master for its replicas every 10 s.
+            # By itself, a sentinel asks the master for its replicas only every 10 s.
             *(f"sentinel known-replica main {replica.host} {replica.port}" for replica in replicas),
         ]
         return Start(
             ["sh", "-c", "redis-server redis.conf & redis-sentinel sentinel.conf & wait"],
-            files={"redis.conf": "\n".join(redis) + "\n", "sentinel.conf": "\n".join(sentinel) + "\n"},
+            files={
+                "redis.conf": "\n".join(redis_config) + "\n",
+                "sentinel.conf": "\n".join(sentinel_config) + "\n",
+            },
         )
 
     def ready(self, node: Node) -> bool:
@@ -126,9 +130,10 @@ class Redis(_Maintained):
 
         Also create the accounts of `bank`, unless they exist.
         """
-        sentinels = [ask(node.address["sentinel"], "SENTINEL", "SENTINELS", "main") for node in nodes]
+        peers_by_sentinel = [ask(node.address["sentinel"], "SENTINEL", "SENTINELS", "main") for node in nodes]
         _, _, replicas = ask(nodes[0].address["redis"], "ROLE")
-        if {len(nodes) - 1} != {len(replicas), *map(len, sentinels)}:
+        peer_count = len(nodes) - 1
+        if len(replicas) != peer_count or any(len(peers) != peer_count for peers in peers_by_sentinel):
             raise ConnectionError("not all replicas and sentinels are known yet")
         client = self.Client(nodes[0], nodes)
         try:
@@ -146,12 +151,13 @@ class Redis(_Maintained):
         def __init__(self, node: Node, nodes: Sequence[Node]) -> None:
             host, port = ask(node.address["sentinel"], "SENTINEL", "GET-MASTER-ADDR-BY-NAME", "main")
             self.connection = Connection(Address(f"{host}:{port}"))
-            # The history names the node that answers. Sentinels know only its announced address.
+            # The history names the node that answers. The sentinels know only its announced address, so ask the
+            # server which address it has bound.
             self.node = node
             with suppress(Fail):  # CONFIG may be forbidden
-                bound = self.connection.ask("CONFIG", "GET", "bind")
-                at = {f"{candidate}:{port}" for candidate in (host, *bound[1:])}
-                self.node = next((other for other in nodes if other.listen.get("redis") in at), node)
+                name_and_value = self.connection.ask("CONFIG", "GET", "bind")
+                addresses = {f"{candidate}:{port}" for candidate in (host, *name_and_value[1:])}
+                self.node = next((other for other in nodes if other.listen.get("redis") in addresses), node)
 
         def close(self) -> None:
             self.connection.close()
@@ -180,14 +186,15 @@ class Redis(_Maintained):
 
         def txn(self, operations: list[list[Any]]) -> list[list[Any]]:
             self.connection.ask("MULTI")
-            for what, key, element in operations:
-                self.connection.ask(
-                    *(("RPUSH", key, element) if what == "append" else ("LRANGE", key, 0, -1))
-                )
+            for kind, key, element in operations:
+                if kind == "append":
+                    self.connection.ask("RPUSH", key, element)
+                else:
+                    self.connection.ask("LRANGE", key, 0, -1)
             answers = self.change("EXEC")
             return [
-                [what, key, element if what == "append" else answer]
-                for (what, key, element), answer in zip(operations, answers, strict=True)
+                [kind, key, element if kind == "append" else answer]
+                for (kind, key, element), answer in zip(operations, answers, strict=True)
             ]
 
         def add(self, element: int) -> None:
@@ -215,8 +222,8 @@ class Redis(_Maintained):
             return bool(self.change("EVAL", TRANSFER, 0, source, target, amount))
 
         def balances(self) -> dict[str, str]:
-            words = self.connection.ask("HGETALL", "accounts")
-            return dict(zip(words[::2], words[1::2], strict=True))
+            fields_and_values = self.connection.ask("HGETALL", "accounts")
+            return dict(zip(fields_and_values[::2], fields_and_values[1::2], strict=True))
 
         def new_id(self) -> Any:
             return self.change("INCR", "id")
@@ -283,11 +290,11 @@ class Cluster(_Maintained):
         """Form the cluster, and wait until every replica follows: before that, there is no failover."""
         addresses = [node.address["redis"] for node in nodes]
         if not ask(addresses[0], "CLUSTER", "SLOTS"):
-            create = ["--cluster", "create", *addresses, "--cluster-replicas", "1", "--cluster-yes"]
-            subprocess.run(["redis-cli", *create], check=True, capture_output=True)
-        following = sum("connected" in ask(address, "ROLE") for address in addresses)
-        serving = all("cluster_state:ok" in ask(address, "CLUSTER", "INFO") for address in addresses)
-        if following < len(nodes) // 2 or not serving:
+            arguments = ["--cluster", "create", *addresses, "--cluster-replicas", "1", "--cluster-yes"]
+            subprocess.run(["redis-cli", *arguments], check=True, capture_output=True)
+        connected_replicas = sum("connected" in ask(address, "ROLE") for address in addresses)
+        is_serving = all("cluster_state:ok" in ask(address, "CLUSTER", "INFO") for address in addresses)
+        if connected_replicas < len(nodes) // 2 or not is_serving:
             raise ConnectionError("the cluster is not complete yet")
 
     def leads(self, node: Node) -> bool:
@@ -299,11 +306,13 @@ class Cluster(_Maintained):
         def __init__(self, node: Node, nodes: Sequence[Node]) -> None:
             redis = library("redis")
             self.nodes = {other.host: other for other in nodes}
-            once = {"retry": redis.retry.Retry(redis.backoff.NoBackoff(), 0)}
+            no_retries = {"retry": redis.retry.Retry(redis.backoff.NoBackoff(), 0)}
             if redis.VERSION < (6,):
-                once["cluster_error_retry_attempts"] = 0
+                no_retries["cluster_error_retry_attempts"] = 0
             with outcomes():
-                self.cluster = redis.RedisCluster(node.host, node.port, socket_timeout=2, protocol=2, **once)
+                self.cluster = redis.RedisCluster(
+                    node.host, node.port, socket_timeout=2, protocol=2, **no_retries
+                )
 
         def close(self) -> None:
             self.cluster.close()
@@ -348,7 +357,7 @@ class Connection:
     def __init__(self, address: Address) -> None:
         redis = library("redis")
         # Do not send the library's name and version: that costs two round trips for each connection.
-        nameless = ["driver_info"] if hasattr(redis, "DriverInfo") else ["lib_name", "lib_version"]
+        identity_options = ["driver_info"] if hasattr(redis, "DriverInfo") else ["lib_name", "lib_version"]
         self.redis = redis.Connection(
             host=address.host,
             port=address.port,
@@ -356,7 +365,7 @@ class Connection:
             socket_connect_timeout=2,
             decode_responses=True,
             protocol=2,
-            **dict.fromkeys(nameless),
+            **dict.fromkeys(identity_options),
         )
         with outcomes():
             self.redis.connect()
@@ -367,13 +376,16 @@ class Connection:
         return self.answer()
 
     def answer(self) -> Any:
-        if type(self).text is not Connection.text:
+        if type(self).text is not Connection.text:  # a subclass reads bulk strings itself
             return self._answer_from_file()
         with outcomes():
             answer = self.redis.read_response()
-        for part in answer if isinstance(answer, list) else ():
-            if isinstance(part, Exception):  # Redis does not undo the other commands
-                raise ConnectionError(f"one command of a transaction failed: {part}")
+        if isinstance(answer, list):
+            for part in answer:
+                if isinstance(
+                    part, Exception
+                ):  # this is no Fail, because Redis does not undo the other commands
+                    raise ConnectionError(f"one command of a transaction failed: {part}")
         return answer
 
     def close(self) -> None:
@@ -390,21 +402,24 @@ class Connection:
         return self.socket.makefile("rb")
 
     def _answer_from_file(self) -> Any:
+        """Read and parse one reply in Redis's protocol, RESP2. The first byte of a reply says which type it has."""
         line = self.file.readline()
         if not line.endswith(b"\r\n"):
             raise ConnectionError("the server closed the connection")
         kind = line[:1]
         rest = line[1:-2].decode()
-        if kind == b"-":
+        if kind == b"-":  # an error
             raise Fail(rest)
-        if kind == b"*":
+        if kind == b"*":  # an array
             try:
                 return [self.answer() for _ in range(int(rest))]
-            except Fail as part:
-                raise ConnectionError(f"one command of a transaction failed: {part}") from None
-        if kind == b"$":
+            except Fail as error:
+                raise ConnectionError(f"one command of a transaction failed: {error}") from None
+        if kind == b"$":  # a bulk string, or nil
             return None if rest == "-1" else self.text(int(rest))
-        return int(rest) if kind == b":" else rest
+        if kind == b":":  # an integer
+            return int(rest)
+        return rest
 
     def text(self, length: int) -> str:
         """Read a Redis bulk string of `length` bytes from `self.file`. The header must have been read already."""

@@ -12,28 +12,16 @@ from collections.abc import Iterable
 from functools import cache
 
 UNKNOWN = "means nothing to Crosswind"
-# From this length on, a name may have two slips, or one in its first letter.
-_LONG = 8
+# From this length on, a typo may have two edits, or one edit in its first letter.
+_LONG_NAME_LENGTH = 8
 # What users write in place of the unit `_s`.
 _UNIT = re.compile(
     r"_?(m?secs?|(milli)?seconds?|millis|ms|mins?|minutes?|time|timeout|duration|delay)(_m?s)?$"
 )
-# Words that are close to a known name.
-_ORDINARY = (
+# Ordinary words that are close to a known name, and are no typos.
+_ORDINARY_WORDS = (
     *("addr", "cap", "case", "cast", "clone", "closed", "composed", "counts", "court", "delivered"),
-    *(
-        "leaks",
-        "loads",
-        "notes",
-        "parts",
-        "peer",
-        "pool",
-        "posts",
-        "pull",
-        "reader",
-        "reads",
-        "ready",
-    ),
+    *("leaks", "loads", "notes", "parts", "peer", "pool", "posts", "pull", "reader", "reads", "ready"),
     *("real", "reap", "recovery", "remote", "restarts", "rules", "stat", "writer"),
 )
 
@@ -52,25 +40,36 @@ def warn(texts: Iterable[str]) -> None:
 
 def is_close(name: str, known: str) -> bool:
     """Return whether a name looks like a typo of a known one. Case, underscores and units of time are ignored."""
-    if name in _ORDINARY:
+    if name in _ORDINARY_WORDS:
         return False
-    if known.endswith("_s") and _UNIT.sub("", name.lower()).replace("_", "") == known[:-2].replace("_", ""):
+    known_without_unit = known.removesuffix("_s").replace("_", "")
+    if known.endswith("_s") and _UNIT.sub("", name.lower()).replace("_", "") == known_without_unit:
         return True
-    name, unitless, known = (it.lower().replace("_", "") for it in (name, known.removesuffix("_s"), known))
-    if len(known) >= _LONG:
-        return name == unitless or _is_within(2 if name[:1] == known[0] else 1, name, known)
-    return name[:1] in known[:2] and _is_within(1, name, known)
+
+    name = name.lower().replace("_", "")
+    known = known.lower().replace("_", "")
+    if len(known) >= _LONG_NAME_LENGTH:
+        max_edits = 2 if name[:1] == known[0] else 1
+        return name == known_without_unit.lower() or _is_within_edits(max_edits, name, known)
+    # In a short name, the first letter must be right, unless it is missing or swapped with the second one.
+    return name[:1] in known[:2] and _is_within_edits(1, name, known)
 
 
-def _is_within(slips: int, a: str, b: str) -> bool:
-    """Return whether the edit distance between `a` and `b` is at most `slips`. A swap of letters is one edit."""
+def _is_within_edits(max_edits: int, a: str, b: str) -> bool:
+    """Return whether the edit distance between `a` and `b` is at most `max_edits`. A swap of letters is one edit."""
     while a and a[:1] == b[:1]:
         a = a[1:]
         b = b[1:]
-    if a == b or not slips:
+    if a == b or not max_edits:
         return a == b
-    rests = [(a[1:], b), (a, b[1:]), (a[1:], b[1:]), (a[1:2] + a[:1] + a[2:], b)]
-    return any(_is_within(slips - 1, *rest) for rest in rests)
+    # The first letters differ. Try each edit of the first letter of `a`.
+    edited_pairs = [
+        (a[1:], b),  # delete
+        (a, b[1:]),  # insert
+        (a[1:], b[1:]),  # replace
+        (a[1:2] + a[:1] + a[2:], b),  # swap with the next letter
+    ]
+    return any(_is_within_edits(max_edits - 1, *pair) for pair in edited_pairs)
 
 
 def is_used(name: str, kinds: Iterable[type]) -> bool:
@@ -84,6 +83,8 @@ def is_used(name: str, kinds: Iterable[type]) -> bool:
 @cache
 def _attributes_read(module: str) -> set[str]:
     with contextlib.suppress(KeyError, OSError, TypeError, SyntaxError):  # it has no source
-        tree = ast.walk(ast.parse(inspect.getsource(sys.modules[module])))
-        return {it.attr for it in tree if isinstance(it, ast.Attribute) and isinstance(it.ctx, ast.Load)}
+        nodes = ast.walk(ast.parse(inspect.getsource(sys.modules[module])))
+        return {
+            node.attr for node in nodes if isinstance(node, ast.Attribute) and isinstance(node.ctx, ast.Load)
+        }
     return set()

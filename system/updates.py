@@ -31,8 +31,13 @@ class Updates:
         return self.read(key)
 
     def txn(self, operations: list[list[Any]]) -> list[list[Any]]:
-        old = self.update({key for _, key, _ in operations}, lambda old: carried_out(operations, old)[1])
-        return carried_out(operations, old)[0]
+        def change(old: Values) -> Values:
+            _, changed_lists = carried_out(operations, old)
+            return changed_lists
+
+        old = self.update({key for _, key, _ in operations}, change)
+        results, _ = carried_out(operations, old)
+        return results
 
     def increment(self, amount: int) -> None:
         self.update(["total"], lambda old: {"total": (old["total"] or 0) + amount})
@@ -45,10 +50,11 @@ class Updates:
         payee = f"account-{target}"
 
         def change(old: Values) -> Values:
-            enough = old[payer] >= amount
-            return {payer: old[payer] - amount, payee: old[payee] + amount} if enough else {}
+            has_enough = old[payer] >= amount
+            return {payer: old[payer] - amount, payee: old[payee] + amount} if has_enough else {}
 
-        return bool(self.update([payer, payee], change)[payer] >= amount)
+        old = self.update([payer, payee], change)
+        return bool(old[payer] >= amount)
 
 
 def carried_out(operations: list[list[Any]], old: Values) -> tuple[list[list[Any]], Values]:
@@ -56,11 +62,13 @@ def carried_out(operations: list[list[Any]], old: Values) -> tuple[list[list[Any
 
     Return the operations with their read results filled in, and the new value of each changed list.
     """
-    done: list[list[Any]] = []
-    new: Values = {}
-    for what, key, element in operations:
-        seen = new[key] if key in new else old[key] or []
-        if what == "append":
-            new[key] = [*seen, element]
-        done.append([what, key, element if what == "append" else seen])
-    return done, new
+    results: list[list[Any]] = []
+    changed_lists: Values = {}
+    for kind, key, element in operations:
+        elements = changed_lists[key] if key in changed_lists else old[key] or []
+        if kind == "append":
+            changed_lists[key] = [*elements, element]
+            results.append([kind, key, element])
+        else:
+            results.append([kind, key, elements])
+    return results, changed_lists

@@ -34,13 +34,16 @@ SEQUENTIAL = 2
 # A session ends this long after its client was last heard of. kazoo sends heartbeats from its own thread,
 # so a client that stands still keeps its session and its lock.
 SESSION_MS = 3000
-# How often an update is tried again whose guard failed, since another client was faster.
+# How often an update is tried if its condition fails because another client was faster.
 ATTEMPTS = 20
 # A node that is deleted and created again counts its versions from 0, so a version alone does not show that it is
 # unchanged. Each delete therefore also changes this node, which a compare-and-set checks. The first one creates it.
 DELETIONS = "deletions"
 # kazoo warns of each lost connection, which the history shows already.
 LOG = logging.Logger("kazoo", logging.ERROR)
+# The replies of a SOCKS 4 proxy: a zero byte, the status, and six bytes that the caller ignores.
+_SOCKS_GRANTED = b"\0\x5a" + bytes(6)
+_SOCKS_REFUSED = b"\0\x5b" + bytes(6)
 
 __getattr__ = zookeeper_raw.lookup  # for subclasses that encode their own requests
 
@@ -60,34 +63,50 @@ class Zookeeper(System):
     def start(self, node: Node, nodes: Sequence[Node]) -> Start:
         """Return how to start a ZooKeeper server and the SOCKS proxy through which it connects to the other servers."""
         settings = [
-            *(f"dataDir={node.directory}", f"tickTime={self.tick_ms}", f"syncLimit={self.sync_limit}"),
-            *("initLimit=50", "maxClientCnxns=0"),
-            *(f"clientPortAddress={node.listen['client'].host}", f"clientPort={node.listen['client'].port}"),
-            *("admin.enableServer=false", "4lw.commands.whitelist=srvr"),
+            f"dataDir={node.directory}",
+            f"tickTime={self.tick_ms}",
+            f"syncLimit={self.sync_limit}",
+            "initLimit=50",
+            "maxClientCnxns=0",
+            f"clientPortAddress={node.listen['client'].host}",
+            f"clientPort={node.listen['client'].port}",
+            "admin.enableServer=false",
+            "4lw.commands.whitelist=srvr",
         ]
         for number, other in enumerate(nodes, 1):
-            at = other.listen if other is node else other.address
-            settings.append(f"server.{number}={at['peer']}:{at['election'].port}")
+            addresses = other.listen if other is node else other.address
+            settings.append(f"server.{number}={addresses['peer']}:{addresses['election'].port}")
+
         relay = node.listen["relay"]
-        java = [
-            *("java", "-Xmx128m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"),
-            *(f"-DsocksProxyHost={relay.host}", f"-DsocksProxyPort={relay.port}"),
-            *("-DsocksProxyVersion=4", "-DsocksNonProxyHosts="),
+        java_command = [
+            "java",
+            "-Xmx128m",
+            "-XX:+UseSerialGC",
+            "-XX:TieredStopAtLevel=1",
+            f"-DsocksProxyHost={relay.host}",
+            f"-DsocksProxyPort={relay.port}",
+            "-DsocksProxyVersion=4",
+            "-DsocksNonProxyHosts=",
             # Servers that look for a leader ask each other less and less often.
             "-Dzookeeper.fastleader.maxNotificationInterval=1000",
             # On a busy machine a new leader may need more than the usual 0.5 s until it listens. Followers that give
             # up before begin another election, and may do so again and again.
             "-Dzookeeper.leaderConnectDelayDuringRetryMs=500",
             # A snapshot and a new log after 50 to 100 writes; logs grow by 64 kB. The defaults are 1,000 times as much.
-            *("-Dzookeeper.snapCount=100", "-Dzookeeper.preAllocSize=64"),
+            "-Dzookeeper.snapCount=100",
+            "-Dzookeeper.preAllocSize=64",
             "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn",
-            *("-cp", f"{JARS}/slf4j-simple.jar:{JARS}/zookeeper.jar"),
-            *("org.apache.zookeeper.server.quorum.QuorumPeerMain", "zoo.cfg"),
+            "-cp",
+            f"{JARS}/slf4j-simple.jar:{JARS}/zookeeper.jar",
+            "org.apache.zookeeper.server.quorum.QuorumPeerMain",
+            "zoo.cfg",
         ]
-        public = [f"{other.listen['relay'].host}={other.address['relay'].host}" for other in nodes]
-        relaying = [sys.executable, "-P", __file__, relay, *public]
+
+        # This file, run as a script, is the SOCKS proxy (see the function `relay`).
+        redirections = [f"{other.listen['relay'].host}={other.address['relay'].host}" for other in nodes]
+        relay_command = [sys.executable, "-P", __file__, relay, *redirections]
         return Start(
-            ["sh", "-c", f"{shlex.join(relaying)} & exec {shlex.join(java)}"],
+            ["sh", "-c", f"{shlex.join(relay_command)} & exec {shlex.join(java_command)}"],
             files={"zoo.cfg": "\n".join(settings), "myid": str(nodes.index(node) + 1)},
         )
 
@@ -139,17 +158,19 @@ class Zookeeper(System):
 
         def read(self, key: str) -> Any:
             self.refresh()
-            return self.get(key)[0]
+            value, _version = self.get(key)
+            return value
 
         def write(self, key: str, value: int) -> None:
             while not self.put(key, value) and not self.create(key, value):
-                pass  # created or deleted in between
+                pass  # another client has created or deleted the znode between the two requests
 
         def cas(self, key: str, expected: int | None, new: int) -> bool:
-            self._has_deletions = self._has_deletions or self.get(DELETIONS)[1] is not None
+            if not self._has_deletions:
+                self._has_deletions = self._exists(DELETIONS)
             keys = [DELETIONS, key] if self._has_deletions else [key]
-            found = self.update(keys, lambda old: {key: new} if old[key] == expected else {})
-            return bool(found[key] == expected)
+            old_values = self.update(keys, lambda old: {key: new} if old[key] == expected else {})
+            return bool(old_values[key] == expected)
 
         def add(self, element: int) -> None:
             self.create(f"set/{element}", None)
@@ -165,6 +186,7 @@ class Zookeeper(System):
             self.create(f"queue/{element}-", None, SEQUENTIAL)
 
         def dequeue(self) -> str | None:
+            """Delete the oldest znode in the queue, and return its element. Names are ELEMENT-SEQUENCE_NUMBER."""
             self.refresh()
             while names := self.children("queue"):
                 for name in sorted(names, key=lambda name: name.rpartition("-")[2]):
@@ -173,8 +195,8 @@ class Zookeeper(System):
             return None
 
         def balances(self) -> Values:
-            found = self.update(ACCOUNTS, lambda old: {})
-            return {key.removeprefix("account-"): value for key, value in found.items()}
+            balances = self.update(ACCOUNTS, lambda old: {})
+            return {key.removeprefix("account-"): value for key, value in balances.items()}
 
         def new_id(self) -> str | None:
             return self.create("ids/", None, SEQUENTIAL)
@@ -192,30 +214,28 @@ class Zookeeper(System):
             """
             for _ in range(ATTEMPTS):
                 try:
-                    found = {key: self.get(key) for key in keys}
+                    entries = {key: self.get(key) for key in keys}
                 except OSError as error:
                     raise Fail(f"before writing: {error}") from None
-                old = {key: value for key, (value, _) in found.items()}
-                new = change(old)
+                old_values = {key: value for key, (value, _) in entries.items()}
+                new_values = change(old_values)
                 transaction = self.kazoo.transaction()
-                for key, (_, version) in found.items():
-                    if (
-                        version is None
-                    ):  # absence cannot be checked, so a node that was only read is created too
-                        transaction.create(f"/{key}", encode(new.get(key)))
-                    elif key in new:
-                        transaction.set_data(f"/{key}", encode(new[key]), version)
+                for key, (_, version) in entries.items():
+                    if version is None:
+                        # A transaction cannot check that a znode is absent. So it creates even one that it only reads.
+                        transaction.create(f"/{key}", encode(new_values.get(key)))
+                    elif key in new_values:
+                        transaction.set_data(f"/{key}", encode(new_values[key]), version)
                     else:
                         transaction.check(f"/{key}", version)
-                results = self.wait(transaction.commit_async())
-                if results is not None and not any(isinstance(result, Exception) for result in results):
-                    return old
+                if self._commit(transaction):
+                    return old_values
             raise Fail(f"in all {ATTEMPTS} attempts, another client changed a key first")
 
         def create(self, key: str, value: object, mode: int = PERSISTENT) -> str | None:
             """Create a znode and return its name; None if it exists already."""
-            kind = {"ephemeral": bool(mode & EPHEMERAL), "sequence": bool(mode & SEQUENTIAL)}
-            name: str | None = self.wait(self.kazoo.create_async(f"/{key}", encode(value), **kind))
+            flags = {"ephemeral": bool(mode & EPHEMERAL), "sequence": bool(mode & SEQUENTIAL)}
+            name: str | None = self.wait(self.kazoo.create_async(f"/{key}", encode(value), **flags))
             return name
 
         def delete(self, key: str) -> bool:
@@ -224,12 +244,21 @@ class Zookeeper(System):
                 transaction = self.kazoo.transaction()
                 transaction.delete(f"/{key}")
                 transaction.set_data(f"/{DELETIONS}", encode(None))
-                results = self.wait(transaction.commit_async())
-                if results is not None and not any(isinstance(result, Exception) for result in results):
+                if self._commit(transaction):
                     return True
-                if self.get(DELETIONS)[1] is not None:
+                # One of the two znodes is missing. If that is DELETIONS, create it and try again.
+                if self._exists(DELETIONS):
                     return False
                 self.create(DELETIONS, None)
+
+        def _commit(self, transaction: Any) -> bool:
+            """Commit a transaction of kazoo, and return whether all of its requests have succeeded."""
+            results = self.wait(transaction.commit_async())
+            return results is not None and not any(isinstance(result, Exception) for result in results)
+
+        def _exists(self, key: str) -> bool:
+            _value, version = self.get(key)
+            return version is not None
 
         def _erase(self, key: str) -> bool:
             return self.wait(self.kazoo.delete_async(f"/{key}")) is not None
@@ -240,7 +269,10 @@ class Zookeeper(System):
         def get(self, key: str) -> tuple[Any, int | None]:
             """Return (value, version); (None, None) if there is no such node."""
             answer = self.wait(self.kazoo.get_async(f"/{key}"))
-            return (None, None) if answer is None else (json.loads(answer[0]), answer[1].version)
+            if answer is None:
+                return None, None
+            data, stat = answer
+            return json.loads(data), stat.version
 
         def children(self, key: str) -> list[str]:
             return self.wait(self.kazoo.get_children_async(f"/{key}")) or []
@@ -301,18 +333,20 @@ async def relay(listen: Address, public: Mapping[str, str]) -> None:
     """
 
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        # A request has a version and a command of one byte each, a port, an IPv4 address, and a user's name.
         request = await reader.readexactly(8)
         await reader.readuntil(b"\0")  # the user's name
-        host = socket.inet_ntoa(request[4:])
-        port = unpack_from(">H", request, 2)[0]
-        real = next((real for real, other in public.items() if other == host), host)
-        if not listens(real, port):
-            writer.write(b"\0\x5b" + bytes(6))  # refused
+        port, packed_host = unpack_from(">2xH4s", request)
+        host = socket.inet_ntoa(packed_host)
+        # The caller may have dialled either of a server's two addresses.
+        listen_host = next((private for private, public_host in public.items() if public_host == host), host)
+        if not listens(listen_host, port):
+            writer.write(_SOCKS_REFUSED)
             writer.close()
             return
-        answers, requests = await asyncio.open_connection(public.get(host, host), port)
-        writer.write(b"\0\x5a" + bytes(6))  # granted
-        await asyncio.gather(pour(reader, requests), pour(answers, writer))
+        server_reader, server_writer = await asyncio.open_connection(public.get(host, host), port)
+        writer.write(_SOCKS_GRANTED)
+        await asyncio.gather(pour(reader, server_writer), pour(server_reader, writer))
 
     server = await asyncio.start_server(serve, listen.host, listen.port)
     await server.serve_forever()

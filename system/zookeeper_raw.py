@@ -7,7 +7,7 @@ from collections import deque
 from collections.abc import Sequence
 from functools import cached_property
 from socket import create_connection
-from struct import pack, unpack_from
+from struct import Struct, pack, unpack_from
 from types import SimpleNamespace
 from typing import Any
 
@@ -24,6 +24,11 @@ MULTI = 14
 REFUSED = (-101, -103, -110)
 ANY_VERSION = -1
 VERSION_AT = 32  # in a node's Stat
+# The header of a request has its number and kind. That of an answer has the number, a transaction id, and an error.
+_REQUEST_HEADER = Struct(">ii")
+_ANSWER_HEADER = Struct(">iqi")
+# Each part of a MULTI request begins with its kind, whether the list ends here, and an error.
+_MULTI_HEADER = Struct(">i?i")
 
 
 class Requests:
@@ -55,8 +60,8 @@ class Requests:
         self.kazoo._call = self._through_methods
 
     def _read(self) -> bytes:
-        head = self.file.read(4)
-        size = unpack_from(">i", head)[0] if len(head) == 4 else 0
+        length_prefix = self.file.read(4)
+        size = unpack_from(">i", length_prefix)[0] if len(length_prefix) == 4 else 0
         message: bytes = self.file.read(size)
         if not size or len(message) < size:
             raise ConnectionError("the server closed the connection")
@@ -68,22 +73,27 @@ class Requests:
 
     def request(self, kind: int, body: bytes) -> bytes | None:
         """Return the answer; None if the request was refused."""
-        self.send(pack(">ii", 1, kind) + body)
+        self.send(_REQUEST_HEADER.pack(1, kind) + body)
         answer = self.receive()
-        _, _, error = unpack_from(">iqi", answer)
+        _, _, error = _ANSWER_HEADER.unpack_from(answer)
         if error and error not in REFUSED:
             raise ConnectionError(f"error {error}")
-        return None if error else answer[16:]
+        return None if error else answer[_ANSWER_HEADER.size :]
 
     def send(self, message: bytes) -> None:
         """Send a request with its header."""
         if "socket" in vars(self):
             self.socket.sendall(text(message))
             return
-        (number, kind) = unpack_from(">ii", message)
-        body = message[8:]
-        request = SimpleNamespace(type=kind, serialize=lambda: body, deserialize=lambda data, at: data[at:])
+
+        # Hand kazoo an object that acts as one of its own requests, but passes the bytes through unchanged.
+        number, kind = _REQUEST_HEADER.unpack_from(message)
+        body = message[_REQUEST_HEADER.size :]
+        request = SimpleNamespace(
+            type=kind, serialize=lambda: body, deserialize=lambda data, offset: data[offset:]
+        )
         pending = self.kazoo.handler.async_result()
+        # Call the class's method, since `_use_overrides` may have replaced the object's.
         type(self.kazoo)._call(self.kazoo, request, pending)
         self._sent.append((number, pending))
 
@@ -97,7 +107,8 @@ class Requests:
         error = 0 if pending.successful() else getattr(pending.exception, "code", None)
         if error is None:
             raise ConnectionError(repr(pending.exception))
-        return pack(">iqi", number, self.kazoo.last_zxid, error) + (b"" if error else bytes(pending.value))
+        header = _ANSWER_HEADER.pack(number, self.kazoo.last_zxid, error)
+        return header if error else header + bytes(pending.value)
 
     def _use_overrides(self) -> None:
         """Route kazoo's requests through `together`, `request`, `send` and `receive` if a subclass overrides one."""
@@ -106,22 +117,30 @@ class Requests:
             self.kazoo._call = self._through_methods
 
     def _through_methods(self, request: Any, pending: Any) -> None:
+        """Send one of kazoo's requests with `together` or `request`, and put the result into `pending`."""
         from kazoo.exceptions import BadVersionError
 
         refusal = BadVersionError()  # the client treats all refusals alike
         if request.type == MULTI:
             steps = [(step.type, bytes(step.serialize())) for step in request.operations]
-            pending.set([self.together(steps) or refusal] * len(steps))
-        elif (answer := self.request(request.type, bytes(request.serialize()))) is None:
+            result = self.together(steps) or refusal
+            pending.set([result] * len(steps))
+            return
+        answer = self.request(request.type, bytes(request.serialize()))
+        if answer is None:
             pending.set_exception(refusal)
         else:
             pending.set(request.deserialize(answer, 0))
 
     def together(self, steps: Sequence[tuple[int, bytes]]) -> bool:
         """Carry out the requests atomically, all or none. Return whether they succeeded."""
-        body = b"".join(pack(">i?i", kind, False, -1) + step for kind, step in steps)
-        answer = self.request(MULTI, body + pack(">i?i", -1, True, -1))
-        return answer is not None and unpack_from(">i", answer)[0] != -1  # the kind of the first answer
+        body = b"".join(_MULTI_HEADER.pack(kind, False, -1) + step for kind, step in steps)
+        end_marker = _MULTI_HEADER.pack(-1, True, -1)
+        answer = self.request(MULTI, body + end_marker)
+        if answer is None:
+            return False
+        (first_kind,) = unpack_from(">i", answer)
+        return bool(first_kind != -1)  # -1 is the kind of an error
 
 
 def text(content: bytes) -> bytes:
@@ -137,7 +156,8 @@ def new_value(key: str, value: object, version: int) -> bytes:
 
 
 def new_node(key: str, value: object, mode: int) -> bytes:
-    everybody = pack(">ii", 1, 31) + text(b"world") + text(b"anyone")  # may do everything
+    # The access control list has one entry, which gives all five permissions (31) to everybody.
+    everybody = pack(">ii", 1, 31) + text(b"world") + text(b"anyone")
     return node_at(key) + text(json.dumps(value).encode()) + everybody + pack(">i", mode)
 
 

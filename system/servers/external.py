@@ -18,14 +18,14 @@ class External:
     def __init__(self, address: str, port: int | str | None = None, *, parser: type | None = None) -> None:
         try:
             url = urlsplit(address if "://" in str(address) else f"//{address}")
-            host, number = url.hostname, int(port or url.port or 0)
+            host = url.hostname
+            port_number = int(port or url.port or 0)
         except ValueError:
             host = None
-            number = 0
-        if (
-            not host or not 0 < number < 2**16
-        ):  # the message leaves out the address, which may hold a password
+            port_number = 0
+        if not host or not 0 < port_number < 2**16:
+            # The message leaves out the address, which may hold a password.
             raise ValueError('External needs a host and a port, such as External("localhost:5432")')
         self.host = host
-        self.ports = {"main": number}
+        self.ports = {"main": port_number}
         self.parser = parser

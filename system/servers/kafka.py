@@ -17,17 +17,26 @@ from crosswind.system.servers.programs import ANSWER_S, installed_at
 
 _VERSION = "4.1.0"  # as in kafka.xml
 _CLUSTER_ID = "Y3Jvc3N3aW5kLWthZmthMQ"
+# The numbers of two requests in Kafka's protocol.
+_METADATA = 3
+_FIND_COORDINATOR = 10
+# A partition in a Metadata reply begins with an error code, its number, its leader, and the number of its replicas.
+_PARTITION_HEADER = struct.Struct("!hiii")
+_INT32 = struct.Struct("!i")
 # The JVM is set to start quickly, not to run fast.
 _JAVA = (
-    *("java", "-Xms128m", "-Xmx512m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-XX:-UsePerfData"),
-    *(
-        "-Dorg.slf4j.simpleLogger.showDateTime=true",
-        "-Dorg.slf4j.simpleLogger.dateTimeFormat=HH:mm:ss.SSS",
-        "-XX:+UnlockDiagnosticVMOptions",
-        "-XX:-BytecodeVerificationRemote",
-    ),
+    "java",
+    "-Xms128m",
+    "-Xmx512m",
+    "-XX:+UseSerialGC",
+    "-XX:TieredStopAtLevel=1",
+    "-XX:-UsePerfData",
+    "-Dorg.slf4j.simpleLogger.showDateTime=true",
+    "-Dorg.slf4j.simpleLogger.dateTimeFormat=HH:mm:ss.SSS",
+    "-XX:+UnlockDiagnosticVMOptions",
+    "-XX:-BytecodeVerificationRemote",
 )
-_ALONE = {
+_SINGLE_BROKER_SETTINGS = {
     "node.id": 1,
     "inter.broker.listener.name": "DIRECT",
     "listener.security.protocol.map": "KAFKA:PLAINTEXT,DIRECT:PLAINTEXT,CONTROLLER:PLAINTEXT",
@@ -94,12 +103,12 @@ class Kafka:
         self.requires = requirements(home)
 
     def start(self, node: Node, nodes: Sequence[Node]) -> Start:
-        at = node.listen
+        listen = node.listen
         settings = {
-            **_ALONE,
-            "listeners": ",".join(f"{name.upper()}://{address}" for name, address in at.items()),
-            "advertised.listeners": f"KAFKA://{node.address['kafka']},DIRECT://{at['direct']}",
-            "controller.quorum.voters": f"1@{at['controller']}",
+            **_SINGLE_BROKER_SETTINGS,
+            "listeners": ",".join(f"{name.upper()}://{address}" for name, address in listen.items()),
+            "advertised.listeners": f"KAFKA://{node.address['kafka']},DIRECT://{listen['direct']}",
+            "controller.quorum.voters": f"1@{listen['controller']}",
             **{name.replace("_", "."): value for name, value in self.settings.items()},
         }
         return server(node, settings, self._home)
@@ -109,7 +118,9 @@ class Kafka:
 
         These requests also make the broker create any missing topics.
         """
-        return all([has_coordinator(node), *(partitions(node, topic, create=True) for topic in self.topics)])
+        has_group_coordinator = has_coordinator(node)
+        partitions_by_topic = [partitions(node, topic, create=True) for topic in self.topics]
+        return has_group_coordinator and all(partitions_by_topic)
 
 
 class Partition(NamedTuple):
@@ -123,9 +134,9 @@ def requirements(home: str | Path = "") -> dict[str, str]:
     """Return a mapping from each program or file that a broker needs to its install command. Use it as `requires`."""
     libs = _libs(home)
     jar = max(libs.glob("kafka_2*.jar"), default=libs / f"kafka_2.13-{_VERSION}.jar")
-    maven = "" if shutil.which("mvn") else "apt install maven && "
-    fetch = ["mvn", "-q", "-f", str(Path(__file__).with_suffix(".xml")), f"-Dlibs={libs}"]
-    return {"java": "apt install default-jre-headless", str(jar): maven + shlex.join(fetch)}
+    install_maven = "" if shutil.which("mvn") else "apt install maven && "
+    fetch_command = ["mvn", "-q", "-f", str(Path(__file__).with_suffix(".xml")), f"-Dlibs={libs}"]
+    return {"java": "apt install default-jre-headless", str(jar): install_maven + shlex.join(fetch_command)}
 
 
 def server(node: Node, settings: Mapping[str, object], home: str | Path = "") -> Start:
@@ -144,38 +155,51 @@ def has_coordinator(node: Node, *, of_transactions: bool = False) -> bool:
 
     This sends a FindCoordinator v1 request, which also makes the broker create the coordinator's internal topic.
     """
-    return _ask(node, 10, 1, _string("crosswind") + bytes([of_transactions]))[4:6] == b"\0\0"
+    body = _string("crosswind") + bytes([of_transactions])  # any key, and its type
+    reply = _request(node, _FIND_COORDINATOR, version=1, body=body)
+    error_code = reply[4:6]  # it follows the throttle time
+    return error_code == b"\0\0"
 
 
 def partitions(node: Node, topic: str, *, create: bool = False) -> dict[int, Partition]:
     """Return the topic's partitions that have a leader, according to this broker's answer to a Metadata v4 request."""
-    reply = _ask(node, 3, 4, (1).to_bytes(4) + _string(topic) + bytes([create]))
+    topic_list = _INT32.pack(1) + _string(topic)
+    reply = _request(node, _METADATA, version=4, body=topic_list + bytes([create]))
+
     # The topic comes last: no error, its name, whether it is internal, and the number of its partitions.
-    found = re.match(rb".*\0\0" + re.escape(_string(topic)) + rb"[\0\1].{4}", reply, re.DOTALL)
-    at = found.end() if found else len(reply)
-    led = {}
-    while at < len(reply):
-        error, number, leader, replicas = struct.unpack_from("!hiii", reply, at)
-        at += 14 + 4 * replicas
-        (in_sync,) = struct.unpack_from("!i", reply, at)
-        at += 4 + 4 * in_sync
+    topic_header = re.match(rb".*\0\0" + re.escape(_string(topic)) + rb"[\0\1].{4}", reply, re.DOTALL)
+    if topic_header is None:
+        return {}
+
+    # After its header, each partition has the ids of its replicas, and then the count and ids of those in sync.
+    led_partitions = {}
+    offset = topic_header.end()
+    while offset < len(reply):
+        error, number, leader, replica_count = _PARTITION_HEADER.unpack_from(reply, offset)
+        offset += _PARTITION_HEADER.size + replica_count * _INT32.size
+        (in_sync_count,) = _INT32.unpack_from(reply, offset)
+        offset += _INT32.size + in_sync_count * _INT32.size
         if not error:
-            led[number] = Partition(leader, in_sync)
-    return led
+            led_partitions[number] = Partition(leader, in_sync_count)
+    return led_partitions
 
 
 def _libs(home: str | Path) -> Path:
     return Path(home or installed_at("kafka")).expanduser().absolute() / "libs"
 
 
-def _ask(node: Node, key: int, version: int, body: bytes) -> bytes:
-    request = struct.pack("!hhi", key, version, 0) + _string("crosswind") + body
+def _request(node: Node, api_key: int, version: int, body: bytes) -> bytes:
+    """Send one request in Kafka's protocol, and return the body of the reply."""
+    correlation_id = 0
+    client_id = _string("crosswind")
+    request = struct.pack("!hhi", api_key, version, correlation_id) + client_id + body
     with (
         socket.create_connection((node.host, node.port), ANSWER_S) as broker,
         broker.makefile("rb") as replies,
     ):
         broker.sendall(len(request).to_bytes(4) + request)
-        return replies.read(int.from_bytes(replies.read(4)))[4:]
+        size = int.from_bytes(replies.read(4))
+        return replies.read(size)[4:]  # without the correlation id
 
 
 def _string(text: str) -> bytes:

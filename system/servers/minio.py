@@ -47,10 +47,13 @@ class Minio:
             "MINIO_UPDATE": "off",
             "MINIO_CALLHOME_ENABLE": "off",
         } | self.env
-        unset = [
+        # `env -u` removes MinIO's variables that the server would inherit from the test's environment.
+        unset_flags = [
             f"-u{name}" for name in os.environ if name.startswith(("MINIO_", "_MINIO_")) and name not in env
         ]
-        return Start(["env", *unset, self._minio, "server", *drives, f"--address={node.listen['s3']}"], env)
+        return Start(
+            ["env", *unset_flags, self._minio, "server", *drives, f"--address={node.listen['s3']}"], env
+        )
 
     def ready(self, node: Node) -> bool:
         """Return whether the server accepts writes. An open port is not enough, since the port opens earlier."""

@@ -11,8 +11,12 @@ from crosswind.system.interface import Node, Start
 from crosswind.system.servers.programs import ANSWER_S, from_conda_forge
 
 _OP_MSG = 2013
+# A message begins with its length, its id, the id of the request that it answers, and its opcode.
+_HEADER = struct.Struct("<4i")
+# The body of an OP_MSG begins with four bytes of flags and the type of its first section. All are zero here.
+_BODY_PREFIX = bytes(5)
 _NOT_YET_INITIALIZED = 94
-_MEMBER = "member.txt"
+_MEMBER_FILE = "member.txt"
 _OPTIONS = (
     *("--dbpath=.", "--nounixsocket", "--wiredTigerCacheSizeGB=0.25"),
     "--networkMessageCompressors=disabled",  # compressed messages would have no names
@@ -42,46 +46,48 @@ class MongoDB:
         self.requires = {str(self._mongod): remedy, "pymongo": "pip install pymongo"}
 
     def start(self, node: Node, nodes: Sequence[Node]) -> Start:
-        at = node.listen["mongodb"]
+        listen = node.listen["mongodb"]
         return Start(
             [
                 self._mongod,
-                f"--bind_ip={at.host}",
-                f"--port={at.port}",
+                f"--bind_ip={listen.host}",
+                f"--port={listen.port}",
                 "--replSet=rs0",
                 *_OPTIONS,
                 *self.arguments,
             ],
-            files={_MEMBER: node.address["mongodb"]},
+            files={_MEMBER_FILE: node.address["mongodb"]},
         )
 
     def ready(self, node: Node) -> bool:
         """Return whether the server accepts writes. At the first start, also initiate the replica set."""
-        if _ask(node, hello=1).get("isWritablePrimary"):
+        if _run_command(node, hello=1).get("isWritablePrimary"):
             return True
-        if _ask(node, replSetGetStatus=1).get("code") == _NOT_YET_INITIALIZED:
+        if _run_command(node, replSetGetStatus=1).get("code") == _NOT_YET_INITIALIZED:
             # Drivers dial the members' addresses, whichever they were given. So this one must lead through the links.
-            member = {"_id": 0, "host": (node.directory / _MEMBER).read_text()}
-            answer = _ask(node, replSetInitiate={"_id": "rs0", "members": [member]})
+            member = {"_id": 0, "host": (node.directory / _MEMBER_FILE).read_text()}
+            answer = _run_command(node, replSetInitiate={"_id": "rs0", "members": [member]})
             if not answer["ok"]:
                 raise ConnectionError(answer["errmsg"])
         return False
 
 
-def _ask(node: Node, **command: object) -> dict[str, Any]:
+def _run_command(node: Node, **command: object) -> dict[str, Any]:
     """Send a command over a plain socket, and return the answer.
 
     No driver is used, since a driver waits for half a second after each refused connection.
     """
     import bson
 
-    body = bytes(5) + bson.encode(command | {"$db": "admin"})
+    body = _BODY_PREFIX + bson.encode(command | {"$db": "admin"})
     with (
         socket.create_connection((node.host, node.port), ANSWER_S) as server,
         server.makefile("rb") as replies,
     ):
-        server.sendall(struct.pack("<4i", 16 + len(body), 1, 0, _OP_MSG) + body)
-        size = int.from_bytes(replies.read(4), "little")
+        server.sendall(_HEADER.pack(_HEADER.size + len(body), 1, 0, _OP_MSG) + body)
+        length_field = replies.read(4)
+        size = int.from_bytes(length_field, "little")
         if not size:
             raise ConnectionError("mongod closed the connection")
-        return bson.decode(replies.read(size - 4)[17:])
+        reply = length_field + replies.read(size - 4)
+        return bson.decode(reply[_HEADER.size + len(_BODY_PREFIX) :])

@@ -11,15 +11,20 @@ from crosswind.system.servers.programs import ANSWER_S, find_program
 from crosswind.system.servers.templates import copying
 
 _REMEDY = "apt install mariadb-server, or conda install -c conda-forge mysql-server"
-# It runs at every start. The servers' own root user may log in only through a socket file.
+# This script runs at every start. The servers' own root user may log in only through a socket file.
 _INIT = """\
 CREATE DATABASE IF NOT EXISTS `{database}`;
 CREATE USER IF NOT EXISTS 'root'@'%';
 GRANT ALL ON *.* TO 'root'@'%' WITH GRANT OPTION;
 """
 # Small files make the first start quick.
-_OF_MARIADB = {"innodb_log_file_size": "8M"}
-_OF_MYSQL = {"innodb_redo_log_capacity": "8M", "loose_mysqlx": "OFF", "tls_version": "", "skip_log_bin": "ON"}
+_MARIADB_SETTINGS = {"innodb_log_file_size": "8M"}
+_MYSQL_SETTINGS = {
+    "innodb_redo_log_capacity": "8M",
+    "loose_mysqlx": "OFF",
+    "tls_version": "",
+    "skip_log_bin": "ON",
+}
 
 
 class MySQL:
@@ -47,43 +52,47 @@ class MySQL:
         self.requires = {str(self._server): _REMEDY}
 
     def start(self, node: Node, nodes: Sequence[Node]) -> Start:
-        at = node.listen["sql"]
+        listen = node.listen["sql"]
         server = self._server.resolve()
         is_mariadb = server.name.startswith("mariadb")
         settings = {
             "datadir": node.directory / "data",
             "tmpdir": node.directory,
-            "bind_address": at.host,
-            "port": at.port,
+            "bind_address": listen.host,
+            "port": listen.port,
             "socket": "mysql.sock",  # in the data directory. A whole path may be too long for a socket
             "pid_file": "mysql.pid",
             "secure_file_priv": node.directory,
             "skip_name_resolve": "ON",
-            "max_connect_errors": 2**32 - 1,  # or the server blocks a host whose logins faults have cut
+            "max_connect_errors": 2**32
+            - 1,  # otherwise the server blocks a host whose logins faults have cut
             "performance_schema": "OFF",
             "character_set_server": "utf8mb4",
             "innodb_buffer_pool_size": "32M",
-            **(_OF_MARIADB if is_mariadb else _OF_MYSQL),
+            **(_MARIADB_SETTINGS if is_mariadb else _MYSQL_SETTINGS),
         } | self.settings
-        config = f"--defaults-file={node.directory / 'my.cnf'}"
+        config_flag = f"--defaults-file={node.directory / 'my.cnf'}"
+
         setup: Sequence[object]
         if is_mariadb:
-            beside = tuple(str(server.parent.parent / folder) for folder in ("bin", "scripts"))
-            install = find_program(
-                *(f"{folder}/mariadb-install-db" for folder in beside), "mariadb-install-db"
-            )
-            setup = [install, config, "--skip-test-db", "--auth-root-authentication-method=normal"]
+            script_folders = [server.parent.parent / folder for folder in ("bin", "scripts")]
+            install_paths = [f"{folder}/mariadb-install-db" for folder in script_folders]
+            install = find_program(*install_paths, "mariadb-install-db")
+            setup = [install, config_flag, "--skip-test-db", "--auth-root-authentication-method=normal"]
         else:
-            setup = [server, config, "--initialize-insecure"]
-        # A path may lead out of the data directory, and a subclass may write other settings.
-        if type(self).start is MySQL.start and not any(
-            "/" in str(setting) for setting in self.settings.values()
-        ):
-            of_node = ("datadir", "tmpdir", "bind_address", "port", "secure_file_priv")
-            shared = {name: value for name, value in settings.items() if name not in of_node}
-            setup = copying(setup, server, (shared, self.settings, [it for it in setup if it != config]))
+            setup = [server, config_flag, "--initialize-insecure"]
+
+        # Copy a cached data directory instead of creating a new one, unless the copy could be wrong: a path in the
+        # user's settings may lead out of the data directory, and a subclass may write other settings.
+        has_path_setting = any("/" in str(value) for value in self.settings.values())
+        if type(self).start is MySQL.start and not has_path_setting:
+            per_node_names = ("datadir", "tmpdir", "bind_address", "port", "secure_file_priv")
+            shared_settings = {name: value for name, value in settings.items() if name not in per_node_names}
+            shared_arguments = [argument for argument in setup if argument != config_flag]
+            setup = copying(setup, server, settings=(shared_settings, self.settings, shared_arguments))
+
         return Start(
-            [server, config, f"--init-file={node.directory / 'init.sql'}"],
+            [server, config_flag, f"--init-file={node.directory / 'init.sql'}"],
             files={
                 "my.cnf": "[mysqld]\n" + "".join(f'{name} = "{value}"\n' for name, value in settings.items()),
                 "init.sql": _INIT.format(database=self.database.replace("`", "``")),
@@ -95,4 +104,6 @@ class MySQL:
     def ready(self, node: Node) -> bool:
         """Return whether the server sends its greeting. An open port is not enough: it is open during recovery too."""
         with socket.create_connection((node.host, node.port), ANSWER_S) as server:
-            return server.recv(4096)[4:5] == b"\x0a"
+            packet = server.recv(4096)
+        # After the header of four bytes, a greeting begins with the version of the protocol, which is 10.
+        return packet[4:5] == b"\x0a"

@@ -49,10 +49,10 @@ class Postgres:
         self.requires = {str(self._initdb): "apt install postgresql"}
 
     def start(self, node: Node, nodes: Sequence[Node]) -> Start:
-        at = node.listen["sql"]
+        listen = node.listen["sql"]
         settings = {
-            "listen_addresses": at.host,
-            "port": at.port,
+            "listen_addresses": listen.host,
+            "port": listen.port,
             "hba_file": "hba.conf",
             "unix_socket_directories": "",
             "shared_buffers": "16MB",
@@ -60,7 +60,8 @@ class Postgres:
         } | self.settings
         options = [f"--{name}={value}" for name, value in settings.items()]
         server = self._initdb.with_name("postgres")
-        setup = [
+
+        setup: Sequence[object] = [
             self._initdb,
             "--no-sync",
             f"--locale={_LOCALE}",
@@ -70,23 +71,29 @@ class Postgres:
             self.user,
             "data",
         ]
+        # Copy a cached data directory instead of running initdb each time. Its arguments identify the copy.
+        # A subclass that overrides this method gets the plain command, since it may read or change that command.
+        if type(self).start is Postgres.start:
+            setup = copying(setup, server, settings=setup)
         return Start(
             [*UNLOCK_POSTGRES, server, "-D", "data", *options],
             files={"hba.conf": "host all,replication all all trust\n"},
-            # A subclass may read or change the setup.
-            setup=copying(setup, server, setup) if type(self).start is Postgres.start else setup,
+            setup=setup,
             root=False,
         )
 
     def ready(self, node: Node) -> bool:
         """Return whether the server lets a user log in. An open port is not enough: it is open during recovery too."""
-        login = f"user\0{self.user}\0database\0postgres\0\0".encode()
+        parameters = f"user\0{self.user}\0database\0postgres\0\0".encode()
+        # A startup message has its length, the protocol's version 3.0, and the parameters.
+        startup = struct.pack("!IHH", 8 + len(parameters), 3, 0) + parameters
+        terminate = b"X\0\0\0\4"
         with socket.create_connection((node.host, node.port), ANSWER_S) as server:
-            server.sendall(struct.pack("!IHH", 8 + len(login), 3, 0) + login + b"X\0\0\0\4")
-            admits = server.recv(4096).startswith(b"R")
-        if admits:
+            server.sendall(startup + terminate)
+            accepts_login = server.recv(4096).startswith(b"R")  # an authentication message, and not an error
+        if accepts_login:
             _free_at_exit(node.directory / "data" / "postmaster.pid")
-        return admits
+        return accepts_login
 
 
 def _free_at_exit(pid_file: Path) -> None:
@@ -95,6 +102,7 @@ def _free_at_exit(pid_file: Path) -> None:
     Otherwise a killed server would leave the segment behind.
     """
     with contextlib.suppress(OSError, IndexError, ValueError):
+        # The seventh line of the file has the segment's key and id.
         key, segment = map(int, pid_file.read_text().splitlines()[6].split())
         libc = ctypes.CDLL(None)
         if libc.shmget(ctypes.c_int(key), ctypes.c_size_t(0), 0) == segment:
@@ -103,7 +111,12 @@ def _free_at_exit(pid_file: Path) -> None:
 
 def _initdb() -> Path:
     """Return the initdb on PATH, or else the newest one in the directories where Debian and Red Hat install it."""
-    if found := shutil.which("initdb"):
-        return Path(found).resolve()
-    kept = [path for at in ("lib/postgresql/*", "pgsql-*") for path in Path("/usr").glob(f"{at}/bin/initdb")]
-    return max(kept, key=lambda path: list(map(int, re.findall(r"\d+", str(path)))), default=Path("initdb"))
+    if on_path := shutil.which("initdb"):
+        return Path(on_path).resolve()
+
+    def version(path: Path) -> list[int]:
+        return [int(number) for number in re.findall(r"\d+", str(path))]
+
+    usr = Path("/usr")
+    installed = [*usr.glob("lib/postgresql/*/bin/initdb"), *usr.glob("pgsql-*/bin/initdb")]
+    return max(installed, key=version, default=Path("initdb"))

@@ -17,7 +17,10 @@ ANSWER_S = 2.0
 def find_program(*names: str, also_in: tuple[str, ...] = ()) -> Path:
     """Search PATH and then `also_in`, and return the path of the first of `names` found, or `names[0]` if none is."""
     path = os.pathsep.join([*os.get_exec_path(), *also_in])
-    return Path(next(filter(None, (shutil.which(name, path=path) for name in names)), names[0]))
+    for name in names:
+        if program := shutil.which(name, path=path):
+            return Path(program)
+    return Path(names[0])
 
 
 def answers_ok(address: str, path: str) -> bool:
@@ -42,5 +45,8 @@ def from_conda_forge(name: str, package: str) -> tuple[Path, str]:
     remedy = shlex.join(
         [client, "create", "-y", "-p", str(prefix), "--override-channels", "-c", "conda-forge", package]
     )
-    found = find_program(name, also_in=(str(Path(sys.executable).parent), str(prefix / "bin")))
-    return found.absolute() if found.parent.name else prefix / "bin" / name, remedy
+    program = find_program(name, also_in=(str(Path(sys.executable).parent), str(prefix / "bin")))
+    is_installed = bool(program.parent.name)  # otherwise `program` is just the name
+    if is_installed:
+        return program.absolute(), remedy
+    return prefix / "bin" / name, remedy

@@ -41,19 +41,18 @@ class RabbitMQ:
     def __init__(self, *, port: int = 5672, program: str | Path = "", **settings: object) -> None:
         self.ports = {"amqp": port, "census": rabbitmq_census.PORT}
         self.settings = settings
-        found = find_program(str(program or "rabbitmq-server"), also_in=("/usr/sbin",))
+        server = find_program(str(program or "rabbitmq-server"), also_in=("/usr/sbin",))
         is_wrapper = (
-            found.parent.resolve() in (Path("/usr/sbin"), Path("/usr/bin")) and Path(_UNWRAPPED).exists()
+            server.parent.resolve() in (Path("/usr/sbin"), Path("/usr/bin")) and Path(_UNWRAPPED).exists()
         )
-        self._server = Path(_UNWRAPPED) if is_wrapper else found
+        self._server = Path(_UNWRAPPED) if is_wrapper else server
         self.requires = {str(self._server): _REMEDY}
 
     def start(self, node: Node, nodes: Sequence[Node]) -> Start:
         settings = {"listeners.tcp.1": node.listen["amqp"], "loopback_users": "none"} | self.settings
         env = {
-            "PATH": os.pathsep.join(
-                [str(self._server.parent), *os.get_exec_path()]
-            ),  # for the Erlang beside it
+            # The server's folder comes first, so that it finds the Erlang that is installed beside it.
+            "PATH": os.pathsep.join([str(self._server.parent), *os.get_exec_path()]),
             "HOME": node.directory,
             "RABBITMQ_NODENAME": _NODE,
             "RABBITMQ_CONF_ENV_FILE": node.directory / "none.conf",
@@ -75,5 +74,5 @@ class RabbitMQ:
         """Return whether the broker lists its queues, and begins the AMQP handshake."""
         rabbitmq_census.ask((node.host, rabbitmq_census.PORT), ANSWER_S)
         with socket.create_connection((node.host, node.port), ANSWER_S) as server:
-            server.sendall(b"AMQP\0\0\x09\x01")
-            return server.recv(4096).startswith(b"\1\0\0")
+            server.sendall(b"AMQP\0\0\x09\x01")  # the header of AMQP 0-9-1
+            return server.recv(4096).startswith(b"\1\0\0")  # a method frame on channel 0

@@ -50,7 +50,10 @@ _LOADER = f"erl_eval:exprs(element(2,erl_parse:parse_exprs({_TOKENS})),[])"
 
 
 class Queue(NamedTuple):
-    """A queue. held: the messages that consumers have not yet acknowledged; only a classic queue tells"""
+    """The state of one queue.
+
+    held: the number of messages that consumers have not yet acknowledged. Only a classic queue reports it
+    """
 
     vhost: str
     name: str
@@ -62,16 +65,22 @@ class Queue(NamedTuple):
 
 
 def variables(host: str, arguments: str) -> dict[str, str]:
-    """Return the environment of a node that answers at this host. arguments: its other arguments for Erlang"""
+    """Return the environment variables that make a node list its queues at this host.
+
+    arguments: the node's other arguments for Erlang
+    """
     code = _SERVER.replace("HOST", host).replace("PORT", str(PORT)).replace("USER", USER)
     return {ARGUMENTS: f"{arguments} -eval {_LOADER}", "CROSSWIND_CENSUS": " ".join(code.split())}
 
 
 def ask(address: tuple[str, int], timeout_s: float, *, adds_user: bool = False) -> list[Queue]:
-    """Return the queues of all virtual hosts. Raises OSError."""
+    """Return the queues of all virtual hosts. Raises OSError.
+
+    adds_user: whether the node should first create the user USER, and give it access to all virtual hosts
+    """
     with socket.create_connection(address, timeout_s) as node, node.makefile("rb") as reply:
         node.sendall(bytes([adds_user]))
         line = reply.readline()
         if not line:
             raise ConnectionError("it does not list its queues")
-    return [Queue(*it) for it in json.loads(line)]
+    return [Queue(*row) for row in json.loads(line)]

@@ -28,9 +28,9 @@ class Redis:
         self.ports = {"redis": port}
 
     def start(self, node: Node, nodes: Sequence[Node]) -> list[object]:
-        at = node.listen["redis"]
+        listen = node.listen["redis"]
         return [
-            *("redis-server", "--bind", at.host, "--port", at.port, "--protected-mode", "no"),
+            *("redis-server", "--bind", listen.host, "--port", listen.port, "--protected-mode", "no"),
             *("--appendonly", "yes", "--appendfsync", "always", "--save", "", *self.arguments),
         ]
 

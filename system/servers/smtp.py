@@ -37,7 +37,8 @@ async def _serve(host: str, port: int) -> None:
         )
 
     SMTP.line_length_limit = 1 << 20  # usual servers accept longer lines than the standard allows
-    await (await asyncio.get_running_loop().create_server(session, host, port)).serve_forever()
+    server = await asyncio.get_running_loop().create_server(session, host, port)
+    await server.serve_forever()
 
 
 if __name__ == "__main__":

@@ -38,10 +38,10 @@ class Stub:
         self.ports = {"http": port}
 
     def start(self, node: Node, nodes: Sequence[Node]) -> list[object]:
-        at = node.listen["http"]
+        listen = node.listen["http"]
         files = self.files or node.directory / "none"
         # -P keeps this folder, whose files are named like libraries, out of the path of imports.
-        return [sys.executable, "-P", __file__, at.host, at.port, files, self.idempotency_key]
+        return [sys.executable, "-P", __file__, listen.host, listen.port, files, self.idempotency_key]
 
 
 class _Handler(SimpleHTTPRequestHandler):
@@ -51,6 +51,7 @@ class _Handler(SimpleHTTPRequestHandler):
 
     def do_GET(self) -> None:
         file = Path(self.translate_path(self.path))
+        # Hidden files, and files in hidden folders, are never served.
         is_served = file.is_file() and "/." not in f"/{file.relative_to(self.directory)}"
         body = file.read_bytes() if is_served else b"{}"
         self.send_response(200)
@@ -63,19 +64,29 @@ class _Handler(SimpleHTTPRequestHandler):
             self.wfile.write(body)
 
     def do_POST(self) -> None:
-        data = self._body()
+        """Append the call to the file Stub.CALLS, and answer it like a GET."""
+        data = self._read_body()
         if data is None:
             self.close_connection = True
             return
+
+        # Some clients declare a form and send JSON. So the body counts as a form only if its fields cover all of it.
         text = data.decode(errors="backslashreplace")
-        fields = parse_qsl(text) if "x-www-form-urlencoded" in self.headers.get("Content-Type", "") else []
-        is_form = fields and len(dict(fields)) == text.count("&") + 1 and text[0] not in "[{"
-        call = {"call": f"{self.command} {self.path}", "body": dict(fields) if is_form else text}
-        named = [*self.headers.items(), *parse_qsl(self.path.partition("?")[2]), *fields]
+        form_fields = []
+        if "x-www-form-urlencoded" in self.headers.get("Content-Type", ""):
+            form_fields = parse_qsl(text)
+        is_form = form_fields and len(dict(form_fields)) == text.count("&") + 1 and text[0] not in "[{"
+        call = {"call": f"{self.command} {self.path}", "body": dict(form_fields) if is_form else text}
+
+        # The idempotency key may be in a header, in the query, in the form, or at any depth of a JSON body.
+        _, _, query = self.path.partition("?")
+        named_values = [*self.headers.items(), *parse_qsl(query), *form_fields]
         with suppress(ValueError, RecursionError):
-            json.loads(text, object_pairs_hook=named.extend)
-        if key := next((value for name, value in named if _plain(name) == self.key_name), None):
+            json.loads(text, object_pairs_hook=named_values.extend)
+        key = next((value for name, value in named_values if _normalised(name) == self.key_name), None)
+        if key:
             call["idempotency"] = str(key)
+
         call["headers"] = dict(self.headers)
         with Path(Stub.CALLS).open("ab", buffering=0) as calls:
             calls.write(json.dumps(call).encode() + b"\n")
@@ -84,12 +95,14 @@ class _Handler(SimpleHTTPRequestHandler):
     do_HEAD = do_GET  # noqa: N815
     do_PUT = do_PATCH = do_DELETE = do_POST  # noqa: N815
 
-    def _body(self) -> bytes | None:
+    def _read_body(self) -> bytes | None:
         """Return the request's body, or None if it was cut off."""
         if "chunked" not in self.headers.get("Transfer-Encoding", "").lower():
             size = int(self.headers.get("Content-Length") or 0)
             data = self.rfile.read(size)
             return data if len(data) == size else None
+
+        # Each chunk has a line with its size in hexadecimal, and ends with "\r\n". An empty chunk ends the body.
         data = b""
         while line := self.rfile.readline():
             size = int(line.partition(b";")[0], 16)
@@ -99,13 +112,12 @@ class _Handler(SimpleHTTPRequestHandler):
         return None
 
 
-def _plain(name: str) -> str:
+def _normalised(name: str) -> str:
     return name.lower().removeprefix("x-").replace("-", "").replace("_", "")
 
 
 if __name__ == "__main__":
-    _Handler.key_name = _plain(sys.argv[4])
+    host, port, directory, key_name = sys.argv[1:5]
+    _Handler.key_name = _normalised(key_name)
     ThreadingHTTPServer.request_queue_size = 128
-    ThreadingHTTPServer(
-        (sys.argv[1], int(sys.argv[2])), partial(_Handler, directory=sys.argv[3])
-    ).serve_forever()
+    ThreadingHTTPServer((host, int(port)), partial(_Handler, directory=directory)).serve_forever()

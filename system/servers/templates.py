@@ -11,10 +11,11 @@ from collections.abc import Sequence
 from pathlib import Path
 from tempfile import gettempdir
 
-# It runs as the node's setup, so the copy has the node's user and is written to the node's disk.
+# This script runs as the node's setup, so the copy has the node's user and is written to the node's disk.
+# Its arguments are the template's path, the identity of the template's folder, the expected command, and the command.
 # A template is one archive, which gets its name when it is whole and synced, so that neither a kill nor a cleaner
-# of temporary files can leave a part of it. The setup runs by itself on a machine that does not see our folder,
-# and if a caller has changed its arguments. MySQL's auto.cnf holds the server's identity, and is made again.
+# of temporary files can leave a part of it. The script just runs the command on a machine that does not see our folder,
+# and if a caller has changed its arguments. MySQL's auto.cnf holds the server's identity, so it is not copied.
 _SCRIPT = """\
 kept=$1 folder=$2 meant=$3; shift 3
 [ "$*" = "$meant" ] && [ "$(stat -c %d:%i "${kept%/*}" 2>&-)" = "$folder" ] && [ ! -e data ] || exec "$@"
@@ -24,7 +25,7 @@ flock -n "$kept.lock" sh -c 'tar -cf "$0.part" --exclude=auto.cnf data && sync "
 "$kept" 2>&- || true
 """
 # The variables that initdb and the servers read.
-_VARIABLES = ("PG", "MYSQL", "MARIADB", "TZ", "UMASK", "LC_", "LANG")
+_VARIABLE_PREFIXES = ("PG", "MYSQL", "MARIADB", "TZ", "UMASK", "LC_", "LANG")
 
 
 def copying(setup: Sequence[object], server: Path, settings: object) -> Sequence[object]:
@@ -38,14 +39,26 @@ def copying(setup: Sequence[object], server: Path, settings: object) -> Sequence
     folder = Path(gettempdir(), f"crosswind-templates-{os.getuid()}")
     try:
         folder.mkdir(mode=0o700, exist_ok=True)
-        found, program = folder.lstat(), server.stat()
+        folder_stat = folder.lstat()
+        server_stat = server.stat()
     except OSError:
         return setup
-    if not stat.S_ISDIR(found.st_mode) or found.st_uid != os.getuid() or found.st_mode & 0o077:
+    is_private_folder = (
+        stat.S_ISDIR(folder_stat.st_mode)
+        and folder_stat.st_uid == os.getuid()
+        and not folder_stat.st_mode & (stat.S_IRWXG | stat.S_IRWXO)
+    )
+    if not is_private_folder:
         return setup
-    variables = sorted(it for it in os.environ.items() if it[0].startswith(_VARIABLES))
+
+    # The template's name depends on everything that could change the data.
+    variables = sorted(
+        (name, value) for name, value in os.environ.items() if name.startswith(_VARIABLE_PREFIXES)
+    )
     machine = socket.gethostname(), os.path.realpath("/etc/localtime")
-    key = repr((server, program.st_size, program.st_ctime_ns, settings, variables, machine))
-    kept = folder / f"{server.name}-{hashlib.sha256(key.encode()).hexdigest()[:16]}.tar"
-    meant = " ".join(map(str, setup))
-    return ["sh", "-c", _SCRIPT, "setup", kept, f"{found.st_dev}:{found.st_ino}", meant, *setup]
+    key = repr((server, server_stat.st_size, server_stat.st_ctime_ns, settings, variables, machine))
+    template = folder / f"{server.name}-{hashlib.sha256(key.encode()).hexdigest()[:16]}.tar"
+
+    folder_identity = f"{folder_stat.st_dev}:{folder_stat.st_ino}"
+    expected_command = " ".join(map(str, setup))
+    return ["sh", "-c", _SCRIPT, "setup", template, folder_identity, expected_command, *setup]
