@@ -31,7 +31,7 @@ from crosswind.nemesis.network.lose_reply import LoseReply
 from crosswind.nemesis.network.packets import CORRUPT, DUPLICATE, LOSS, RATE, REORDER
 from crosswind.nemesis.network.partition import Partition
 from crosswind.nemesis.network.reset import Reset
-from crosswind.nemesis.none import Peace
+from crosswind.nemesis.none import NoFaults
 from crosswind.nemesis.operator.maintenance import Maintenance
 from crosswind.nemesis.operator.membership import Membership, MembershipInPartition
 from crosswind.nemesis.operator.upgrade import Upgrade
@@ -48,7 +48,7 @@ from crosswind.nemesis.process.workers import Workers
 from crosswind.nemesis.swarm import Swarm
 
 _ALL: tuple[Nemesis, ...] = (
-    *(Peace(), Partition(), Pause(), Kill(), Stop(), Cloud(), Latency()),
+    *(NoFaults(), Partition(), Pause(), Kill(), Stop(), Cloud(), Latency()),
     *(LOSS, DUPLICATE, REORDER, CORRUPT, RATE),
     *(LoseReply(), Reset(), Close(), DelayRequest()),
     *(Workers(), GATEWAY, MINIO),

@@ -67,7 +67,7 @@ def count(facts: Facts, link: Link, what: str) -> int:
     return int(facts.get(name(link), {}).get(what, 0))
 
 
-def shown(facts: Facts, links: Sequence[Link]) -> bool:
+def proven_by_commands(facts: Facts, links: Sequence[Link]) -> bool:
     """Return whether the user's proof commands have confirmed the fault on all these links.
 
     Such commands are used for links that Crosswind cannot measure itself.
@@ -75,7 +75,7 @@ def shown(facts: Facts, links: Sequence[Link]) -> bool:
     return all("proof" in facts.get(name(link), {}) for link in links)
 
 
-def doubted(facts: Facts, links: Sequence[Link]) -> list[str]:
+def inconclusive_reasons(facts: Facts, links: Sequence[Link]) -> list[str]:
     """Return the cluster's reasons why a fault on these links may have missed the nodes' traffic."""
     reasons = {_fact(facts, name(link), "doubt") for link in links}
     return sorted(reason for reason in reasons if reason)
@@ -88,7 +88,7 @@ def not_slowed(facts: Facts, links: Sequence[Link]) -> list[str]:
     """
     is_idle = all(_fact(facts, name(link), "delayed_bytes") == 0 for link in links)
     complaints = ["no byte of the system was delayed on any link"] if is_idle else []
-    return complaints + doubted(facts, links)
+    return complaints + inconclusive_reasons(facts, links)
 
 
 def not_held(facts: Facts, links: Sequence[Link], may_be_quiet: Collection[Link]) -> list[str]:
@@ -97,14 +97,16 @@ def not_held(facts: Facts, links: Sequence[Link], may_be_quiet: Collection[Link]
     The links in `may_be_quiet` are exempt, unless no link at all held back a byte.
     """
     silent_links = [
-        link for link in links if count(facts, link, "held_bytes") == 0 and not shown(facts, [link])
+        link
+        for link in links
+        if count(facts, link, "held_bytes") == 0 and not proven_by_commands(facts, [link])
     ]
     if len(silent_links) == len(links):
-        return ["no byte was held back on any link", *doubted(facts, links)]
+        return ["no byte was held back on any link", *inconclusive_reasons(facts, links)]
     complaints = [
         f"no byte was held back on {name(link)}" for link in silent_links if link not in may_be_quiet
     ]
-    return complaints + doubted(facts, links)
+    return complaints + inconclusive_reasons(facts, links)
 
 
 def not_passing(facts: Facts, links: Iterable[Link]) -> list[str]:
@@ -162,7 +164,7 @@ def not_delayed(
 
     The links in `unmeasurable` are exempt, unless no link at all can be measured.
     """
-    if shown(facts, links):
+    if proven_by_commands(facts, links):
         return []
     if all(link in unmeasurable for link in links):
         return ["no round trip could be measured"]
@@ -197,7 +199,7 @@ def shortened(facts: Facts, links: Sequence[Link], extra_ms: float) -> bool:
     )
 
 
-def not_harmed(facts: Facts, links: Sequence[Link], what: str, share: float | None) -> list[str]:
+def packets_not_affected(facts: Facts, links: Sequence[Link], what: str, share: float | None) -> list[str]:
     """Return a complaint if the fault affected no packet on these links. `what` names the counter, such as "dropped".
 
     If there were many packets, also complain if the count is below half or above twice the expected share.

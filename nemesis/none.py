@@ -10,7 +10,7 @@ from crosswind.nemesis.evidence import no_target
 from crosswind.nemesis.nemesis import Cluster, Evidence, Setting, Step
 
 
-class Peace(BaseNemesis):
+class NoFaults(BaseNemesis):
     name = "none"
     does = Does(set(), hunt_weight=1.5)
     min_time_s = 0.0

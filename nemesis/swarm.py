@@ -23,7 +23,7 @@ from crosswind.nemesis.nemesis import Nemesis, Setting, Step
 from crosswind.nemesis.network.latency import Latency
 from crosswind.nemesis.network.packets import DUPLICATE, LOSS, REORDER, PacketNemesis
 from crosswind.nemesis.network.partition import Partition
-from crosswind.nemesis.none import Peace
+from crosswind.nemesis.none import NoFaults
 from crosswind.nemesis.process.clock import Clock
 from crosswind.nemesis.process.cloud import Cloud
 from crosswind.nemesis.process.kill import Kill
@@ -53,15 +53,15 @@ NOISE_AMOUNT = (0.01, 0.04)
 NOISE_FROM_S = 0.1
 KINDS = (2, 4)
 # The share of a nemesis' planned faults that is kept.
-KEPT = (0.3, 1.0)
-MOST_FAULTS = 10
+KEPT_SHARE = (0.3, 1.0)
+MAX_FAULTS = 10
 # In this share of the seeds, the most varied of several drafts is used, which finds bugs of crashes and disks sooner.
 # The other seeds keep the schedules that this choice would drop, in which one kind of fault repeats again and again.
 VARIED_SHARE = 0.5
 DRAFTS = 8
 
 
-class Swarm(Peace):
+class Swarm(NoFaults):
     """The nemesis that mixes other nemeses. It injects nothing itself, since no step names it."""
 
     name = "swarm"
@@ -85,7 +85,7 @@ class Swarm(Peace):
         else:
             members = _choose(rng, MEMBERS, rng.randint(*KINDS))
             faults = [fault for member in members for fault in _thinned(rng, member.plan(rng, setting, 0))]
-        while len(faults) > MOST_FAULTS:
+        while len(faults) > MAX_FAULTS:
             del faults[rng.randrange(len(faults))]
         if rng.random() < NOISE_SHARE:
             unused_noises = [noise for noise in NOISE if noise not in members]
@@ -117,7 +117,7 @@ def _choose(rng: Random, weighted_nemeses: Sequence[tuple[Nemesis, int]], count:
 def _thinned(rng: Random, steps: Sequence[Step]) -> list[Fault]:
     """Keep a random share of the faults, but at least one."""
     faults = pairs(steps)
-    rate = rng.uniform(*KEPT)
+    rate = rng.uniform(*KEPT_SHARE)
     kept_faults = [fault for fault in faults if rng.random() < rate]
     return kept_faults or faults[:1]
 

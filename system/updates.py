@@ -32,11 +32,11 @@ class Updates:
 
     def txn(self, operations: list[list[Any]]) -> list[list[Any]]:
         def change(old: Values) -> Values:
-            _, changed_lists = carried_out(operations, old)
+            _, changed_lists = apply_operations(operations, old)
             return changed_lists
 
         old = self.update({key for _, key, _ in operations}, change)
-        results, _ = carried_out(operations, old)
+        results, _ = apply_operations(operations, old)
         return results
 
     def increment(self, amount: int) -> None:
@@ -57,7 +57,7 @@ class Updates:
         return bool(old[payer] >= amount)
 
 
-def carried_out(operations: list[list[Any]], old: Values) -> tuple[list[list[Any]], Values]:
+def apply_operations(operations: list[list[Any]], old: Values) -> tuple[list[list[Any]], Values]:
     """Apply a transaction's appends and reads to the lists in `old`.
 
     Return the operations with their read results filled in, and the new value of each changed list.

@@ -10,9 +10,9 @@ from crosswind.system.interface import Fail
 from crosswind.workloads.answers import number, one, wrong_shape
 from crosswind.workloads.workload import Value, Workload
 
-# The system's `prepare` creates the accounts, each with the same balance of at least MOST.
+# The system's `prepare` creates the accounts, each with the same balance of at least MAX_AMOUNT.
 ACCOUNTS = range(5)
-MOST = 5  # the largest amount of one transfer
+MAX_AMOUNT = 5  # the largest amount of one transfer
 READS = 0.4  # the share of operations that read
 TOO_SMALL = "the balance is too small"
 
@@ -41,7 +41,7 @@ class Banks(Workload):
         if reads_only or rng.random() < READS:
             return "read", None
         source, target = rng.sample(ACCOUNTS, 2)
-        return "transfer", {"from": source, "to": target, "amount": rng.randint(1, MOST)}
+        return "transfer", {"from": source, "to": target, "amount": rng.randint(1, MAX_AMOUNT)}
 
     async def call(self, client: Any, f: str, value: Value) -> Value:
         if f == "read":

@@ -10,7 +10,7 @@ from crosswind.workloads.answers import one
 from crosswind.workloads.workload import Value, Workload
 
 READS = 0.5  # the share of operations that read
-MOST = 5  # the largest amount of one increment
+MAX_AMOUNT = 5  # the largest amount of one increment
 
 
 class Counters(Workload):
@@ -35,7 +35,7 @@ class Counters(Workload):
     def draw(self, rng: Random, *, reads_only: bool = False) -> tuple[str, Value]:
         if reads_only or rng.random() < READS:
             return "read", None
-        return "add", rng.randint(1, MOST)
+        return "add", rng.randint(1, MAX_AMOUNT)
 
     async def call(self, client: Any, f: str, value: Value) -> Value:
         if f == "read":

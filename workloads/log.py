@@ -32,7 +32,7 @@ from crosswind.workloads.workload import Drain, Operation, Origin, Reads, Stalle
 PARTITIONS = (0, 1, 2, 3)
 GROUP = "crosswind"
 SENDS = 0.5  # the share of steps that send
-LONGEST = 4  # the maximum number of steps in a transaction
+MAX_STEPS = 4  # the maximum number of steps in a transaction
 ABORT_EVERY = 10  # transactions
 # Every third new client has its partitions assigned. The other two join the group.
 ASSIGNED_EVERY = 3
@@ -109,7 +109,7 @@ class Logs(Workload):
         self._group_values: set[int] = set()
 
     def draw(self, rng: Random, *, reads_only: bool = False) -> Operation:
-        length = rng.randint(1, LONGEST) if "begin" in self._optional_methods else 1
+        length = rng.randint(1, MAX_STEPS) if "begin" in self._optional_methods else 1
         steps = []
         for _ in range(length):
             if reads_only or rng.random() >= SENDS:

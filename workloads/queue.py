@@ -14,7 +14,7 @@ from crosswind.workloads.workload import Unfinished, Value, Workload
 
 ENQUEUES = 0.5  # the share of operations that enqueue
 # A drain ends after this many deliveries for each element, since a broken queue may never become empty.
-MOST_DELIVERIES = 20
+MAX_DELIVERIES = 20
 
 
 class Queues(Workload):
@@ -60,7 +60,7 @@ class Queues(Workload):
         drained: list[Value] = []
         client_errors: tuple[type[Exception], ...] = (Fail, *client.uncertain)
         try:
-            while len(drained) <= MOST_DELIVERIES * self._last_element:
+            while len(drained) <= MAX_DELIVERIES * self._last_element:
                 element = await self._dequeue(client)
                 if element is None:
                     break

@@ -13,7 +13,7 @@ from crosswind.workloads.workload import Value
 LIVE_LISTS = 4
 # A list is retired after this many appends, because each read returns the whole list.
 APPENDS_A_LIST = 60
-LONGEST = 4  # the maximum number of micro-operations in a transaction
+MAX_MICRO_OPS = 4  # the maximum number of micro-operations in a transaction
 
 
 class Transactions(Keyed):
@@ -39,7 +39,7 @@ class Transactions(Keyed):
 
     def draw(self, rng: Random, *, reads_only: bool = False) -> tuple[str, Value]:
         return "txn", [
-            self._draw_micro_op(rng, reads_only=reads_only) for _ in range(rng.randint(1, LONGEST))
+            self._draw_micro_op(rng, reads_only=reads_only) for _ in range(rng.randint(1, MAX_MICRO_OPS))
         ]
 
     def _draw_micro_op(self, rng: Random, *, reads_only: bool) -> list[Any]:

@@ -19,7 +19,7 @@ PUBLISHES = 0.6  # the share of operations that publish
 JUMPS = 0.1
 RECENT = 40
 # Any further clients see only the newest events, so that the history does not grow with events times clients.
-MOST_WATCHERS = 16
+MAX_WATCHERS = 16
 PAUSE_S = 0.02
 NO_EVENT = "no new event"
 
@@ -124,7 +124,7 @@ class Watches(Workload):
         jump: a number in [0, 1) that selects a recent position to subscribe at; None to keep the subscription
         """
         if client not in self._watchers:
-            if len(self._watchers) >= MOST_WATCHERS:
+            if len(self._watchers) >= MAX_WATCHERS:
                 return _Watcher(max(0, self._newest_position))
             start = (
                 self._interrupted_positions.popleft()

@@ -18,7 +18,7 @@ from random import Random
 
 from crosswind.nemesis.base import BaseNemesis
 from crosswind.nemesis.bursts import CALM_AT_END_S, PICK, draw_pick, steps
-from crosswind.nemesis.disk.crash_points.choice import ERROR, HARMS, KILL, POWER, STALL, Chooser
+from crosswind.nemesis.disk.crash_points.choice import CRASH_KINDS, ERROR, KILL, POWER, STALL, Chooser
 from crosswind.nemesis.disk.crash_points.crash import NOWHERE, Crash, look
 from crosswind.nemesis.disk.crash_points.tally import FIRST_START, LOAD, PHASES, Row
 from crosswind.nemesis.disk.power_off import TORN
@@ -39,7 +39,7 @@ from crosswind.nemesis.nemesis import (
 
 FIRST_S = 0.8
 # The share of crashes that hit all replicas together. Clients notice lost data only if most nodes lose it.
-TOGETHER = 0.8
+ALL_REPLICAS_SHARE = 0.8
 # Nodes start again at once after a crash. A stall or an I/O error lasts as long as a failover, but at most LONGEST_S.
 DOWN_S = 0.05
 LONGEST_S = 5.0
@@ -80,7 +80,7 @@ class CrashPoint(BaseNemesis):
         self.about = About(_ABOUT[harm], "the disk stood at the call")
         counts_as, weight = _IN_HUNTS[harm]
         self.does = replace(_DOES, mixes=not harm, counts_as=counts_as, hunt_weight=weight)
-        self._crash_kinds = (harm,) if harm else tuple(HARMS)
+        self._crash_kinds = (harm,) if harm else tuple(CRASH_KINDS)
         # An option that is "" is chosen during the run. The names in "nodes" are separated by spaces.
         self.options: Mapping[str, Choices] = {
             "phase": tuple(phase for phase in PHASES if phase != FIRST_START),
@@ -116,7 +116,7 @@ class CrashPoint(BaseNemesis):
                 "torn": rng.random() < TORN and number > 0,
                 "pick": draw_pick(rng),
             }
-            target = "all" if rng.random() < TOGETHER else "one"
+            target = "all" if rng.random() < ALL_REPLICAS_SHARE else "one"
             yield replace(step, target=target, options={**step.options, **drawn_options})
 
     async def approach(self, cluster: CanCrashAtPoints, step: Step, serves: Serves, within_s: float) -> bool:
@@ -156,4 +156,4 @@ def _chooser(cluster: CanCrashAtPoints) -> Chooser:
     return chooser
 
 
-CRASH_POINTS = tuple(map(CrashPoint, ("", *HARMS)))
+CRASH_POINTS = tuple(map(CrashPoint, ("", *CRASH_KINDS)))

@@ -63,7 +63,7 @@ class PowerOff(BaseNemesis):
             chosen,
             "without power",
             lambda nodes: cluster.cut_power(nodes, torn),
-            tell=tell_lost,
+            tell=describe_lost_data,
         )
 
     async def heal(self, cluster: CanLosePower, step: Step) -> Evidence:
@@ -79,7 +79,7 @@ def _draw_torn(rng: Random) -> bool | str:
     return False
 
 
-def tell_lost(facts: Facts) -> str:
+def describe_lost_data(facts: Facts) -> str:
     """Describe the unsynced data that the nodes lost. A system that syncs before it answers loses none."""
     lost_bytes = sum(node_facts["lost_bytes"] for node_facts in facts.values())
     lost_files = sum(node_facts["lost_files"] for node_facts in facts.values())

@@ -11,7 +11,15 @@ from typing import Any, Protocol
 from crosswind.nemesis.base import BaseNemesis
 from crosswind.nemesis.bursts import Length
 from crosswind.nemesis.does import About, Does
-from crosswind.nemesis.evidence import conclude, doubted, ended, incomplete, no_target, not_gone, not_replaced
+from crosswind.nemesis.evidence import (
+    conclude,
+    ended,
+    incomplete,
+    inconclusive_reasons,
+    no_target,
+    not_gone,
+    not_replaced,
+)
 from crosswind.nemesis.in_force import in_force
 from crosswind.nemesis.nemesis import CanCut, CanKill, CanTellElections, Evidence, Facts, Step
 from crosswind.nemesis.targets import choose_nodes, drawn, links_of
@@ -83,7 +91,9 @@ class BareMajority(BaseNemesis):
         active_faults.begin_span(step.number, down_nodes, "dead")
 
         complaints = (
-            not_gone(killed, victims) + not_replaced(killed, started, majority) + doubted(mended, links)
+            not_gone(killed, victims)
+            + not_replaced(killed, started, majority)
+            + inconclusive_reasons(mended, links)
         )
         if victims != all_nodes:
             complaints.append("not all nodes were up to be killed")

@@ -15,7 +15,7 @@ from typing import Any, Protocol
 from crosswind.nemesis.base import BaseNemesis
 from crosswind.nemesis.bursts import Length, bursts, steps
 from crosswind.nemesis.does import About, Does
-from crosswind.nemesis.evidence import conclude, count, doubted, shown
+from crosswind.nemesis.evidence import conclude, count, inconclusive_reasons, proven_by_commands
 from crosswind.nemesis.in_force import in_force
 from crosswind.nemesis.nemesis import CanCut, CanTellElections, Evidence, Link, Range, Setting, Step
 from crosswind.nemesis.targets import links_of
@@ -122,9 +122,9 @@ async def _mend_cut(cluster: CanChurn, churn: _Churn, term: int) -> None:
     facts = await cluster.mend(links)
     cut = next(cut for cut in churn.cut_off if cut["term"] == term)
     cut["held_bytes"] = sum(count(facts, link, "held_bytes") for link in links)
-    if doubts := doubted(facts, links):
+    if doubts := inconclusive_reasons(facts, links):
         cut["doubts"] = doubts
-    cut["shown"] = shown(facts, links)
+    cut["shown"] = proven_by_commands(facts, links)
 
 
 def _evidence(churn: _Churn) -> Evidence:

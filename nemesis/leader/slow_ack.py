@@ -14,7 +14,7 @@ from typing import Any, Protocol
 from crosswind.nemesis.base import BaseNemesis
 from crosswind.nemesis.bursts import PICK, Length, draw_pick
 from crosswind.nemesis.does import About, Does
-from crosswind.nemesis.evidence import conclude, count, doubted, name, no_target
+from crosswind.nemesis.evidence import conclude, count, inconclusive_reasons, name, no_target
 from crosswind.nemesis.in_force import in_force
 from crosswind.nemesis.nemesis import CanCut, CanHold, CanTellElections, Evidence, Facts, Link, Range, Step
 from crosswind.nemesis.targets import choose_nodes, links_of
@@ -139,7 +139,7 @@ def _evidence(step: Step, held: _Held) -> Evidence:
     complaints = []
     if not held_bytes:
         complaints.append(f"no acknowledgement was held back on {', '.join(map(name, held.inbound_links))}")
-    complaints += doubted(link_facts, held.inbound_links)
+    complaints += inconclusive_reasons(link_facts, held.inbound_links)
     election = held.facts.get("elected")
     if election is None and step.target == "isolated":
         complaints.append(f"no new leader replaced {held.node}")

@@ -13,7 +13,7 @@ from typing import Literal
 
 from crosswind.nemesis.bursts import PICK, Length, bursts, choose, draw_pick, steps
 from crosswind.nemesis.does import About, Does
-from crosswind.nemesis.evidence import conclude, count, never_injected, no_target, not_harmed
+from crosswind.nemesis.evidence import conclude, count, never_injected, no_target, packets_not_affected
 from crosswind.nemesis.in_force import in_force
 from crosswind.nemesis.nemesis import CanShape, Choices, Evidence, Facts, Link, Range, Setting, Step
 from crosswind.nemesis.targets import (
@@ -119,7 +119,9 @@ class PacketNemesis:
             f"{step.target} {', '.join(selection.nodes)}: {affected_count} of {packets} packets {self.counted} on"
             f" {len(selection.links)} links ({amount_text})"
         )
-        complaints = not_harmed(facts, selection.links, self.counted, None if self._is_rate else amount)
+        complaints = packets_not_affected(
+            facts, selection.links, self.counted, None if self._is_rate else amount
+        )
         return conclude(
             selection.nodes, {"links": facts, self.how: amount}, complaints, proof, selection.note
         )

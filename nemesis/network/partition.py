@@ -23,11 +23,11 @@ from crosswind.nemesis.evidence import (
     no_target,
     not_held,
     not_passing,
-    shown,
+    proven_by_commands,
 )
 from crosswind.nemesis.in_force import in_force
 from crosswind.nemesis.nemesis import CLIENT, CanCut, CutKind, Evidence, Facts, Link, Setting, Step
-from crosswind.nemesis.network.splits import LEAST_NODES, SPLITS
+from crosswind.nemesis.network.splits import MIN_NODES, SPLITS
 from crosswind.nemesis.targets import (
     aimed_at,
     choose_nodes,
@@ -106,7 +106,7 @@ class Partition(BaseNemesis):
             rng, setting.time_limit_s, LENGTHS, shortest_s=SHORTEST_S, fail_over=setting.fail_over
         )
         capabilities = set(setting.can)
-        if len(setting.nodes) < LEAST_NODES:
+        if len(setting.nodes) < MIN_NODES:
             capabilities.discard("split")
         weights = {
             target: weight
@@ -192,7 +192,7 @@ async def _select(cluster: CanCut, step: Step) -> _Cut:
     chosen = await choose_nodes(cluster, node_target, pick, aim=step.aim)
     nodes = chosen.nodes
     if step.target in SPLITS and nodes:
-        members = aimed_nodes if len(aimed_nodes) >= LEAST_NODES else all_nodes
+        members = aimed_nodes if len(aimed_nodes) >= MIN_NODES else all_nodes
         order = _shuffled(members, nodes[0], pick)
         affected_nodes = order[: len(order) // 2] if step.target == "halves" else order
         return _Cut(affected_nodes, SPLITS[step.target](order), kind, note=chosen.note)
@@ -251,7 +251,7 @@ async def _evidence(cluster: CanCut, step: Step, cut: _Cut, facts: Facts) -> Evi
     proof = f"{step.target} {', '.join(cut.nodes)}"
     if step.target.startswith("one-way-"):
         proof += " cannot send" if step.options["cannot"] == "speak" else " cannot receive"
-    if shown(facts, cut.links):
+    if proven_by_commands(facts, cut.links):
         proof += f": {len(cut.links)} links cut, as commands show"
     else:
         proof += f": {held_bytes} bytes held back on {len(cut.links)} links"

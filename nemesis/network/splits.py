@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from crosswind.nemesis.nemesis import Link
 from crosswind.nemesis.targets import links_among
 
-LEAST_NODES = 5
+MIN_NODES = 5
 
 
 def halves(nodes: Sequence[str]) -> tuple[Link, ...]:

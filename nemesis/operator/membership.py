@@ -39,7 +39,7 @@ WEIGHTS = {"leader": 2, "one": 1}
 LENGTHS: tuple[Length, ...] = ((2, 0.2, 0.7), (2, 0.7, 2.0))
 # After a partition, a removed node keeps running for this long, so that the others hear from it.
 LINGERS_S = 0.5
-UNWELL = "other faults never left all nodes alone that a majority needs"
+NO_MAJORITY_NOTE = "other faults never left all nodes alone that a majority needs"
 
 
 class _CanSplit(CanChangeMembers, CanCut, Protocol):
@@ -76,7 +76,7 @@ class Membership(BaseNemesis):
 
     async def inject(self, cluster: _CanSplit, step: Step) -> Evidence:
         active_faults = in_force(cluster)
-        chosen = Chosen((), UNWELL)
+        chosen = Chosen((), NO_MAJORITY_NOTE)
         if await _wait(lambda: can_spare(cluster, step.aim) and bool(_majority(cluster))):
             chosen = await choose_nodes(cluster, step.target, step.options["pick"], aim=step.aim)
         if not chosen.nodes:
@@ -143,7 +143,7 @@ class MembershipInPartition(Membership):
     async def inject(self, cluster: _CanSplit, step: Step) -> Evidence:
         active_faults = in_force(cluster)
         pick = step.options["pick"]
-        chosen = Chosen((), UNWELL)
+        chosen = Chosen((), NO_MAJORITY_NOTE)
         if await _wait(lambda: not (active_faults.silenced or active_faults.cut)):
             chosen = await choose_nodes(cluster, "leader", pick)
         if not chosen.nodes:

@@ -21,7 +21,7 @@ from crosswind.nemesis.does import About, Does
 from crosswind.nemesis.evidence import ended
 from crosswind.nemesis.in_force import in_force
 from crosswind.nemesis.nemesis import CanChangeMembers, Evidence, Facts, Setting, Step
-from crosswind.nemesis.operator.membership import LENGTHS, UNWELL, WEIGHTS, can_spare
+from crosswind.nemesis.operator.membership import LENGTHS, NO_MAJORITY_NOTE, WEIGHTS, can_spare
 from crosswind.nemesis.process.kill import GAP_S
 from crosswind.nemesis.process.outages import take_down
 from crosswind.nemesis.states import serving
@@ -136,7 +136,7 @@ async def _choose(cluster: CanWipe, step: Step) -> Chosen:
         return can_spare(cluster, step.aim) and (not active_faults.cut or step.aim in cluster.nodes)
 
     if not await until(can_lose_a_node, FREE_DEADLINE_S, POLL_S):
-        return Chosen((), UNWELL)
+        return Chosen((), NO_MAJORITY_NOTE)
     chosen = await choose_nodes(cluster, step.target, step.options["pick"], aim=step.aim)
     allowed_nodes = candidates(cluster, step.aim)
     if set(chosen.nodes) <= set(allowed_nodes):

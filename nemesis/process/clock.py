@@ -27,7 +27,7 @@ JUMP_WEIGHTS = {"jump-leader": 12, "jump-one": 3, "strobe-leader": 4, "strobe-on
 LENGTHS: tuple[Length, ...] = ((2, 1.0, 2.0), (2, 2.0, 5.0))
 SHORTEST_S = 1.0
 SHARE = 0.05
-LEAST_SHARE = 0.005
+MIN_SHARE = 0.005
 # {range of a jump: its weight}. The shortest jumps put timestamps in the wrong order, and the next ones trigger
 # timeouts. The longest ones end leases, and everything else that is kept for minutes.
 JUMPS_MS = {(10, 500): 1, (1_000, 10_000): 1, (30_000, 300_000): 2}
@@ -132,7 +132,7 @@ def _format_duration(jump_ms: float) -> str:
 
 def _options(rng: Random, can_jump: bool) -> dict[str, Any]:
     """Draw the options of one clock fault. A jump is drawn only if `can_jump` says that the cluster supports it."""
-    share = round(rng.uniform(LEAST_SHARE, SHARE), 3) * rng.choice((1, -1))
+    share = round(rng.uniform(MIN_SHARE, SHARE), 3) * rng.choice((1, -1))
     pick = draw_pick(rng)
     jump_ms = 0
     period_ms = 1

@@ -22,11 +22,11 @@ from crosswind.nemesis.nemesis import Evidence, Facts, Setting, Step
 from crosswind.nemesis.targets import Chosen
 
 # Ends these nodes and returns the facts of CanKill.
-End = Callable[[tuple[str, ...]], Awaitable[Facts]]
+EndNodes = Callable[[tuple[str, ...]], Awaitable[Facts]]
 # Returns complaints about those facts: what they do not prove.
-Doubt = Callable[[Facts, Sequence[str]], list[str]]
+CheckFacts = Callable[[Facts, Sequence[str]], list[str]]
 # Returns what the facts say in addition, or "".
-Tell = Callable[[Facts], str]
+DescribeFacts = Callable[[Facts], str]
 # Outages that last long enough to demand progress meanwhile (checkers/raft/availability.py).
 LONG: tuple[Length, ...] = ((1, 5.5, 8.0),)
 # Time to start again and to serve before the next outage.
@@ -65,9 +65,9 @@ async def take_down(
     step: Step,
     chosen: Chosen,
     how: str,
-    end: End,
-    doubt: Doubt = not_gone,
-    tell: Tell = lambda facts: "",
+    end: EndNodes,
+    doubt: CheckFacts = not_gone,
+    tell: DescribeFacts = lambda facts: "",
 ) -> Evidence:
     """Take the chosen nodes down by calling `end`, and return the evidence.
 

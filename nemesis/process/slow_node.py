@@ -18,9 +18,9 @@ WEIGHTS = {"leader": 2, "one": 1}
 # Long, since it takes a while until a slow node has fallen behind.
 LENGTHS: tuple[Length, ...] = ((1, 1.0, 2.0), (2, 2.0, 4.0))
 SHARES = (0.01, 0.02, 0.05, 0.1)
-# The fault is proven if the node ran in at least LEAST_SLICES time slices, and for at most MOST_SHARE of the time.
-LEAST_SLICES = 2
-MOST_SHARE = 0.5
+# The fault is proven if the node ran in at least MIN_SLICES time slices, and for at most MAX_SHARE of the time.
+MIN_SLICES = 2
+MAX_SHARE = 0.5
 
 
 class CanThrottle(Cluster, Protocol):
@@ -81,6 +81,6 @@ def _evidence(chosen: Chosen, facts: Mapping[str, Facts]) -> Evidence:
     complaints = []
     if not total_ms:
         complaints.append(f"{node} was paused or down all the time")
-    elif slice_count < LEAST_SLICES or share > MOST_SHARE:
-        complaints.append(f"{proof}; expected {LEAST_SLICES} or more, and at most {MOST_SHARE:.0%}")
+    elif slice_count < MIN_SLICES or share > MAX_SHARE:
+        complaints.append(f"{proof}; expected {MIN_SLICES} or more, and at most {MAX_SHARE:.0%}")
     return conclude(chosen.nodes, {"slowed": dict(facts)}, complaints, proof, chosen.note)

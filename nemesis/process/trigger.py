@@ -28,7 +28,7 @@ LENGTHS: tuple[Length, ...] = ((3, 1.8, 2.4), (1, 2.4, 3.0))
 SHORTEST_S = 1.8
 GAP_S = (0.3, 1.0)
 DOWN_MS = (1, 300)
-MOST = 3
+MAX_KILLS = 3
 # Whose links are cut to cause an election, and for how long: followers miss the leader after 0.3 to 0.6 s.
 # The leader steps down after 0.6 to 1.2 s; if all links are restored sooner, there is no election.
 STIR_MS = {"leader": (800, 1200), "all": (1250, 1600)}
@@ -65,7 +65,7 @@ class Trigger(BaseNemesis):
         # "most" is how often the trigger may fire.
         # "stir" says whose links are cut, for "stir_ms", to cause an election.
         "pick": PICK,
-        "most": tuple(range(1, MOST + 1)),
+        "most": tuple(range(1, MAX_KILLS + 1)),
         "down_ms": Range(1, 10_000),
         "lose_unsynced": (False, True),
         "stir": STIRS,
@@ -106,7 +106,7 @@ def _options(rng: Random, kind: str) -> dict[str, Any]:
     stir = rng.choice(tuple(STIR_MS)) if kind.startswith("vote") else "nobody"
     return {
         "pick": draw_pick(rng),
-        "most": rng.randint(1, MOST),
+        "most": rng.randint(1, MAX_KILLS),
         "down_ms": rng.randint(*DOWN_MS),
         "lose_unsynced": rng.random() < LOSE_UNSYNCED,
         "stir": stir,

@@ -128,7 +128,7 @@ class Conversation:
         return AttemptUnresolvedError(message)
 
 
-class Course:
+class NodeRotation:
     """The order in which a client asks the nodes: the leader if a node has named one, otherwise round-robin."""
 
     def __init__(self, nodes: tuple[str, ...], first: str) -> None:

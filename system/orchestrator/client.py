@@ -14,7 +14,7 @@ from crosswind.system.orchestrator.attempt import (
     AttemptRefusedError,
     AttemptUnresolvedError,
     Conversation,
-    Course,
+    NodeRotation,
 )
 from crosswind.system.orchestrator.pb import orchestrator_pb2 as pb
 from crosswind.system.orchestrator.pb import orchestrator_pb2_grpc
@@ -137,25 +137,25 @@ class Client:
         """
         message = pb.OpenSessionRequest(cluster_id=self._cluster_id, client_id=self._client_id)
         end_s = _now_s() + deadline_s
-        course = self._course()
+        rotation = self._new_rotation()
         last_error = "no attempt was made"
         while _now_s() < end_s:
             try:
-                await self._attempt(course.node, "OpenSession", message, end_s)
+                await self._attempt(rotation.node, "OpenSession", message, end_s)
             except AttemptRefusedError as error:
                 if error.permanent:
-                    raise Refused(str(error), course.node) from None
+                    raise Refused(str(error), rotation.node) from None
                 last_error = str(error)
-                await course.turn(error.leader)
+                await rotation.turn(error.leader)
             except AttemptUnresolvedError as error:
                 # Opening a session again has no effect, so a retry is safe.
                 last_error = str(error)
-                await course.turn()
+                await rotation.turn()
             else:
-                self._next_node = self._pinned or course.node
+                self._next_node = self._pinned or rotation.node
                 return
         raise Unresolved(
-            f"no session was opened within {deadline_s:.3g} s; last error: {last_error}", course.node
+            f"no session was opened within {deadline_s:.3g} s; last error: {last_error}", rotation.node
         )
 
     async def submit(self, request: Request, *, ask_twice: bool = False) -> Answer:
@@ -220,23 +220,23 @@ class Client:
 
     async def _resolve(self, method: str, message: Any, deadline_s: float) -> Answer:
         """Send the message and return the answer. Try another node only if the attempt definitely had no effect."""
-        course = self._course()
+        rotation = self._new_rotation()
         while True:
             try:
-                response = await self._attempt(course.node, method, message, deadline_s)
+                response = await self._attempt(rotation.node, method, message, deadline_s)
             except AttemptUnresolvedError as error:
-                self._next_node = self._pinned or course.after()
-                raise self.doubtful(str(error), course.node) from None
+                self._next_node = self._pinned or rotation.after()
+                raise self.doubtful(str(error), rotation.node) from None
             except AttemptRefusedError as error:
-                asked_node = course.node
+                asked_node = rotation.node
                 if not error.permanent and not self._pinned:
-                    await course.turn(error.leader)
-                    self._next_node = course.node
+                    await rotation.turn(error.leader)
+                    self._next_node = rotation.node
                     if _now_s() < deadline_s:
                         continue
                 raise Refused(str(error), asked_node) from None
-            self._next_node = course.node
-            return _answer(course.node, response)
+            self._next_node = rotation.node
+            return _answer(rotation.node, response)
 
     async def _ask_again(self, method: str, message: Any, deadline_s: float) -> list[str]:
         """Retry a command whose outcome is unknown, and return a description of each retry's result.
@@ -267,8 +267,8 @@ class Client:
     def _new_deadline_s(self) -> float:
         return _now_s() + ATTEMPTS * self._attempt_timeout_s
 
-    def _course(self) -> Course:
-        return Course(tuple(self._conversations), self._next_node)
+    def _new_rotation(self) -> NodeRotation:
+        return NodeRotation(tuple(self._conversations), self._next_node)
 
 
 def _answer(node: str, response: Any) -> Answer:

@@ -11,7 +11,7 @@ from crosswind.system.orchestrator.attempt import (
     AttemptRefusedError,
     AttemptUnresolvedError,
     Conversation,
-    Course,
+    NodeRotation,
 )
 from crosswind.system.orchestrator.client import Refused, Unresolved
 from crosswind.system.orchestrator.object_requests import (
@@ -90,11 +90,11 @@ class ObjectClient:
         """
         now_s = asyncio.get_running_loop().time
         deadline_s = now_s() + ATTEMPTS * self._attempt_timeout_s
-        course = Course(tuple(self._conversations), self._next_worker)
-        self._next_worker = self._pinned or course.after()
+        rotation = NodeRotation(tuple(self._conversations), self._next_worker)
+        self._next_worker = self._pinned or rotation.after()
         message = self._message(request)
         while True:
-            worker = course.node
+            worker = rotation.node
             timeout_s = max(0.0, min(self._attempt_timeout_s, deadline_s - now_s()))
             try:
                 response = await self._conversations[worker].ask("RunTask", message, timeout_s)
@@ -102,7 +102,7 @@ class ObjectClient:
                 raise Unresolved(str(error), worker) from None
             except AttemptRefusedError as error:
                 if not error.permanent and not self._pinned:
-                    await course.turn()
+                    await rotation.turn()
                     if now_s() < deadline_s:
                         continue
                 raise Refused(str(error), worker) from None

@@ -14,22 +14,22 @@ POWER = "power"
 STALL = "stall"
 ERROR = "error"
 # {kind of crash: how often a point gets it in one round}. A point finishes a round before it begins the next one.
-HARMS = {KILL: 3, POWER: 3, STALL: 1, ERROR: 1}
+CRASH_KINDS = {KILL: 3, POWER: 3, STALL: 1, ERROR: 1}
 # The phases take turns in this order. Most crashes come under load, since only then are answers in flight.
 TURNS = (LOAD, LOAD, RECOVERY, LOAD, SHUTDOWN, LOAD, LOAD, START, LOAD, RECOVERY)
 # How long to wait under load for a point that was seen recently. A rarer point is accepted whenever a node reaches it.
-PATIENCE_S = 3.0
+POINT_TIMEOUT_S = 3.0
 # Crashes in quick succession keep a system from its rare work. So every few crashes there is a lull, in which only
 # rare points count. Lulls last 1, 2, 1, 4, 1, 2, 1, 8, … times LULL_S: each length gets the same share of the time.
 CRASHES_BETWEEN_LULLS = 5
 LULL_S = 5.0
 LONGEST_LULL_S = 40.0
 # The probability of looking for new points of a start or a shutdown, once the known ones have been tried.
-FURTHER = 0.7
+NEW_POINTS_SHARE = 0.7
 
 
 @dataclass(frozen=True, slots=True)
-class Wish:
+class WantedPoints:
     """The crash points at which nodes should stop. Every point that is not in `skip` qualifies, even a new one.
 
     point:    the point that nodes are expected to reach, or ""
@@ -64,7 +64,7 @@ class Chooser:
         self._turn = 0
         self._crashes_since_lull = 0
         # Continue roughly where earlier runs have ended, so that short runs also get long lulls.
-        self._lulls = sum(self._all_runs.tries(LOAD, HARMS).values()) // CRASHES_BETWEEN_LULLS
+        self._lulls = sum(self._all_runs.tries(LOAD, CRASH_KINDS).values()) // CRASHES_BETWEEN_LULLS
 
     def saw(self, phase: str, node: str, counts: Mapping[str, int]) -> None:
         """Add a node's new disk calls to the counts of a phase. counts: {point: the node's total calls so far}"""
@@ -86,7 +86,7 @@ class Chooser:
             tally.seen.setdefault((phase, point), 1)
             tally.tried[phase, point][harm] += 1
 
-    def missed(self, phase: str, wish: Wish) -> None:
+    def missed(self, phase: str, wish: WantedPoints) -> None:
         """Record that no node reached a wanted crash point in time, so that later steps do not wait for it.
 
         A node that reaches such a point later can still be crashed there.
@@ -112,7 +112,7 @@ class Chooser:
             if may_have_points or round_number % 4 == 3 or index == 0:
                 return phase
 
-    def wish(self, phase: str, harms: Collection[str], rng: Random) -> Wish:
+    def wish(self, phase: str, harms: Collection[str], rng: Random) -> WantedPoints:
         """Choose the crash points at which nodes should stop next.
 
         Draw one of the least tried points that nodes are expected to reach. Also accept any unexpected point that was
@@ -127,14 +127,16 @@ class Chooser:
 
         # A crash hides the calls that would have followed it, so a start or a shutdown may have unknown points.
         # A recovery has none, because every heal lets one run to its end.
-        if phase in self._unfinished_phases and all_were_tried and rng.random() < FURTHER:
-            return Wish("", tuple(tries), PATIENCE_S)
+        if phase in self._unfinished_phases and all_were_tried and rng.random() < NEW_POINTS_SHARE:
+            return WantedPoints("", tuple(tries), POINT_TIMEOUT_S)
 
         is_lull_due = phase == LOAD and all_were_tried and self._crashes_since_lull >= CRASHES_BETWEEN_LULLS
         if not expected_points or is_lull_due:
             lull_number = self._lulls + 1
             length_factor = lull_number & -lull_number  # the lowest set bit: 1, 2, 1, 4, 1, 2, 1, 8, …
-            return Wish("", tuple(sorted(skipped_points)), min(LONGEST_LULL_S, LULL_S * length_factor))
+            return WantedPoints(
+                "", tuple(sorted(skipped_points)), min(LONGEST_LULL_S, LULL_S * length_factor)
+            )
 
         # Each type of disk call gets the same chance, because a program may sync fifty kinds of files and rename one.
         # The call is the second word of a point, as in "after rename dump.tmp".
@@ -142,11 +144,11 @@ class Chooser:
         points_per_call = Counter(call_by_point.values())
         weights = [1 / points_per_call[call] for call in call_by_point.values()]
         point = rng.choices(list(call_by_point), weights)[0]
-        return Wish(point, tuple(sorted(skipped_points - {point})), PATIENCE_S)
+        return WantedPoints(point, tuple(sorted(skipped_points - {point})), POINT_TIMEOUT_S)
 
     def harm(self, phase: str, point: str, harms: Sequence[str], rng: Random) -> str:
         """Draw the kind of crash to inject at a point, among the kinds that have not had their share of tries there."""
         tries = self._all_runs.tried[phase, point]
-        current_round = 1 + min(tries[kind] // HARMS[kind] for kind in harms)
-        remaining_tries = [max(0, current_round * HARMS[kind] - tries[kind]) for kind in harms]
+        current_round = 1 + min(tries[kind] // CRASH_KINDS[kind] for kind in harms)
+        remaining_tries = [max(0, current_round * CRASH_KINDS[kind] - tries[kind]) for kind in harms]
         return rng.choices(harms, remaining_tries)[0]

@@ -14,10 +14,10 @@ from crosswind.nemesis.disk.crash_points.choice import (
     POWER,
     STALL,
     Chooser,
-    Wish,
+    WantedPoints,
 )
 from crosswind.nemesis.disk.crash_points.tally import LOAD, RECOVERY, SHUTDOWN, START
-from crosswind.nemesis.disk.power_off import tell_lost
+from crosswind.nemesis.disk.power_off import describe_lost_data
 from crosswind.nemesis.evidence import conclude, ended, no_target, not_gone
 from crosswind.nemesis.in_force import in_force
 from crosswind.nemesis.nemesis import CanCrashAtPoints, Evidence, Facts, Serves, Step
@@ -30,7 +30,7 @@ GATHER_S = 1.0
 # How long the program keeps running while its disk is blocked. In that time, it may answer clients too early.
 HOLD_S = 0.15
 # The interval between two checks for nodes at a crash point.
-LOOK_S = 0.05
+POLL_S = 0.05
 # The time that nodes have to start, in addition to the time for a failover.
 START_S = 4.0
 _INCOMPLETE = conclude((), {}, ["the fault failed before it was complete"], "")
@@ -189,12 +189,12 @@ class Crash:
         """Return the nodes that crash together with this node, including the node itself."""
         return self._cluster.replicas(node) if self._hits_all_replicas else [node]
 
-    def _wish(self) -> Wish:
+    def _wish(self) -> WantedPoints:
         if self._point:
-            return Wish(self._point, (), LONGEST_LULL_S)
+            return WantedPoints(self._point, (), LONGEST_LULL_S)
         return self._chooser.wish(self._phase, self._allowed_kinds, self._rng_for("point"))
 
-    async def _arm(self, nodes: Sequence[str], wish: Wish) -> None:
+    async def _arm(self, nodes: Sequence[str], wish: WantedPoints) -> None:
         if self._point != NOWHERE:
             await self._cluster.arm_points(nodes, only=self._point, skip=wish.skip)
 
@@ -241,7 +241,7 @@ class Crash:
             held = await self._held_during(nodes, self._wait_until_serving(nodes))
         await self._settle_on_point(nodes, wish, held)
 
-    def _draw_nodes_to_restart(self, wish: Wish) -> list[str]:
+    def _draw_nodes_to_restart(self, wish: WantedPoints) -> list[str]:
         """Draw a node, and return it with the nodes that crash together with it.
 
         Prefer the nodes that have reached the wanted point before, or else those that have reached any point.
@@ -265,12 +265,12 @@ class Crash:
         held = dict[str, str]()
         try:
             while not held and not task.done():
-                held, _ = await asyncio.gather(self._cluster.at_points(nodes, LOOK_S), asyncio.sleep(LOOK_S))
+                held, _ = await asyncio.gather(self._cluster.at_points(nodes, POLL_S), asyncio.sleep(POLL_S))
         finally:
             task.cancel()
         return held
 
-    async def _settle_on_point(self, nodes: Sequence[str], wish: Wish, held: dict[str, str]) -> None:
+    async def _settle_on_point(self, nodes: Sequence[str], wish: WantedPoints, held: dict[str, str]) -> None:
         """Choose one of the nodes that are held at a crash point, and wait for its replicas to reach the same point.
 
         Disarm the crash points of all other nodes.
@@ -310,7 +310,7 @@ class Crash:
             if nodes_at_other_points:
                 await cluster.leave_points(nodes_at_other_points)
                 await cluster.arm_points(nodes_at_other_points, only=self._point)
-            held |= await cluster.at_points(late_nodes, LOOK_S)
+            held |= await cluster.at_points(late_nodes, POLL_S)
         await cluster.leave_points(late_nodes)
         self._nodes_at_point = [node for node in running_nodes if node not in late_nodes]
 
@@ -344,7 +344,7 @@ class Crash:
             self._active_faults.begin_span(self._step.number, self._affected_nodes, "dead")
             proof += f": {', '.join(self._affected_nodes)}"
             if kind == POWER:
-                proof += f"; {tell_lost(exit_facts)}"
+                proof += f"; {describe_lost_data(exit_facts)}"
             complaints = not_gone(exit_facts, self._affected_nodes)
 
         self._chooser.tried(self._phase, self._point, kind)

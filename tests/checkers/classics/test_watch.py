@@ -10,7 +10,7 @@ from crosswind.checkers.judging import judge
 from crosswind.checkers.verdict import Validity
 from crosswind.system.interface import Compacted, Fail
 from crosswind.workloads.answers import ShapeError
-from crosswind.workloads.watch import MOST_WATCHERS, Watches
+from crosswind.workloads.watch import MAX_WATCHERS, Watches
 from crosswind.workloads.workload import Unfinished
 
 
@@ -143,7 +143,7 @@ def test_each_bug_is_named(bug, kind):
 
 def test_the_history_does_not_grow_with_the_clients():
     evidence = asyncio.run(judged(1, concurrency=200, length=1000)).evidence
-    assert evidence["deliveries"] < MOST_WATCHERS * evidence["events"]
+    assert evidence["deliveries"] < MAX_WATCHERS * evidence["events"]
 
 
 PUBLISHED = [("publish", element, "ok", 10 * element) for element in (1, 2, 3)]
