@@ -55,8 +55,9 @@ class SqlClient(SqlConnection):
             for table in schema:
                 if table.types:
                     self.execute(f"DELETE FROM {table}")
-            for account in range(5) if schema.accounts.types else ():
-                self._varied.insert(schema.accounts, account, 100)
+            if schema.accounts.types:  # otherwise the system creates the accounts itself
+                for account in range(5):
+                    self._varied.insert(schema.accounts, account, 100)
 
     def read(self, key: str) -> Any:
         return self._varied.get(self._varied.table(self._sql_schema.registers, key), key)
@@ -81,10 +82,10 @@ class SqlClient(SqlConnection):
             self._varied.upsert(table, key, self._dialect.concat.format(table=table), f" {element}")
 
     def read_list(self, key: str) -> Any:
-        found = self._varied.get(self._varied.table(self._sql_schema.lists, key), key) or []
-        if isinstance(found, list):
-            return found
-        return [int(it) if it.isdigit() else it for it in found.split()]
+        stored = self._varied.get(self._varied.table(self._sql_schema.lists, key), key) or []
+        if isinstance(stored, list):
+            return stored
+        return [int(text) if text.isdigit() else text for text in stored.split()]
 
     def add(self, element: int) -> None:
         self._varied.insert(self._sql_schema.elements, element, 0)
@@ -105,28 +106,32 @@ class SqlClient(SqlConnection):
     def transfer(self, source: int, target: int, amount: int) -> bool:
         update = partial(self._varied.update, self._sql_schema.accounts)
         with self._sql_transaction():
-            before = self._balances_to_update(source, target)
+            old_balances = self._balances_to_update(source, target)
             for account in (source, target):
-                if not isinstance(before.get(account), Number):  # the bank's checker reports this error
+                if not isinstance(old_balances.get(account), Number):  # the bank's checker reports this error
                     raise Fail(f"the SQL client found no single balance for account {account}")
-            if before[source] < amount:
+            if old_balances[source] < amount:
                 return False
+            # Update the accounts in the order of their numbers, in which they were also read.
             for account, change in sorted([(source, -amount), (target, amount)]):
-                self._varied.step(update, account, "%s", before[account] + change)
+                self._varied.step(update, account, "%s", old_balances[account] + change)
         return True
 
     def _balances_to_update(self, *accounts: int) -> dict[int, int]:
         # A level that allows lost updates keeps the sum only if the application locks what it reads.
         lock = "" if level_of(self.isolation) in self._dialect.safe_updates else " FOR UPDATE"
-        return {it: self._varied.get(self._sql_schema.accounts, it, lock) for it in sorted(accounts)}
+        return {
+            account: self._varied.get(self._sql_schema.accounts, account, lock)
+            for account in sorted(accounts)
+        }
 
     def balances(self) -> dict[Any, int]:
         table = self._sql_schema.accounts
-        found = dict[Any, int]()
+        balances = dict[Any, int]()
         for account, balance in self._send_sql(f"SELECT {table.key}, {table.value} FROM {table}"):
             # The checker reports a second row for one key as an account that should not exist.
-            found[f"{account}-again" if account in found else account] = balance
-        return found
+            balances[f"{account}-again" if account in balances else account] = balance
+        return balances
 
     def txn(self, operations: list[list[Any]]) -> list[list[Any]]:
         return self._run_micros(operations, self.read_list, {"append": self.append})
@@ -135,32 +140,36 @@ class SqlClient(SqlConnection):
         return self._run_micros(operations, self.read, {"w": self.write})
 
     def range_txn(self, operations: list[list[Any]]) -> list[list[Any]]:
-        varied = self._varied
-        rows = self._sql_schema.rows
-        seen: set[int] = set()
-        move = partial(varied.move, rows, seen=seen)
+        statements = self._varied
+        table = self._sql_schema.rows
+        seen_rows: set[int] = set()
 
         def select(bounds: list[int]) -> list[int]:
-            seen.update(found := varied.select(rows, bounds))
-            return found
+            rows = statements.select(table, bounds)
+            seen_rows.update(rows)
+            return rows
 
-        return self._run_micros(
-            operations,
-            select,
-            {"insert": lambda row, _: varied.insert(rows, row, 0), "delete": move, "move": move},
-        )
+        def insert(row: int, _: None) -> None:
+            statements.insert(table, row, 0)
+
+        # A delete is a move to None.
+        move = partial(statements.move, table, seen=seen_rows)
+        return self._run_micros(operations, select, {"insert": insert, "delete": move, "move": move})
 
     def _run_micros(
         self, operations: list[list[Any]], read: Callable[..., Any], writes: Mapping[str, Callable[..., Any]]
     ) -> list[list[Any]]:
         """Carry out micro-operations in one transaction, and return them with the results of the reads."""
-        done = []
+        results = []
         step = self._varied.step
         with self._sql_transaction():
             for f, key, value in operations:
-                result = step(read, key) if f == "r" else step(writes[f], key, value)
-                done.append([f, key, result if f == "r" else value])
-        return done
+                if f == "r":
+                    results.append([f, key, step(read, key)])
+                else:
+                    step(writes[f], key, value)
+                    results.append([f, key, value])
+        return results
 
 
 def mistake_in(client: type[SqlClient]) -> str:
@@ -171,6 +180,8 @@ def mistake_in(client: type[SqlClient]) -> str:
         return f"Client.dialect is {client.dialect!r}; expected {' or '.join(map(repr, DIALECTS))}"
     if level_of(client.isolation) not in LEVELS:
         return f"Client.isolation is {client.isolation!r}; expected one of: {', '.join(LEVELS)}"
-    if not isinstance(client.variations, Collection) or any(it not in VARIATIONS for it in client.variations):
+    if not isinstance(client.variations, Collection) or any(
+        name not in VARIATIONS for name in client.variations
+    ):
         return f"Client.variations is {client.variations!r}; expected a tuple with any of: {', '.join(VARIATIONS)}"
     return ""

@@ -1,4 +1,4 @@
-"""Sends statements and transactions through a DB-API connection, and sorts their errors."""
+"""Sends statements and transactions through a DB-API connection, and classifies their errors."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ class SqlConnection:
             if not hasattr(self.db, "cursor"):
                 raise TypeError(f"Client.connect returned {self.db!r:.60}; expected a DB-API connection")
             self.db.commit()  # `connect` may have changed settings within a transaction
-            if callable(self.db.autocommit):
+            if callable(self.db.autocommit):  # a method in some drivers, and an attribute in others
                 self.db.autocommit(True)
             else:
                 self.db.autocommit = True
@@ -71,7 +71,10 @@ class SqlConnection:
         self._note(statement % tuple(map(repr, values)) if values else statement)
         try:
             with contextlib.closing(self.db.cursor()) as cursor:
-                cursor.execute(*((statement, values) if values else (statement,)))
+                if values:
+                    cursor.execute(statement, values)
+                else:
+                    cursor.execute(statement)
                 rows = cursor.fetchall() if cursor.description else []
                 self._changed = cursor.rowcount
         except Exception as error:
@@ -85,9 +88,10 @@ class SqlConnection:
                     f"the database does not support `{statement}` ({_describe(error)});"
                     " correct Client.dialect, or list only what it supports in Client.variations"
                 ) from error
-            # Whatever went wrong before the COMMIT, that is never sent.
-            is_certain = self._in_transaction or is_refusal(error)
-            raise (Fail if is_certain else ConnectionError)(_describe(error)) from error
+            # An error inside a transaction is always a definite failure, because its COMMIT is then never sent.
+            if self._in_transaction or is_refusal(error):
+                raise Fail(_describe(error)) from error
+            raise ConnectionError(_describe(error)) from error
         return [tuple(row.values() if isinstance(row, dict) else row) for row in rows]
 
     def _is_refused_by_standby(self, error: Exception) -> bool:
@@ -103,11 +107,11 @@ class SqlConnection:
                 cursor.execute("ROLLBACK")
                 cursor.execute("SHOW transaction_read_only")
                 (row,) = cursor.fetchall()
-        except Exception as lost:
-            if not is_from_driver(lost):
+        except Exception as check_error:
+            if not is_from_driver(check_error):
                 raise
             # If the connection is lost, the next node shows whether the statement is supported.
-            return not is_unsupported(lost)
+            return not is_unsupported(check_error)
         return "on" in (row.values() if isinstance(row, dict) else row)
 
     @contextlib.contextmanager

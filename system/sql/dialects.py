@@ -7,9 +7,9 @@ from dataclasses import dataclass
 LEVELS = ("read uncommitted", "read committed", "repeatable read", "serializable")
 # After these SQLSTATEs, or classes of them, even a statement that commits has had no effect: a violated constraint,
 # a read-only node, a conflict, a deadlock, a missing table or right, and a lock timeout. 40003 means "unknown".
-_REFUSED = ("23", "25006", "40001", "40P01", "42", "55P03")
+_REFUSED_STATES = ("23", "25006", "40001", "40P01", "42", "55P03")
 FEATURE_NOT_SUPPORTED = "0A000"
-_UNSUPPORTED = (FEATURE_NOT_SUPPORTED, "42601")
+_UNSUPPORTED_STATES = (FEATURE_NOT_SUPPORTED, "42601")
 # Several MySQL drivers drop the SQLSTATE, and many errors share HY000. So each number gets its nearest state.
 # A deadlock (1213) is unknown: Galera also reports it if a node loses its group while it replicates a commit
 # (wsrep-lib, transaction::certify_commit), and the others may then have committed.
@@ -84,23 +84,23 @@ DIALECTS = {
 
 def is_from_driver(error: Exception) -> bool:
     """Return whether an error comes from the database or the connection. PEP 249 fixes the names of the classes."""
-    names = {kind.__name__ for kind in type(error).__mro__}
+    names = {base.__name__ for base in type(error).__mro__}
     return not names.isdisjoint(("DatabaseError", "InterfaceError", "OSError"))
 
 
 def sqlstate(error: Exception) -> str:
     """Return an error's SQLSTATE, or "". PEP 249 has no place for it, so each driver has chosen its own."""
-    first = error.args[0] if error.args else None
-    if isinstance(first, dict):  # pg8000
-        return str(first.get("C", ""))
-    number = first if isinstance(first, int) else getattr(error, "errno", 0)
-    state = _MYSQL_STATES.get(number) or getattr(error, "sqlstate", "") or getattr(error, "pgcode", "")
+    first_argument = error.args[0] if error.args else None
+    if isinstance(first_argument, dict):  # pg8000
+        return str(first_argument.get("C", ""))
+    mysql_number = first_argument if isinstance(first_argument, int) else getattr(error, "errno", 0)
+    state = _MYSQL_STATES.get(mysql_number) or getattr(error, "sqlstate", "") or getattr(error, "pgcode", "")
     return str(state or "")
 
 
 def is_refusal(error: Exception) -> bool:
-    return sqlstate(error).startswith(_REFUSED)
+    return sqlstate(error).startswith(_REFUSED_STATES)
 
 
 def is_unsupported(error: Exception) -> bool:
-    return sqlstate(error) in _UNSUPPORTED
+    return sqlstate(error) in _UNSUPPORTED_STATES

@@ -19,9 +19,15 @@ class IncludedClient(SqlClient):
 
     def __init_subclass__(cls, **options: object) -> None:
         super().__init_subclass__(**options)
-        users = [it for it in cls.__mro__[:-1] if not it.__module__.startswith("crosswind.system.")]
-        own = {name: it for kind in reversed(users) for name, it in vars(kind).items()}
-        if "variations" not in own and any(map(callable, own.values())):
+        user_classes = [
+            base for base in cls.__mro__[:-1] if not base.__module__.startswith("crosswind.system.")
+        ]
+        user_attributes: dict[str, object] = {}
+        for base in reversed(user_classes):
+            user_attributes.update(vars(base))
+        has_user_methods = any(map(callable, user_attributes.values()))
+        if has_user_methods and "variations" not in user_attributes:
             cls._is_managed = False
             for name in cls._newer_operations:
-                setattr(cls, name, own.get(name))
+                # None removes the inherited operation, unless the user has defined it.
+                setattr(cls, name, user_attributes.get(name))

@@ -23,22 +23,28 @@ SCHEMA_CHANGES: dict[str, Callable[[Dialect], tuple[str, ...]]] = {
 }
 
 
-def change_schema(kind: type[SqlClient], action: str, node: Node, nodes: Sequence[Node], rng: Random) -> str:
+def change_schema(
+    client_class: type[SqlClient], action: str, node: Node, nodes: Sequence[Node], rng: Random
+) -> str:
     """Carry out an action, and return the statement that succeeded. Raises Fail or ConnectionError."""
-    dialect = DIALECTS[kind.dialect.lower()]
+    dialect = DIALECTS[client_class.dialect.lower()]
     errors = []
-    with contextlib.closing(kind(node, nodes)) as client:
+    with contextlib.closing(client_class(node, nodes)) as client:
         # All later statements on a table queue up behind a change that waits for its lock.
         with contextlib.suppress(Fail, UnsupportedSqlError):
             client.execute(dialect.lock_timeout)
-        tables = list(kind._sql_schema)
-        table = next((it for it in rng.sample(tables, len(tables)) if _is_used(client, it)), None)
+
+        tables = list(client_class._sql_schema)
+        shuffled_tables = rng.sample(tables, len(tables))
+        table = next((candidate for candidate in shuffled_tables if _is_used(client, candidate)), None)
         if table is None:
             raise Fail("no table is in use")
+
         keys = ", ".join(filter(None, (table.secondary, table.key)))
         for template in SCHEMA_CHANGES[action](dialect):
+            statement = template.format(table=table, keys=keys)
             try:
-                client.execute(statement := template.format(table=table, keys=keys))
+                client.execute(statement)
             except (Fail, ConnectionError, UnsupportedSqlError) as error:
                 errors.append(str(error.__cause__))
             else:
@@ -47,6 +53,7 @@ def change_schema(kind: type[SqlClient], action: str, node: Node, nodes: Sequenc
 
 
 def _is_used(client: SqlClient, table: Table) -> bool:
+    """Return whether the workload has changed a table. The accounts always have rows, which start out equal."""
     if table == client._sql_schema.accounts:
         return len(set(client.balances().values())) > 1
     return bool(client.execute(f"SELECT 1 FROM {table} LIMIT 1"))

@@ -33,18 +33,18 @@ class Table:
     def row(self, key: object, value: object) -> tuple[str, list[object]]:
         """Return the words from INTO on that insert a row, and their parameters."""
         cells = {self.key: key, self.secondary: key, self.value: value}
-        cells.pop("", None)
-        marks = (self.literal if column == self.value else "%s" for column in cells)
-        return f"INTO {self} ({', '.join(cells)}) VALUES ({', '.join(marks)})", list(cells.values())
+        cells.pop("", None)  # a column that the table lacks has the name ""
+        placeholders = (self.literal if column == self.value else "%s" for column in cells)
+        return f"INTO {self} ({', '.join(cells)}) VALUES ({', '.join(placeholders)})", list(cells.values())
 
 
-def _three(name: str, value_type: str) -> tuple[Table, ...]:
+def _three_tables(name: str, value_type: str) -> tuple[Table, ...]:
     return tuple(Table(name + suffix, ("VARCHAR(100)", value_type)) for suffix in ("", "_2", "_3"))
 
 
 _NUMBERS = ("BIGINT", "BIGINT")
-_LISTS = _three("crosswind_lists", "TEXT")
-_REGISTERS = _three("crosswind_registers", "BIGINT")
+_LISTS = _three_tables("crosswind_lists", "TEXT")
+_REGISTERS = _three_tables("crosswind_registers", "BIGINT")
 
 
 @dataclass(frozen=True)
@@ -64,5 +64,7 @@ class Schema:
         """Yield the statements that create the client's own tables if they are missing."""
         for table in self:
             if table.types:
-                columns = "id {0} PRIMARY KEY, sk {0}, val {1}".format(*table.types)
-                yield from (it.format(table=table, columns=columns) for it in dialect.create)
+                key_type, value_type = table.types
+                columns = f"id {key_type} PRIMARY KEY, sk {key_type}, val {value_type}"
+                for template in dialect.create:
+                    yield template.format(table=table, columns=columns)

@@ -21,7 +21,7 @@ _SHARES = {SCANS: 0.25, LOCKING_READS: 0.25}
 def drawn(seed: int, allowed: Collection[str]) -> tuple[str, ...]:
     """Return the variations of the run with this seed."""
     rng = Random(f"{seed}/sql")
-    return tuple(it for it in VARIATIONS if rng.random() < _SHARES.get(it, 0.5) and it in allowed)
+    return tuple(name for name in VARIATIONS if rng.random() < _SHARES.get(name, 0.5) and name in allowed)
 
 
 def parsed(text: str) -> tuple[str, ...]:
