@@ -17,7 +17,7 @@ async def until(
     every_s: float,
     is_done: Callable[[T], object] = bool,
     *,
-    what: str = "a condition",
+    what: str,
 ) -> T:
     """Call `ask` until `is_done` accepts its answer, or the time is up. Return the last answer.
 

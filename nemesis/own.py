@@ -121,7 +121,13 @@ class OwnFault(BaseNemesis):
     async def _wait_for_proof(self, cluster: CanRunUserCode, step: Step, node: str, *, wanted: bool) -> Any:
         """Call `proof` until its truth value is `wanted` or the time is up. Return its last result."""
         call_proof = partial(self._call, "proof", cluster, step, node)
-        return await until(call_proof, EFFECT_S, POLL_S, lambda result: bool(result) == wanted)
+        return await until(
+            call_proof,
+            EFFECT_S,
+            POLL_S,
+            lambda result: bool(result) == wanted,
+            what=f"{self.name}.proof to be {wanted}",
+        )
 
     async def _call(self, method: str, cluster: CanRunUserCode, step: Step, node: str) -> Any:
         """Call a method of the user's fault, and return its result.

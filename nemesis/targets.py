@@ -69,7 +69,7 @@ async def find_leader(cluster: Cluster, among: Sequence[str] = ()) -> str | None
             leader = await cluster.leader()
         return None if leader in silenced else leader
 
-    return await until(running_leader, _leader_deadline_s(cluster), POLL_S)
+    return await until(running_leader, _leader_deadline_s(cluster), POLL_S, what="a leader")
 
 
 def _leader_deadline_s(cluster: Cluster) -> float:
@@ -85,7 +85,10 @@ async def free(cluster: Cluster, names: Sequence[str], avoid: Sequence[Silence] 
     """Wait until at least one of these processes is neither paused nor down. Return all that are running."""
     silenced = in_force(cluster).silenced
     return await until(
-        lambda: [name for name in names if silenced.get(name) not in avoid], FREE_DEADLINE_S, POLL_S
+        lambda: [name for name in names if silenced.get(name) not in avoid],
+        FREE_DEADLINE_S,
+        POLL_S,
+        what=f"one of {', '.join(names)} to run",
     )
 
 

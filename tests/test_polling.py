@@ -13,6 +13,6 @@ def test_it_returns_the_first_answer_that_is_done_or_else_the_last(is_async):
         return next(answers)
 
     ask = ask_async if is_async else answers.__next__
-    assert asyncio.run(until(ask, 60, 0)) == 1
-    assert asyncio.run(until(ask, 60, 0, lambda answer: answer > 4)) == 5
-    assert asyncio.run(until(ask, 0, 60, lambda answer: False)) == 6
+    assert asyncio.run(until(ask, 60, 0, what="one")) == 1
+    assert asyncio.run(until(ask, 60, 0, lambda answer: answer > 4, what="five")) == 5
+    assert asyncio.run(until(ask, 0, 60, lambda answer: False, what="nothing")) == 6

@@ -169,7 +169,13 @@ async def _select_in_use(cluster: CanCut, step: Step) -> _Cut:
         is_in_use = any(src not in silenced and silenced.get(dst) != "down" for src, dst in cut.links)
         return is_in_use or bool(step.links) or not cut.links
 
-    return await until(lambda: _select(cluster, step), targets.FREE_DEADLINE_S, targets.POLL_S, is_usable)
+    return await until(
+        lambda: _select(cluster, step),
+        targets.FREE_DEADLINE_S,
+        targets.POLL_S,
+        is_usable,
+        what="a link between running nodes to cut",
+    )
 
 
 async def _select(cluster: CanCut, step: Step) -> _Cut:

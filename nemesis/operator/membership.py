@@ -77,7 +77,10 @@ class Membership(BaseNemesis):
     async def inject(self, cluster: _CanSplit, step: Step) -> Evidence:
         active_faults = in_force(cluster)
         chosen = Chosen((), NO_MAJORITY_NOTE)
-        if await _wait(lambda: can_spare(cluster, step.aim) and bool(_majority(cluster))):
+        if await _wait(
+            lambda: can_spare(cluster, step.aim) and bool(_majority(cluster)),
+            what="a majority that can spare a node",
+        ):
             chosen = await choose_nodes(cluster, step.target, step.options["pick"], aim=step.aim)
         if not chosen.nodes:
             return no_target(step.target, chosen.note)
@@ -144,7 +147,7 @@ class MembershipInPartition(Membership):
         active_faults = in_force(cluster)
         pick = step.options["pick"]
         chosen = Chosen((), NO_MAJORITY_NOTE)
-        if await _wait(lambda: not (active_faults.silenced or active_faults.cut)):
+        if await _wait(lambda: not (active_faults.silenced or active_faults.cut), what="other faults to end"):
             chosen = await choose_nodes(cluster, "leader", pick)
         if not chosen.nodes:
             return no_target(step.target, chosen.note)
@@ -182,7 +185,12 @@ async def _remove_in_partition(
 
     if node in minority:
         within_s = 2 * cluster.leader_deadline_s
-        _: bool = await until(lambda: request_removal(majority, node), within_s, targets.POLL_S)
+        _: bool = await until(
+            lambda: request_removal(majority, node),
+            within_s,
+            targets.POLL_S,
+            what=f"the majority to remove {node}",
+        )
     else:
         removal_order = sorted(majority, key=lambda other: other != node)  # `node` goes first
         removals_needed = len(majority) - len(minority) + 1
@@ -212,13 +220,13 @@ async def _end_partition(cluster: _CanSplit, fault: _PartitionedChange) -> Evide
         complaints = not_held(facts, links, may_be_quiet=links)
         evidence = ended(evidence, {"links": facts}, complaints, f"{held_bytes} bytes held back")
         fault.evidence = evidence
-    await _wait(lambda: len(_majority(cluster)) == len(cluster.nodes))
+    await _wait(lambda: len(_majority(cluster)) == len(cluster.nodes), what="all partitions to end")
     await asyncio.sleep(LINGERS_S)
     return evidence
 
 
-async def _wait(condition: Callable[[], bool]) -> bool:
-    return await until(condition, targets.FREE_DEADLINE_S, targets.POLL_S)
+async def _wait(condition: Callable[[], bool], *, what: str) -> bool:
+    return await until(condition, targets.FREE_DEADLINE_S, targets.POLL_S, what=what)
 
 
 def can_spare(cluster: Cluster, aim: str) -> bool:

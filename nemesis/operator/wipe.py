@@ -135,7 +135,7 @@ async def _choose(cluster: CanWipe, step: Step) -> Chosen:
     def can_lose_a_node() -> bool:
         return can_spare(cluster, step.aim) and (not active_faults.cut or step.aim in cluster.nodes)
 
-    if not await until(can_lose_a_node, FREE_DEADLINE_S, POLL_S):
+    if not await until(can_lose_a_node, FREE_DEADLINE_S, POLL_S, what="a majority that can spare a node"):
         return Chosen((), NO_MAJORITY_NOTE)
     chosen = await choose_nodes(cluster, step.target, step.options["pick"], aim=step.aim)
     allowed_nodes = candidates(cluster, step.aim)
@@ -157,7 +157,7 @@ async def _is_served_without(cluster: CanWipe, down_nodes: Collection[str]) -> b
     async def has_other_leader() -> bool:
         return "elections" not in cluster.capabilities or await cluster.leader() not in (None, *down_nodes)
 
-    has_leader: bool = await until(has_other_leader, within_s, POLL_S)
+    has_leader: bool = await until(has_other_leader, within_s, POLL_S, what="another node to lead")
     if not has_leader:
         return False
     await asyncio.sleep(POLL_S)  # replies that the node sent before its end must not count

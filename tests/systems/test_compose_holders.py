@@ -117,7 +117,9 @@ def test_nothing_is_left_after_a_signal(tmp_path, number):
         left = containers & docker("ps -aq") | volumes & docker("volume ls -q") | networks_of(tmp_path)
         return not left and not directory.exists()
 
-    assert is_gone() or (number == signal.SIGKILL and asyncio.run(until(is_gone, 60, 0.5)))
+    assert is_gone() or (
+        number == signal.SIGKILL and asyncio.run(until(is_gone, 60, 0.5, what="the cleanup"))
+    )
 
 
 @pytest.mark.parametrize("address", ["0.0.0.0", "127.0.0.1"])

@@ -46,7 +46,9 @@ async def carried_out(plans: Sequence[Plan], folder: Path, length_s: float) -> d
         enough = recorder.counts.total() + plan.least_rate * length_s
         loading = asyncio.create_task(load.run(stop))
         await asyncio.sleep(length_s)
-        await until(lambda: recorder.counts.total() >= enough or loading.done(), 30, 0.02)
+        await until(
+            lambda: recorder.counts.total() >= enough or loading.done(), 30, 0.02, what="enough operations"
+        )
         stop.set()
         await loading
         wanted, answered = await load.final_reads(10)

@@ -32,7 +32,7 @@ async def slow_node(directory):
 
 
 async def comes(condition):
-    return await until(condition, 60, 0.001)
+    return await until(condition, 60, 0.001, what="the condition")
 
 
 def stands(processes):
@@ -65,7 +65,7 @@ def test_it_never_ends_a_pause_and_outlasts_one(ends_first, tmp_path):
             await processes.pause(["n"])
             if ends_first == "slow-node":
                 await throttles.speed_up("n")
-            assert not await until(lambda: not stands(processes), 0.2, 0.001)
+            assert not await until(lambda: not stands(processes), 0.2, 0.001, what="the processes to run")
             assert (await processes.resume(["n"]))["n"]["state"] != "T"
             assert await works(tmp_path)
             assert ends_first == "slow-node" or await comes(lambda: stands(processes))

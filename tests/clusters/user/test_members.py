@@ -138,7 +138,7 @@ def test_a_wipe_follows_no_link_and_counts_only_what_may_be_data(tmp_path: Path)
         await cluster.start()
         try:
             for name, files in (("node-1", 0), ("node-3", 1)):
-                assert await until((tmp_path / name / "link").exists, 60, 0.01)
+                assert await until((tmp_path / name / "link").exists, 60, 0.01, what="the link")
                 await cluster.kill([name], lose_unsynced=False)
                 assert await cluster.wipe(name) == {"files": files}
         finally:

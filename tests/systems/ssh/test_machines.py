@@ -79,14 +79,16 @@ def test_exits_and_stalls_are_on_the_clock_of_the_harness(bed, tmp_path):
         bed.on("n6", f"kill -{name} $(grep -la 'machine[.]ticke[r]' /proc/[0-9]*/cmdline | cut -d/ -f3)")
 
     async def body(cluster):
-        await until(lambda: "lag.probe" in bed.on("n6", "ls /tmp/crosswind-ssh-*/"), 60, 0.05)
+        await until(
+            lambda: "lag.probe" in bed.on("n6", "ls /tmp/crosswind-ssh-*/"), 60, 0.05, what="the probe"
+        )
         began_ns = time.monotonic_ns()
         signal_ticker("STOP")
         await asyncio.sleep(1.5)
         signal_ticker("CONT")
-        await until(lambda: cluster.machines()["db"]["worst_lag_ns"] > 1.4e9, 60, 0.05)
+        await until(lambda: cluster.machines()["db"]["worst_lag_ns"] > 1.4e9, 60, 0.05, what="the lag")
         await ask("db", "exit")
-        (facts,) = await until(lambda: cluster.exits, 60, 0.05)
+        (facts,) = await until(lambda: cluster.exits, 60, 0.05, what="an exit")
         await cluster.save_logs(tmp_path)
         return began_ns, facts, time.monotonic_ns()
 
@@ -112,7 +114,7 @@ def test_a_partition_covers_second_and_new_addresses(bed):
         assert await is_cut("10.88.0.2")
         assert await is_cut("10.88.1.2")
         bed.on("n2", "ip address add 10.88.1.9/32 dev eth0")
-        assert await until(lambda: is_cut("10.88.1.9"), 60, 0.1)
+        assert await until(lambda: is_cut("10.88.1.9"), 60, 0.1, what="the cut")
         assert (await cluster.mend([("api", "db")]))["api->db"]["held_bytes"] > 0
         assert await connects(cluster, "api", "10.88.1.1", "10.88.1.9")
 
