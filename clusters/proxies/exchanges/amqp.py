@@ -11,7 +11,7 @@ import re
 from collections import deque
 from dataclasses import dataclass, field
 from itertools import islice, takewhile
-from typing import Any
+from typing import Any, NamedTuple
 
 from crosswind.clusters.proxies.exchanges.errors import Replace
 from crosswind.clusters.proxies.exchanges.exchange import Exchange, Piece, Side, joined
@@ -20,15 +20,22 @@ from crosswind.clusters.proxies.exchanges.parser import Parser, starts_with
 from crosswind.clusters.proxies.exchanges.stream import ById, Parsing, Stream, Unreadable, store
 
 _OPENING = b"AMQP\0\0\x09\x01"
+# A frame starts with its type (1 byte), its channel (2) and the size of its payload (4).
+_FRAME_HEADER_BYTES = 7
+# The payload of a content header starts with a class id (2 bytes), a weight (2) and the size of the body (8).
+_CONTENT_HEADER_BYTES = 12
+_BODY_SIZE_FIELD = slice(4, 12)
+# The types of frames.
 _METHOD = 1
 _HEADER = 2
 _BODY = 3
 _HEARTBEAT = 8
 _FRAME_END = b"\xce"
-_MOST_METHOD_BYTES = 128 * 1024
+_MAX_METHOD_BYTES = 128 * 1024
+# The size of a whole frame with a Basic.Ack.
 _CONFIRM_BYTES = 21
-_MOST_CHANNELS = 4096
-_MOST_OVERTAKEN = 256
+_MAX_CHANNELS = 4096
+_MAX_OVERTAKEN = 256
 _WITH_CONTENT = ("Basic.Publish", "Basic.Deliver", "Basic.GetOk", "Basic.Return")
 _SETTLES = ("Basic.Ack", "Basic.Nack", "Basic.Reject")
 _ON_QUEUE = ("Basic.Get", "Basic.Consume", "Queue.Purge", "Queue.Delete")
@@ -46,11 +53,19 @@ class _Content:
     left_bytes: int | None = None
 
 
+class _Pending(NamedTuple):
+    """A method that waits for its reply."""
+
+    # Its key in `Amqp._waiting`.
+    key: int
+    valid_replies: list[str]
+    queue: str
+
+
 @dataclass(slots=True)
 class _Channel:
     number: int
-    # The methods that wait for their reply: (key in `_waiting`, the replies that it may get, its queue).
-    asked: deque[tuple[int, list[str], str]] = field(default_factory=deque)
+    pending: deque[_Pending] = field(default_factory=deque)
     # With confirms, the number of publishes so far, and {number of one that is not confirmed: key in `_waiting`}.
     published: int | None = None
     unconfirmed: dict[int, int] = field(default_factory=dict)
@@ -67,12 +82,13 @@ class _Channel:
     declared: str = "*"
     content: dict[Side, _Content] = field(default_factory=dict)
 
-    def waiting_for(self, kind: str) -> tuple[int, list[str], str] | None:
+    def waiting_for(self, kind: str) -> _Pending | None:
         """Return the oldest pending request that expects a reply of this kind, or None.
 
         Replies can arrive out of order, because a reply from one of RabbitMQ's queues can be overtaken by a later one.
         """
-        return next((asked for asked in islice(self.asked, _MOST_OVERTAKEN) if kind in asked[1]), None)
+        oldest = islice(self.pending, _MAX_OVERTAKEN)
+        return next((request for request in oldest if kind in request.valid_replies), None)
 
 
 @dataclass(slots=True)
@@ -83,12 +99,14 @@ class _Confirms:
     the caller.
     """
 
+    # The refused publishes that have no confirm yet.
     waiting: set[Exchange] = field(default_factory=set)
-    # Those that the held message answers.
+    # Those among them that the held message answers.
     answered: set[Exchange] = field(default_factory=set)
     held: bytearray = field(default_factory=bytearray)
 
     def forward(self, piece: Piece) -> tuple[bytes, bytes] | None:
+        """Hold back or rewrite a piece from the server. The result is that of `PassingError.rewrite`."""
         if not self.waiting:
             return None
         self.held += piece.data
@@ -96,11 +114,15 @@ class _Confirms:
         is_whole = piece.label or piece.exchange.routine  # a heartbeat has no label
         if not (piece.data and is_whole):
             return b"", b""
+
         self.waiting -= self.answered
         self.answered.clear()
         data = bytes(self.held)
         self.held.clear()
-        return data[:-_CONFIRM_BYTES] + piece.detail if isinstance(piece.detail, bytes) else data, b""
+        if isinstance(piece.detail, bytes):
+            # The parser has attached the confirms that replace the server's ack.
+            return data[:-_CONFIRM_BYTES] + piece.detail, b""
+        return data, b""
 
 
 @dataclass(frozen=True, slots=True)
@@ -143,64 +165,80 @@ class Amqp(Parser):
         exchange.routine = True
         exchange.one_way = True
         while True:
-            channel, method = yield from self._message(stream)
-            self._request(stream.exchange, channel, method)
+            channel, method = yield from self._read_message(stream)
+            self._note_request(stream.exchange, channel, method)
 
     def replies(self, stream: Stream) -> Parsing[None]:
         while True:
-            channel, method = yield from self._message(stream)
-            if not self._answers(stream, channel, method):
-                self._push(stream.exchange, channel, method)
+            channel, method = yield from self._read_message(stream)
+            if not self._note_answer(stream, channel, method):
+                self._note_push(stream.exchange, channel, method)
 
-    def _message(self, stream: Stream) -> Parsing[tuple[_Channel, Any]]:
+    def _read_message(self, stream: Stream) -> Parsing[tuple[_Channel, Any]]:
         """Read frames until one method and its content are complete. Channels may interleave their frames."""
         while True:
             exchange = yield from stream.begin("amqp")
-            header = yield from stream.read(7)
-            kind = header[0]
-            number = int.from_bytes(header[1:3])
+            header = yield from stream.read(_FRAME_HEADER_BYTES)
+            frame_type = header[0]
+            channel_number = int.from_bytes(header[1:3])
             size = int.from_bytes(header[3:])
-            channel = self._channel(number)
+
+            channel = self._channel(channel_number)
             content = channel.content.get(stream.side)
-            if kind not in ((_HEADER, _BODY) if content else (_METHOD, _HEARTBEAT)):
+            expected_types = (_HEADER, _BODY) if content else (_METHOD, _HEARTBEAT)
+            if frame_type not in expected_types:
                 raise Unreadable
             if content:
                 stream.answer(content.exchange)
-            payload = yield from stream.read(size, _MOST_METHOD_BYTES if kind == _METHOD else 12)
+
+            keep = _MAX_METHOD_BYTES if frame_type == _METHOD else _CONTENT_HEADER_BYTES
+            payload = yield from stream.read(size, keep)
             if (yield from stream.read(1)) != _FRAME_END:
                 raise Unreadable
+
             if content:
-                content.left_bytes = _left(content, kind, payload, size)
+                content.left_bytes = _remaining_body_bytes(content, frame_type, payload, size)
                 if not content.left_bytes:
                     return channel, channel.content.pop(stream.side).method
-            elif kind == _HEARTBEAT:
+            elif frame_type == _HEARTBEAT:
                 exchange.routine = True
-            elif (method := _method(payload)).name in _WITH_CONTENT:
-                if method.name == "Basic.GetOk" and (asked := channel.waiting_for(method.name)):
-                    stream.answer(self._waiting[asked[0]][0])
-                elif method.name == "Basic.Publish" and channel.published is not None:
-                    exchange.name = f"publish {_destination(method)}".strip()
-                    exchange.refusal = _FullQueue(number, self._confirms)
-                channel.content[stream.side] = _Content(stream.exchange, method)
             else:
-                return channel, method
+                method = _decode_method(payload)
+                if method.name not in _WITH_CONTENT:
+                    return channel, method
+                self._begin_content(stream, channel, method)
+
+    def _begin_content(self, stream: Stream, channel: _Channel, method: Any) -> None:
+        """Note that a header and a body will follow this method."""
+        if method.name == "Basic.GetOk":
+            if request := channel.waiting_for(method.name):
+                get_exchange, _ = self._waiting[request.key]
+                stream.answer(get_exchange)
+        elif method.name == "Basic.Publish" and channel.published is not None:
+            # The server will confirm this publish. It is named now, while a fault can still refuse it.
+            stream.exchange.name = f"publish {_destination(method)}".strip()
+            stream.exchange.refusal = _FullQueue(channel.number, self._confirms)
+        channel.content[stream.side] = _Content(stream.exchange, method)
 
     def _channel(self, number: int) -> _Channel:
         if number not in self._channels:
-            if len(self._channels) >= _MOST_CHANNELS:
+            if len(self._channels) >= _MAX_CHANNELS:
                 raise Unreadable
             self._channels[number] = _Channel(number)
         return self._channels[number]
 
-    def _request(self, exchange: Exchange, channel: _Channel, method: Any) -> None:
+    def _note_request(self, exchange: Exchange, channel: _Channel, method: Any) -> None:
+        """Name a method from the caller, follow the channel's transaction, and note whether a reply is due."""
         kind = method.name
         fields = _fields(method)
-        subject = _note_subject(channel, method)
+        target = _note_target(channel, method)
         if kind == "Confirm.Select":
             channel.published = channel.published or 0
-        exchange.name = name = f"{_verb(method)} {subject}".strip()
+        name = f"{_method_name(method)} {target}".strip()
+        exchange.name = name
         is_transacted = kind in ("Basic.Publish", *_SETTLES)
         exchange.routine = not is_transacted and kind not in _WORK
+
         if kind.startswith("Tx."):
             if kind == "Tx.Commit":
                 exchange.name = f"commit of {joined(channel.transaction or []) or 'nothing'}"
@@ -208,15 +246,18 @@ class Amqp(Parser):
             if kind != "Tx.Select" or channel.transaction is None:
                 channel.transaction = []
         elif is_transacted and channel.transaction is not None:
-            exchange.routine = exchange.deferred = True
+            exchange.routine = True
+            exchange.deferred = True
+            # `joined` shows four names, and needs a fifth only to know that there are more.
             channel.transaction = list(dict.fromkeys([*channel.transaction, name]))[:5]
+
         if kind == "Basic.Publish" and channel.published is not None:
             channel.published += 1
             channel.unconfirmed[channel.published] = exchange.number
             if method.exchange:
                 channel.fanned_out.add(channel.published)
         elif method.valid_responses and not fields.get("nowait"):
-            channel.asked.append((exchange.number, method.valid_responses, subject))
+            channel.pending.append(_Pending(exchange.number, method.valid_responses, target))
         else:
             exchange.one_way = True
             if kind == "Channel.CloseOk":
@@ -224,29 +265,29 @@ class Amqp(Parser):
             return
         self._waiting.add(exchange.number, exchange, None)
 
-    def _answers(self, stream: Stream, channel: _Channel, method: Any) -> bool:
+    def _note_answer(self, stream: Stream, channel: _Channel, method: Any) -> bool:
         """Pair a method from the server with the requests that it answers. Return whether there are any."""
         kind = method.name
-        outcome = "ok"
-        tags = _confirmed(channel, method) if kind in _SETTLES else []
+        tags = _confirmed_tags(channel, method) if kind in _SETTLES else []
         if tags:
             keys = list(map(channel.unconfirmed.pop, tags))
             outcome = "ok" if kind == "Basic.Ack" else "nack"
         elif kind in ("Channel.Close", "Connection.Close"):
-            closed = [channel] if channel.number else self._channels.values()
-            keys = [key for each in closed for key in _take_waiting(each)]
+            # Channel 0 stands for the whole connection.
+            closed_channels = [channel] if channel.number else self._channels.values()
+            keys = [key for closed_channel in closed_channels for key in _take_waiting(closed_channel)]
             outcome = "error"
-        elif asked := channel.waiting_for(kind):
-            channel.asked.remove(asked)
-            key, _, queue = asked
-            keys = [key]
+        elif request := channel.waiting_for(kind):
+            channel.pending.remove(request)
+            keys = [request.key]
             outcome = "empty" if kind == "Basic.GetEmpty" else "ok"
             if kind in ("Basic.ConsumeOk", "Basic.GetOk"):
                 tag = method.delivery_tag if kind == "Basic.GetOk" else method.consumer_tag
-                store(channel.queues, tag, queue)
-                channel.last_queue = queue
+                store(channel.queues, tag, request.queue)
+                channel.last_queue = request.queue
         else:
             return False
+
         answered = [self._waiting.pop(key)[0] for key in keys]
         for exchange in answered:
             exchange.outcome = outcome
@@ -255,28 +296,33 @@ class Amqp(Parser):
             stream.also_answer(exchange)
         if answered:
             stream.answer(answered[-1])
-            if kind == "Basic.Ack" and any(it.refused for it in answered):
-                stream.cut(_each_confirm(channel, tags, answered))
-            elif kind == "Basic.Ack" and tags[-1] > channel.returned and tags[-1] in channel.fanned_out:
-                answered[-1].failure = _nack(channel, tags)
+            if kind == "Basic.Ack":
+                last_tag = tags[-1]
+                if any(publish.refused for publish in answered):
+                    # `_Confirms.forward` sends these confirms in place of the server's ack.
+                    stream.cut(_each_confirm(channel, tags, answered))
+                elif last_tag > channel.returned and last_tag in channel.fanned_out:
+                    answered[-1].failure = _nack(channel, tags)
             channel.fanned_out.difference_update(tags)
+
         if kind == "Channel.CloseOk":
             self._close(channel)
         return bool(answered)
 
-    def _push(self, exchange: Exchange, channel: _Channel, method: Any) -> None:
+    def _note_push(self, exchange: Exchange, channel: _Channel, method: Any) -> None:
+        """Name a method from the server that answers no request, such as a delivery."""
         kind = method.name
-        subject = ""
+        target = ""
         if kind == "Basic.Deliver":
-            subject = channel.last_queue = channel.queues.pop(method.consumer_tag, "*")
-            store(channel.queues, method.consumer_tag, subject)  # the newest entries are kept
-            store(channel.queues, method.delivery_tag, subject)
+            target = channel.last_queue = channel.queues.pop(method.consumer_tag, "*")
+            store(channel.queues, method.consumer_tag, target)  # the newest entries are kept
+            store(channel.queues, method.delivery_tag, target)
         elif kind == "Basic.Return":
-            subject = _destination(method)
+            target = _destination(method)
             channel.returned = channel.published or 0
-        exchange.name = f"{_verb(method)} {subject}".strip()
+        exchange.name = f"{_method_name(method)} {target}".strip()
         exchange.outcome = "pushed"
-        exchange.routine = not subject
+        exchange.routine = not target
 
     def _close(self, channel: _Channel) -> None:
         for key in _take_waiting(channel):
@@ -284,7 +330,7 @@ class Amqp(Parser):
         del self._channels[channel.number]
 
 
-def _note_subject(channel: _Channel, method: Any) -> str:
+def _note_target(channel: _Channel, method: Any) -> str:
     """Return the name of the queue or AMQP exchange that a request targets, and store it for later methods."""
     kind = method.name
     fields = _fields(method)
@@ -292,69 +338,74 @@ def _note_subject(channel: _Channel, method: Any) -> str:
         return _destination(method)
     if kind in _SETTLES:
         return channel.queues.pop(method.delivery_tag, channel.last_queue)
-    subject = _masked(fields.get("queue") or fields.get("exchange") or "")
+    target = _masked(fields.get("queue") or fields.get("exchange") or "")
     if kind in _ON_QUEUE:
-        subject = subject or channel.declared
+        target = target or channel.declared
     if kind == "Queue.Declare":
-        channel.declared = subject or "amq.gen-*"
+        channel.declared = target or "amq.gen-*"
     elif kind == "Basic.Consume" and method.consumer_tag:
-        store(channel.queues, method.consumer_tag, subject)
-    return subject
+        store(channel.queues, method.consumer_tag, target)
+    return target
 
 
-def _confirmed(channel: _Channel, method: Any) -> list[int]:
+def _confirmed_tags(channel: _Channel, method: Any) -> list[int]:
     """Return the numbers of the publishes that an ack or a nack answers."""
-    last = method.delivery_tag
-    waiting = channel.unconfirmed
+    last_tag = method.delivery_tag
+    unconfirmed = channel.unconfirmed
     if _fields(method).get("multiple"):
-        return list(takewhile(lambda tag: tag <= last or not last, waiting))
-    return [last] if last in waiting else []
+        return list(takewhile(lambda tag: tag <= last_tag or not last_tag, unconfirmed))
+    return [last_tag] if last_tag in unconfirmed else []
 
 
 def _take_waiting(channel: _Channel) -> list[int]:
-    keys = sorted([*channel.unconfirmed.values(), *(key for key, _, _ in channel.asked)])
+    """Clear what waits for a reply on a channel, and return its keys in `Amqp._waiting`, oldest first."""
+    keys = sorted([*channel.unconfirmed.values(), *(request.key for request in channel.pending)])
     channel.unconfirmed.clear()
-    channel.asked.clear()
+    channel.pending.clear()
     return keys
 
 
-def _left(content: _Content, kind: int, payload: bytes, size: int) -> int:
+def _remaining_body_bytes(content: _Content, kind: int, payload: bytes, size: int) -> int:
     """Return how much of the body is still to come after this frame."""
     if kind == _HEADER and content.left_bytes is None:
-        return int.from_bytes(payload[4:12])
+        return int.from_bytes(payload[_BODY_SIZE_FIELD])
     if kind == _BODY and content.left_bytes is not None and size <= content.left_bytes:
         return content.left_bytes - size
     raise Unreadable
 
 
-def _method(payload: bytes) -> Any:
+def _decode_method(payload: bytes) -> Any:
     """Decode a method into a pamqp object. Field tables are skipped: they are not needed, and may hold secrets."""
     from pamqp import commands, decode
 
-    kind: Any = commands.INDEX_MAPPING.get(int.from_bytes(payload[:4]))
-    if kind is None:
+    # The payload starts with the ids of the class and of the method, two bytes each.
+    method_class: Any = commands.INDEX_MAPPING.get(int.from_bytes(payload[:4]))
+    if method_class is None:
         raise Unreadable
-    method = kind.__new__(kind)
+    method = method_class.__new__(method_class)
     rest = payload[4:]
+    # Consecutive fields of type "bit" share one byte. This is the position of the next such field in it.
     bit = 0
-    for name in kind.__slots__:
-        form = kind.amqp_type(name)
-        if form == "table":
+    for name in method_class.__slots__:
+        field_type = method_class.amqp_type(name)
+        if field_type == "table":
             break
-        if bit and form != "bit":
+        if bit and field_type != "bit":
             rest = rest[1:]
             bit = 0
         value: object
         try:
-            if form == "shortstr":  # pamqp refuses bytes that are not UTF-8, and servers do not
-                size, value = 1 + rest[0], rest[1 : 1 + rest[0]].decode(errors="replace")
+            if field_type == "shortstr":  # pamqp refuses bytes that are not UTF-8, and servers do not
+                size = 1 + rest[0]  # a byte with the length, and the text
+                value = rest[1:size].decode(errors="replace")
             else:
-                size, value = decode.by_type(rest, form, bit)
+                size, value = decode.by_type(rest, field_type, bit)
         except Exception:
             raise Unreadable from None
         setattr(method, name, value)
         rest = rest[size:]
-        bit = bit + (form == "bit")
+        if field_type == "bit":
+            bit += 1
     return method
 
 
@@ -362,7 +413,7 @@ def _fields(method: Any) -> dict[str, Any]:
     return {name: getattr(method, name, None) for name in method.__slots__}
 
 
-def _verb(method: Any) -> str:
+def _method_name(method: Any) -> str:
     """Return "publish" for Basic.Publish, and "connection.start-ok" for Connection.StartOk."""
     return re.sub(r"(?<=[a-z])(?=[A-Z])", "-", method.name.removeprefix("Basic.")).lower()
 
@@ -386,9 +437,10 @@ def _each_confirm(channel: _Channel, tags: list[int], publishes: list[Exchange])
 
     return b"".join(
         frame.marshal(
-            commands.Basic.Nack(tag, False, True) if it.refused else commands.Basic.Ack(tag), channel.number
+            commands.Basic.Nack(tag, False, True) if publish.refused else commands.Basic.Ack(tag),
+            channel.number,
         )
-        for tag, it in zip(tags, publishes, strict=True)
+        for tag, publish in zip(tags, publishes, strict=True)
     )
 
 
@@ -399,7 +451,8 @@ def _nack(channel: _Channel, tags: list[int]) -> Replace:
     """
     from pamqp import commands, frame
 
-    earlier = frame.marshal(commands.Basic.Ack(tags[-2], True), channel.number) if tags[1:] else b""
-    return Replace(
-        "nack", earlier + frame.marshal(commands.Basic.Nack(tags[-1], False, False), channel.number)
-    )
+    earlier_acks = b""
+    if len(tags) > 1:
+        earlier_acks = frame.marshal(commands.Basic.Ack(tags[-2], multiple=True), channel.number)
+    nack = frame.marshal(commands.Basic.Nack(tags[-1], multiple=False, requeue=False), channel.number)
+    return Replace("nack", earlier_acks + nack)

@@ -22,12 +22,25 @@ class Replace:
     request: bytes | None = None
 
     def rewrite(self, struck: Piece, piece: Piece) -> tuple[bytes, bytes] | None:
+        """Return (bytes for the piece's receiver, bytes for its sender), or None to forward the piece unchanged."""
         if struck.side == "request" and self.request is None:
-            return (b"", (self.reply or b"") if piece is struck else b"") if piece.side == "request" else None
+            return self._answer_in_proxy(struck, piece)
         if piece.exchange is not struck.exchange:
             return None
-        if piece.side == "reply":
-            return None if self.reply is None else (self.reply if piece.names else b"", b"")
-        if struck.side == "request":
-            return (self.request or b"") if piece is struck else b"", b""
+
+        # One piece of the message carries the whole replacement, and its other pieces are dropped.
+        if piece.side == "reply" and self.reply is not None:
+            to_caller = self.reply if piece.names else b""
+            return to_caller, b""
+        if piece.side == "request" and struck.side == "request" and self.request is not None:
+            to_server = self.request if piece is struck else b""
+            return to_server, b""
         return None
+
+    def _answer_in_proxy(self, struck: Piece, piece: Piece) -> tuple[bytes, bytes] | None:
+        """Send `reply` back for the struck request, and keep all further requests from the server."""
+        if piece.side != "request":
+            return None
+        if piece is struck:
+            return b"", self.reply or b""
+        return b"", b""

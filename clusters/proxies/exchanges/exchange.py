@@ -87,8 +87,8 @@ class Exchange:
     def check(self) -> None:
         """Raise TypeError or AttributeError if a parser has set a field to a value that cannot be logged."""
         flags = (self.routine, self.deferred, self.harmless, self.one_way)
-        errors = (it.name for it in (self.refusal, self.failure) if it)
-        texts = (self.protocol, self.problem, self.note, self.statement, self.server_error, *errors)
+        error_names = (error.name for error in (self.refusal, self.failure) if error)
+        texts = (self.protocol, self.problem, self.note, self.statement, self.server_error, *error_names)
         if set(map(type, flags)) - {bool, int, type(None)} or set(map(type, texts)) != {str}:
             raise TypeError
 

@@ -15,7 +15,7 @@ import h11
 from crosswind._secret_words import OF_PATHS
 from crosswind.clusters.proxies.exchanges import operations
 from crosswind.clusters.proxies.exchanges.errors import Replace
-from crosswind.clusters.proxies.exchanges.exchange import Side
+from crosswind.clusters.proxies.exchanges.exchange import Exchange, Side
 from crosswind.clusters.proxies.exchanges.parser import Parser, starts_with
 from crosswind.clusters.proxies.exchanges.stream import InFlight, Parsing, Stream, Unreadable
 
@@ -23,7 +23,7 @@ _STARTS = [f"{method} {target}".encode() for method in HTTPMethod for target in 
 # A part of a path that names a route. Any other part may be an id or a token.
 _ROUTE = re.compile(r"|v\d{1,2}|[_.]?[A-Za-z][a-z]{0,14}(?:[-_.:][a-z]{1,14}|\.?[A-Z][a-z]{2,14}){0,3}")
 _BEFORE_SECRET = re.compile(OF_PATHS, re.IGNORECASE)
-_MOST_HEADER_BYTES = 128 * 1024
+_MAX_HEADER_BYTES = 128 * 1024
 # h11 copies what follows a message, so it gets small slices.
 _SLICE_BYTES = 4096
 # Servers accept raw UTF-8 in a target and NUL in a header, but h11 does not. No name contains these bytes.
@@ -61,58 +61,70 @@ class Http(Parser):
     def recognises(side: Side, first: bytes) -> bool | None:
         if side == "reply":
             return starts_with(first, b"HTTP/1.")
-        return may_be_http(first) and (b" " in first or None)
+        if not may_be_http(first):
+            return False
+        # Wait for the space after the method.
+        return True if b" " in first else None
 
     def requests(self, stream: Stream) -> Parsing[None]:
         # The name of a request that waits for its body, and that body so far.
-        waiting = ""
+        pending_name = ""
         body = bytearray()
 
-        def name(event: object) -> None:
-            nonlocal waiting
+        def on_event(event: object) -> None:
+            nonlocal pending_name
             exchange = stream.exchange
             if isinstance(event, h11.Request):
-                method = event.method[:20]
-                target = event.target.decode("latin-1")
-                headers = dict(event.headers)
-                exchange.operation = operations.in_head(target, headers)
-                exchange.note = _idempotency(
-                    b"&".join([event.target, *map(b"=".join, headers.items())]).replace(b'"', b"")
-                )
-                waiting = f"{method.decode()} {route(target)}"
-                exchange.is_buffered = (
-                    method == b"POST"
-                    and not exchange.operation
-                    and operations.may_be_in_body(target, headers)
-                )
-                if not self._in_flight:
-                    exchange.refusal = _gateway_error(HTTPStatus.SERVICE_UNAVAILABLE, method == b"HEAD")
-                self._in_flight.add(exchange, method)
-            elif waiting and isinstance(event, h11.Data):
+                pending_name = self._note_head(exchange, event)
+            elif pending_name and isinstance(event, h11.Data):
                 body.extend(event.data)
-            if waiting and exchange.is_buffered:
-                if not isinstance(event, h11.EndOfMessage) and len(body) <= operations.BODY_BYTES:
+            if not pending_name:
+                return
+
+            if exchange.is_buffered:
+                needs_more = not isinstance(event, h11.EndOfMessage) and len(body) <= operations.BODY_BYTES
+                if needs_more:
                     return
                 exchange.operation = operations.in_body(bytes(body))
-                exchange.note = exchange.note or _idempotency(bytes(body))
+                exchange.note = exchange.note or _idempotency_note(bytes(body))
                 body.clear()
-            exchange.name = waiting or exchange.name
-            waiting = ""
+            exchange.name = pending_name
+            pending_name = ""
 
         while True:
             yield from stream.begin("http")
-            yield from _message(stream, h11.Connection(h11.SERVER, _MOST_HEADER_BYTES), name)
+            yield from _read_message(stream, h11.Connection(h11.SERVER, _MAX_HEADER_BYTES), on_event)
+
+    def _note_head(self, exchange: Exchange, head: h11.Request) -> str:
+        """Fill in the exchange from a request's head, and queue it for its reply. Return the name that it will get."""
+        method = head.method[:20]
+        target = head.target.decode("latin-1")
+        headers = dict(head.headers)
+        exchange.operation = operations.in_head(target, headers)
+
+        # The headers are written like a query, so that one pattern finds an idempotency key in both.
+        as_query = b"&".join([head.target, *map(b"=".join, headers.items())]).replace(b'"', b"")
+        exchange.note = _idempotency_note(as_query)
+        name = f"{method.decode()} {route(target)}"
+        exchange.is_buffered = (
+            method == b"POST" and not exchange.operation and operations.may_be_in_body(target, headers)
+        )
+        if not self._in_flight:
+            exchange.refusal = _gateway_error(HTTPStatus.SERVICE_UNAVAILABLE, is_head=method == b"HEAD")
+        self._in_flight.add(exchange, method)
+        return name
 
     def replies(self, stream: Stream) -> Parsing[None]:
-        def name(event: object) -> None:
-            if isinstance(event, h11.Response):
-                stream.exchange.outcome = str(event.status_code)
-                if event.status_code == HTTPStatus.SERVICE_UNAVAILABLE and b"retry-after" in dict(
-                    event.headers
-                ):
-                    stream.exchange.note = "Retry-After"
-                if not stream.exchange.routine:
-                    stream.exchange.failure = _gateway_error(HTTPStatus.BAD_GATEWAY, method == b"HEAD")
+        def name_reply(event: object) -> None:
+            """Name the reply to a request. `method` is that request's method, which the loop below sets."""
+            if not isinstance(event, h11.Response):
+                return
+            stream.exchange.outcome = str(event.status_code)
+            is_unavailable = event.status_code == HTTPStatus.SERVICE_UNAVAILABLE
+            if is_unavailable and b"retry-after" in dict(event.headers):
+                stream.exchange.note = "Retry-After"
+            if not stream.exchange.routine:
+                stream.exchange.failure = _gateway_error(HTTPStatus.BAD_GATEWAY, is_head=method == b"HEAD")
 
         def name_notice(event: object) -> None:
             """Name an unrequested error response, such as 408, that a server sends before it closes the connection."""
@@ -121,7 +133,7 @@ class Http(Parser):
                     raise Unreadable
                 stream.exchange.name = "notice"
                 stream.exchange.routine = True
-                name(event)
+                name_reply(event)
 
         while True:
             yield from stream.begin("http")
@@ -130,22 +142,27 @@ class Http(Parser):
             if self._in_flight:
                 exchange, method = self._in_flight.popleft()
                 stream.answer(exchange)
-                on_event = name
+                on_event = name_reply
+
             # The method decides whether the response has a body.
             # This request offers no upgrade, so h11 refuses a 101 and the rest is watched by turns.
-            reader = h11.Connection(h11.CLIENT, _MOST_HEADER_BYTES)
+            reader = h11.Connection(h11.CLIENT, _MAX_HEADER_BYTES)
             reader.send(h11.Request(method=method, target="/", headers=[("Host", "watched")]))
             reader.send(h11.EndOfMessage())
-            yield from _message(stream, reader, on_event)
+            yield from _read_message(stream, reader, on_event)
 
 
-def _idempotency(text: bytes) -> str:
+def _idempotency_note(text: bytes) -> str:
     """Return a note that tells idempotency keys apart without showing them."""
-    found = _IDEMPOTENCY.search(text)
-    return f"idempotency key {hash(found[1]) & 0xFFFFFF:06x}" if found else ""
+    match = _IDEMPOTENCY.search(text)
+    return f"idempotency key {hash(match[1]) & 0xFFFFFF:06x}" if match else ""
 
 
-def _message(stream: Stream, reader: h11.Connection, on_event: Callable[[object], None]) -> Parsing[None]:
+def _read_message(
+    stream: Stream, reader: h11.Connection, on_event: Callable[[object], None]
+) -> Parsing[None]:
+    """Read one message with h11, and pass each of its events to `on_event`."""
+    # The slice that h11 got last. It is consumed only when it is clear how much of it belongs to this message.
     data = b""
     while True:
         try:
@@ -157,7 +174,8 @@ def _message(stream: Stream, reader: h11.Connection, on_event: Callable[[object]
             data = yield from stream.peek(_SLICE_BYTES)
             reader.receive_data(data.translate(_READABLE))
         elif isinstance(event, h11.EndOfMessage):
-            stream.skip(len(data) - len(reader.trailing_data[0]))
+            after_message, _ = reader.trailing_data
+            stream.skip(len(data) - len(after_message))
             on_event(event)
             return
         elif event is h11.PAUSED:  # a tunnel
@@ -168,7 +186,9 @@ def _message(stream: Stream, reader: h11.Connection, on_event: Callable[[object]
 
 def route(target: str) -> str:
     """Return the path without its query, and with * for ids and tokens."""
-    parts = re.split(r"[?#]", re.sub(r"^\w+://[^/]*", "", target))[0].split("/")[:9]
+    without_host = re.sub(r"^\w+://[^/]*", "", target)
+    path = re.split(r"[?#]", without_host)[0]
+    parts = path.split("/")[:9]
     return "/".join(
         part if _ROUTE.fullmatch(part) and not _BEFORE_SECRET.search(before) else "*"
         for before, part in zip(["", *parts], parts, strict=False)

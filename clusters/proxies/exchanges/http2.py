@@ -31,13 +31,19 @@ _PUSH_PROMISE = 0x5
 _END_STREAM = 0x1
 _NO_ERROR = 0x0
 _CANCEL = 0x8
-_MOST_HEADER_BYTES = 256 * 1024
+_STREAM_ID_BYTES = 4
+# A gRPC message starts with a flag for compression (1 byte) and its length (4).
+_GRPC_PREFIX_BYTES = 5
+# HPACK's instruction that sets the size of the dynamic table to 0.
+_EMPTY_TABLE = b"\x20"
+_MAX_HEADER_BYTES = 256 * 1024
 # An encoder announces its table's size among the headers, so the limit in SETTINGS need not be followed.
-_MOST_TABLE_BYTES = 1024 * 1024
+_MAX_TABLE_BYTES = 1024 * 1024
 # Every peer accepts frames of this size.
 _FRAME_BYTES = 16384
 _GRPC_PATH = re.compile(r"/[A-Za-z_][\w.]{0,120}/[A-Za-z_]\w{0,80}", re.ASCII)
 _ROUTINE = ("/grpc.health.", "/grpc.reflection.")
+# gRPC's statuses, in the order of their codes.
 _STATUSES = (
     *("ok", "CANCELLED", "UNKNOWN", "INVALID_ARGUMENT", "DEADLINE_EXCEEDED", "NOT_FOUND", "ALREADY_EXISTS"),
     *("PERMISSION_DENIED", "RESOURCE_EXHAUSTED", "FAILED_PRECONDITION", "ABORTED", "OUT_OF_RANGE"),
@@ -75,20 +81,21 @@ class _Messages:
     _left_bytes: int = 0
 
     def take(self, data: bytes) -> None:
-        at = 0
-        while at < len(data):
-            if len(self._prefix) < 5:
-                more = data[at : at + 5 - len(self._prefix)]
-                self._prefix = self._prefix + more
-                at = at + len(more)
+        """Count the messages that end within the next bytes of the stream."""
+        position = 0
+        while position < len(data):
+            if len(self._prefix) < _GRPC_PREFIX_BYTES:
+                prefix_part = data[position : position + _GRPC_PREFIX_BYTES - len(self._prefix)]
+                self._prefix += prefix_part
+                position += len(prefix_part)
                 self._left_bytes = int.from_bytes(self._prefix[1:])
             else:
-                size = min(self._left_bytes, len(data) - at)
-                self._left_bytes = self._left_bytes - size
-                at = at + size
-            if len(self._prefix) == 5 and not self._left_bytes:
+                size = min(self._left_bytes, len(data) - position)
+                self._left_bytes -= size
+                position += size
+            if len(self._prefix) == _GRPC_PREFIX_BYTES and not self._left_bytes:
                 self._prefix = b""
-                self.complete = self.complete + 1
+                self.complete += 1
 
 
 Call = dict[Side, _Messages]
@@ -99,51 +106,61 @@ class Http2(Parser):
 
     def __init__(self) -> None:
         self._calls: ById[Call] = ById()
-        self._newest = 0
+        self._newest_stream_id = 0
         # The sides that are between two units, after their first.
-        self._between: set[Side] = set()
+        self._sides_between_units: set[Side] = set()
         self._gateway = _Gateway()
 
     @staticmethod
     def recognises(side: Side, first: bytes) -> bool | None:
         if side == "request":
             return starts_with(first, framing.CLIENT_PREFACE)
-        return starts_with(first[:2] + first[3:], b"\0\0\4" + b"\0" * 5)  # short SETTINGS
+        # A server starts with a short SETTINGS frame. Its header has a length (3 bytes, of which the last may have any
+        # value), the type 4, no flags and the stream 0.
+        return starts_with(first[:2] + first[3:], b"\0\0\4" + b"\0" * 5)
 
     def requests(self, stream: Stream) -> Parsing[None]:
-        (yield from stream.begin("http2")).routine = True
+        preface = yield from stream.begin("http2")
+        preface.routine = True
         if (yield from stream.read(len(framing.CLIENT_PREFACE))) != framing.CLIENT_PREFACE:
             raise Unreadable
-        yield from self._units(stream)
+        yield from self._read_units(stream)
 
     def replies(self, stream: Stream) -> Parsing[None]:
-        yield from self._units(stream)
+        yield from self._read_units(stream)
 
-    def _units(self, stream: Stream) -> Parsing[None]:
+    def _read_units(self, stream: Stream) -> Parsing[None]:
         from hpack import Decoder
 
-        decoder = Decoder(_MOST_HEADER_BYTES)
-        decoder.max_allowed_table_size = _MOST_TABLE_BYTES
+        decoder = Decoder(_MAX_HEADER_BYTES)
+        decoder.max_allowed_table_size = _MAX_TABLE_BYTES
         while True:
-            (yield from stream.begin("http2")).routine = True
-            self._between.discard(stream.side)
-            frame, size = yield from _frame(stream)
+            # A frame counts as routine until it turns out to be part of a call.
+            frame_exchange = yield from stream.begin("http2")
+            frame_exchange.routine = True
+            self._sides_between_units.discard(stream.side)
+            frame, size = yield from _read_frame(stream)
             exchange, call = self._calls.get(frame.stream_id, (None, None))
             if exchange and frame.type in (framing.DATA, framing.HEADERS):
                 stream.answer(exchange)
+
             headers = None
             if frame.type in (framing.HEADERS, _PUSH_PROMISE):
-                headers = yield from _headers(stream, frame, size, decoder)
+                headers = yield from _read_headers(stream, frame, size, decoder)
             elif frame.type == framing.DATA and exchange and call and exchange.protocol == "grpc":
-                yield from _data(stream, frame, size, call[stream.side])
+                yield from _read_grpc_data(stream, frame, size, call[stream.side])
             else:
                 yield from stream.read(size, 0)
+
             unit = _Unit(frame, size, headers)
             if call and unit.ends_stream:
                 call[stream.side].has_ended = True
-            self._request(stream, unit) if stream.side == "request" else self._reply(stream, unit)
+            if stream.side == "request":
+                self._note_request(stream, unit)
+            else:
+                self._note_reply(stream, unit)
             stream.cut(unit)
-            self._between.add(stream.side)
+            self._sides_between_units.add(stream.side)
 
     def _may_insert(self, side: Side) -> bool:
         """Return whether the imitated gateway can insert a frame into one direction without splitting another frame.
@@ -151,28 +168,35 @@ class Http2(Parser):
         This is always possible after the gateway has failed a stream, because it then forwards only whole frames and
         header blocks.
         """
-        return side in self._between or bool(self._gateway.failed)
+        return side in self._sides_between_units or bool(self._gateway.failed)
 
-    def _request(self, stream: Stream, unit: _Unit) -> None:
-        number = unit.frame.stream_id
+    def _note_request(self, stream: Stream, unit: _Unit) -> None:
+        """Name a unit from the caller if it cancels a call or starts a new one."""
+        stream_id = unit.frame.stream_id
         exchange = stream.exchange
-        if unit.frame.type == _RST_STREAM and (call := self._calls.pop(number, None)):
-            exchange.protocol = call[0].protocol
+        if unit.frame.type == _RST_STREAM and stream_id in self._calls:
+            cancelled_exchange, _ = self._calls.pop(stream_id)
+            exchange.protocol = cancelled_exchange.protocol
             exchange.name = "cancel"
             exchange.one_way = True
-        if unit.headers is None or number <= self._newest:
+
+        # Stream ids only grow, so headers with an id that is not new start no call.
+        if unit.headers is None or stream_id <= self._newest_stream_id:
             return
         headers = dict(unit.headers)
-        self._newest = number
+        self._newest_stream_id = stream_id
         method = headers.get(b":method", b"")
         path = headers.get(b":path", b"").decode("latin-1")
         if not re.fullmatch(rb"[A-Z-]{1,20}", method):
             raise Unreadable
-        if re.match(rb"application/grpc($|[+;])", headers.get(b"content-type", b"")):
-            exchange.protocol, exchange.name = (
-                "grpc",
-                path if _GRPC_PATH.fullmatch(path) else route(path) or "*",
-            )
+
+        is_grpc = re.match(rb"application/grpc($|[+;])", headers.get(b"content-type", b""))
+        if is_grpc:
+            exchange.protocol = "grpc"
+            if _GRPC_PATH.fullmatch(path):
+                exchange.name = path
+            else:
+                exchange.name = route(path) or "*"
             if self._may_insert("reply") and not unit.ends_stream:
                 exchange.refusal = _GatewayError("UNAVAILABLE", _UNAVAILABLE, self._gateway)
         else:
@@ -180,38 +204,42 @@ class Http2(Parser):
             exchange.operation = operations.in_head(path, headers)
         exchange.routine = exchange.name.startswith(_ROUTINE)
         self._calls.add(
-            number, exchange, {"request": _Messages(has_ended=unit.ends_stream), "reply": _Messages()}
+            stream_id, exchange, {"request": _Messages(has_ended=unit.ends_stream), "reply": _Messages()}
         )
 
-    def _reply(self, stream: Stream, unit: _Unit) -> None:
-        number = unit.frame.stream_id
-        kind = unit.frame.type
-        if number not in self._calls:
+    def _note_reply(self, stream: Stream, unit: _Unit) -> None:
+        """Give a call its outcome if this unit from the server has one, and forget the call when it ends."""
+        stream_id = unit.frame.stream_id
+        frame_type = unit.frame.type
+        if stream_id not in self._calls:
             return
-        (exchange, call) = self._calls[number]
+        exchange, call = self._calls[stream_id]
+
         outcome = None
-        if kind == _RST_STREAM:
+        if frame_type == _RST_STREAM:
             outcome = "reset"
-        elif kind == framing.HEADERS:
+        elif frame_type == framing.HEADERS:
             outcome = _outcome(exchange, dict(unit.headers or ()), unit.ends_stream)
         elif unit.ends_stream and exchange.protocol == "grpc" and exchange.outcome == "ok":
             outcome = "UNKNOWN"  # there are no trailers
+
         if outcome and not exchange.outcome:
             stream.answer(exchange)
             exchange.outcome = outcome
-            if kind == framing.HEADERS and self._may_insert("request"):
-                error = (
-                    ("UNAVAILABLE", _UNAVAILABLE)
-                    if exchange.protocol == "grpc"
-                    else ("502 Bad Gateway", _BAD_GATEWAY)
-                )
-                exchange.failure = _GatewayError(*error, self._gateway, not call["request"].has_ended)
+            if frame_type == framing.HEADERS and self._may_insert("request"):
+                is_sending = not call["request"].has_ended
+                if exchange.protocol == "grpc":
+                    exchange.failure = _GatewayError("UNAVAILABLE", _UNAVAILABLE, self._gateway, is_sending)
+                else:
+                    exchange.failure = _GatewayError(
+                        "502 Bad Gateway", _BAD_GATEWAY, self._gateway, is_sending
+                    )
         elif outcome not in (None, "ok"):  # an error after the reply has begun
             stream.exchange = Exchange(
                 exchange.protocol, f"end of {exchange.name}", outcome, exchange.routine
             )
-        if unit.ends_stream or kind == _RST_STREAM:
-            del self._calls[number]
+        if unit.ends_stream or frame_type == _RST_STREAM:
+            del self._calls[stream_id]
 
 
 def _outcome(exchange: Exchange, headers: dict[bytes, bytes], is_last: bool) -> str | None:
@@ -219,14 +247,14 @@ def _outcome(exchange: Exchange, headers: dict[bytes, bytes], is_last: bool) -> 
     status = headers.get(b":status", b"")
     code = headers.get(b"grpc-status")
     if exchange.protocol == "grpc" and code is not None:
-        return next((name for at, name in enumerate(_STATUSES) if code == b"%d" % at), "UNKNOWN")
+        return next((name for number, name in enumerate(_STATUSES) if code == b"%d" % number), "UNKNOWN")
     if exchange.protocol == "grpc" and status in (b"200", b""):  # without a status, the call fails at its end
         is_grpc = headers.get(b"content-type", b"").startswith(b"application/grpc")
         return "ok" if is_grpc and not is_last else "UNKNOWN"
     return status.decode() if re.fullmatch(rb"[2-9]\d\d", status) else None
 
 
-def _frame(stream: Stream) -> Parsing[tuple[Frame, int]]:
+def _read_frame(stream: Stream) -> Parsing[tuple[Frame, int]]:
     """Read a frame's header. Return the frame, and the size of its payload."""
     from hyperframe.exceptions import HyperframeError
     from hyperframe.frame import Frame
@@ -238,7 +266,7 @@ def _frame(stream: Stream) -> Parsing[tuple[Frame, int]]:
         raise Unreadable from None
 
 
-def _headers(stream: Stream, frame: Frame, size: int, decoder: Decoder) -> Parsing[Headers]:
+def _read_headers(stream: Stream, frame: Frame, size: int, decoder: Decoder) -> Parsing[Headers]:
     """Read a whole block of headers. The decoder needs every block, since later ones refer to it."""
     from hpack import HPACKError
     from hyperframe.exceptions import HyperframeError
@@ -246,39 +274,42 @@ def _headers(stream: Stream, frame: Frame, size: int, decoder: Decoder) -> Parsi
 
     block = bytearray()
     part = frame
-    total = 0
+    total_bytes = 0
     try:
         while True:
-            total += framing.HEADER_BYTES + size
-            if total > _MOST_HEADER_BYTES or not isinstance(
-                part, HeadersFrame | PushPromiseFrame | ContinuationFrame
-            ):
+            total_bytes += framing.HEADER_BYTES + size
+            has_headers = isinstance(part, HeadersFrame | PushPromiseFrame | ContinuationFrame)
+            if total_bytes > _MAX_HEADER_BYTES or not has_headers:
                 raise Unreadable
-            part.parse_body(memoryview((yield from stream.read(size, size))))
+            payload = yield from stream.read(size, keep=size)
+            part.parse_body(memoryview(payload))
             block += part.data
             if "END_HEADERS" in part.flags:
                 return [(bytes(name), bytes(value)) for name, value in decoder.decode(bytes(block), raw=True)]
-            part, size = yield from _frame(stream)
+            part, size = yield from _read_frame(stream)
     except (HPACKError, HyperframeError):
         raise Unreadable from None
 
 
-def _data(stream: Stream, frame: Frame, size: int, messages: _Messages) -> Parsing[None]:
+def _read_grpc_data(stream: Stream, frame: Frame, size: int, messages: _Messages) -> Parsing[None]:
     """Read a DATA frame of a gRPC call. In a streaming call, each message after the first is a separate exchange."""
+    # The first message belongs to the call's own exchange, so it counts as named even before it is complete.
+    named_messages = max(messages.complete, 1)
     padding = 0
-    before = max(messages.complete, 1)
     if "PADDED" in frame.flags:
-        padding = (yield from stream.read(1))[0]
-        size = size - 1
+        (padding,) = yield from stream.read(1)
+        size -= 1
     if padding > size:
         raise Unreadable
+
     while size > padding:
         data = yield from stream.peek(size - padding)
         stream.skip(len(data))
         messages.take(data)
         size -= len(data)
-    yield from stream.read(padding, 0)
-    if messages.complete > before:
+    yield from stream.read(padding, keep=0)
+
+    if messages.complete > named_messages:
         call = stream.exchange
         is_reply = stream.side == "reply"
         stream.exchange = Exchange(
@@ -301,18 +332,24 @@ class _Gateway:
     )
 
     def fail(self, piece: Piece, headers: Headers, is_sending: bool) -> tuple[bytes, bytes]:
+        """Fail the piece's stream with these headers. Return (bytes for the piece's receiver, bytes for its sender)."""
         assert isinstance(piece.detail, _Unit)
-        number = piece.detail.frame.stream_id
-        self.failed.add(number)
-        error = _build_headers(framing.HEADERS, number, _END_STREAM, b"", headers)
-        cancel = framing.build(_RST_STREAM, _CANCEL.to_bytes(4), stream=number)
+        stream_id = piece.detail.frame.stream_id
+        self.failed.add(stream_id)
+        error = _build_headers(framing.HEADERS, stream_id, _END_STREAM, b"", headers)
+        cancel = framing.build(_RST_STREAM, _CANCEL.to_bytes(4), stream=stream_id)
         if is_sending:  # otherwise the caller would wait for room to send the rest
-            error += framing.build(_RST_STREAM, _NO_ERROR.to_bytes(4), stream=number)
+            error += framing.build(_RST_STREAM, _NO_ERROR.to_bytes(4), stream=stream_id)
         if piece.side == "request":  # the server gets the headers, but never the message
             return piece.data + cancel, error
-        return error, b"" if piece.detail.ends_stream and not is_sending else cancel
+        has_stream_ended = piece.detail.ends_stream and not is_sending
+        if has_stream_ended:
+            return error, b""
+        return error, cancel
 
     def forward(self, piece: Piece) -> tuple[bytes, bytes]:
+        """Return (bytes for the receiver, bytes for the sender) of a piece that comes after the first error."""
+        # Only the last piece of a unit has the unit as its detail. Earlier pieces wait for it.
         held = self._held[piece.side]
         unit = piece.detail
         held += piece.data
@@ -322,20 +359,35 @@ class _Gateway:
         held.clear()
         if not isinstance(unit, _Unit):
             return data, b""
+
         frame = unit.frame
-        start = framing.HEADER_BYTES + ("PADDED" in frame.flags)
-        promised = data[start : start + 4] if frame.type == _PUSH_PROMISE else b""
-        if promised and frame.stream_id in self.failed:  # the caller never learns of the pushed stream
-            self.failed.add(number := int.from_bytes(promised) % 2**31)
-            return b"", framing.build(_RST_STREAM, _CANCEL.to_bytes(4), stream=number)
+        promised_id = _promised_stream_id(frame, data)
+        if promised_id and frame.stream_id in self.failed:  # the caller never learns of the pushed stream
+            pushed_stream_id = int.from_bytes(promised_id) % 2**31  # the highest bit is reserved
+            self.failed.add(pushed_stream_id)
+            return b"", framing.build(_RST_STREAM, _CANCEL.to_bytes(4), stream=pushed_stream_id)
+
         if frame.stream_id in self.failed and (piece.side == "reply" or frame.type == framing.DATA):
-            is_counted = frame.type == framing.DATA and unit.size  # against the connection's window
-            return b"", framing.build(framing.WINDOW_UPDATE, unit.size.to_bytes(4)) if is_counted else b""
+            # The frame is dropped. Its data counts against the connection's window, so the sender gets that room back.
+            window_update = b""
+            if frame.type == framing.DATA and unit.size:
+                window_update = framing.build(framing.WINDOW_UPDATE, unit.size.to_bytes(4))
+            return b"", window_update
+
         if piece.side == "request" or unit.headers is None:
             return data, b""
-        return _build_headers(
-            frame.type or 0, frame.stream_id, _END_STREAM * unit.ends_stream, promised, unit.headers
-        ), b""
+        flags = _END_STREAM if unit.ends_stream else 0
+        return _build_headers(frame.type or 0, frame.stream_id, flags, promised_id, unit.headers), b""
+
+
+def _promised_stream_id(frame: Frame, data: bytes) -> bytes:
+    """Return the encoded id of the stream that a PUSH_PROMISE announces, or b"" for any other frame."""
+    if frame.type != _PUSH_PROMISE:
+        return b""
+    start = framing.HEADER_BYTES
+    if "PADDED" in frame.flags:
+        start += 1  # the length of the padding comes first
+    return data[start : start + _STREAM_ID_BYTES]
 
 
 @dataclass(frozen=True, slots=True)
@@ -351,18 +403,21 @@ class _GatewayError:
         return self.gateway.forward(piece)
 
 
-def _build_headers(kind: int, number: int, flags: int, prefix: bytes, headers: Headers) -> bytes:
+def _build_headers(frame_type: int, stream_id: int, flags: int, prefix: bytes, headers: Headers) -> bytes:
     """Return frames that encode the headers without HPACK's dynamic table.
 
     The header block first sets the size of the table to 0, which every peer accepts.
     """
     from hpack import Encoder, NeverIndexedHeaderTuple
 
-    block = prefix + b"\x20" + Encoder().encode([NeverIndexedHeaderTuple(*pair) for pair in headers])
+    block = prefix + _EMPTY_TABLE + Encoder().encode([NeverIndexedHeaderTuple(*pair) for pair in headers])
     frames = b""
-    for at in range(0, len(block), _FRAME_BYTES):
-        flags |= framing.END_HEADERS * (at + _FRAME_BYTES >= len(block))
-        frames += framing.build(kind, block[at : at + _FRAME_BYTES], flags=flags, stream=number)
-        kind = framing.CONTINUATION
+    for start in range(0, len(block), _FRAME_BYTES):
+        if start + _FRAME_BYTES >= len(block):
+            flags |= framing.END_HEADERS
+        frames += framing.build(
+            frame_type, block[start : start + _FRAME_BYTES], flags=flags, stream=stream_id
+        )
+        frame_type = framing.CONTINUATION
         flags = 0
     return frames

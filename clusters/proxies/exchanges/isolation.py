@@ -31,7 +31,7 @@ class Isolation:
     @classmethod
     def of_login(cls, parameters: bytes) -> Isolation:
         """Return the levels after a login. A login can set the default level in its own parameter or in `options`."""
-        level = _assigned(parameters.replace(b"-", b"_"))
+        level = _assigned_level(parameters.replace(b"-", b"_"))
         return cls(level, level, level, level)
 
     def ended(self, *, commits: bool) -> Isolation:
@@ -40,18 +40,21 @@ class Isolation:
         return Isolation(default, default, default, self.at_login)
 
     def after(self, statement: Statement, *, is_aborted: bool = False) -> Isolation:
-        """Return the levels after a statement has succeeded. is_aborted: whether a COMMIT only rolls back"""
-        verb = statement.name
+        """Return the levels after a statement has succeeded.
+
+        is_aborted: whether the transaction has failed, so that a COMMIT only rolls back
+        """
+        command = statement.name
         words = statement.words
         phrase = " ".join(words).replace('"', "")
-        if verb == "ROLLBACK" and "TO" in words:  # the savepoint may be older or newer than a SET
+        if command == "ROLLBACK" and "TO" in words:  # the savepoint may be older or newer than a SET
             return self if self.default == self.committed else replace(self, default="")
-        if verb in ("COMMIT", "ROLLBACK"):
-            ended = self.ended(commits=verb == "COMMIT" and not is_aborted)
-            return replace(ended, level=self.level) if "AND CHAIN" in phrase else ended
+        if command in ("COMMIT", "ROLLBACK"):
+            next_levels = self.ended(commits=command == "COMMIT" and not is_aborted)
+            return replace(next_levels, level=self.level) if "AND CHAIN" in phrase else next_levels
         if phrase in ("RESET ALL", "DISCARD ALL", f"RESET {_DEFAULT}"):
             return replace(self, default=self.at_login)
-        if verb in ("BEGIN", "SET", "RESET"):
+        if command in ("BEGIN", "SET", "RESET"):
             return self._set(statement, phrase)
         # A function or a block may set a level too, and its value is not seen.
         is_hidden = re.search(
@@ -60,10 +63,11 @@ class Isolation:
         return replace(self, level="", default="") if is_hidden else self
 
     def _set(self, statement: Statement, phrase: str) -> Isolation:
-        named = re.search(r"ISOLATION LEVEL (\w+)", phrase)
-        if not named and _CURRENT not in phrase:
+        """Return the levels after a BEGIN, SET or RESET, which may set the current level or the default."""
+        level_clause = re.search(r"ISOLATION LEVEL (\w+)", phrase)
+        if not level_clause and _CURRENT not in phrase:
             return self
-        value = named[1] if named else _assigned(statement.text)
+        value = level_clause[1] if level_clause else _assigned_level(statement.text)
         if "CHARACTERISTICS" not in phrase and _DEFAULT not in phrase:
             return replace(self, level=value)
         if "LOCAL" in statement.words:  # such a default ends before the next transaction begins
@@ -71,6 +75,6 @@ class Isolation:
         return replace(self, default=self.at_login if value == "DEFAULT" else value)
 
 
-def _assigned(text: bytes) -> str:
+def _assigned_level(text: bytes) -> str:
     """Return the last isolation level that `text` sets, or "" if it sets none."""
     return b"".join(_ASSIGNED.findall(text)[-1:]).decode().upper()

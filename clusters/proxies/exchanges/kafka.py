@@ -35,18 +35,21 @@ _ROUTINE = re.compile(
     r"|InitProducerId|OffsetForLeaderEpoch|GetTelemetrySubscriptions|PushTelemetry"
 )
 _READS = re.compile(r"Fetch|OffsetFetch|List\w+|\w*Describe\w*")
-_OF_COORDINATORS = ("OffsetCommit", "TxnOffsetCommit", "AddOffsetsToTxn", "EndTxn")
+_COORDINATOR_APIS = ("OffsetCommit", "TxnOffsetCommit", "AddOffsetsToTxn", "EndTxn")
 # {API: its error and code}, from a broker that has not acted, and from one that waited for replicas in vain.
 # A coordinator loads too briefly for a test to meet it. In Kafka's source, that error is among the "possible error
 # codes" of OffsetCommitResponse, TxnOffsetCommitResponse, AddOffsetsToTxnResponse and EndTxnResponse.
 _REFUSALS = {"Produce": ("NOT_LEADER_OR_FOLLOWER", 6)} | dict.fromkeys(
-    _OF_COORDINATORS, ("COORDINATOR_LOAD_IN_PROGRESS", 14)
+    _COORDINATOR_APIS, ("COORDINATOR_LOAD_IN_PROGRESS", 14)
 )
 _FAILURES = {"Produce": ("REQUEST_TIMED_OUT", 7), "OffsetCommit": ("COORDINATOR_NOT_AVAILABLE", 15)}
 _API_VERSIONS = 18
+# A request's header has the API's key, its version, the correlation id, and the length of the client's name.
+_REQUEST_HEADER = struct.Struct("!hh4sh")
+# {a primitive type of fixed size: its size in bytes}
 _SIZES = {"bool": 1, "int8": 1, "int16": 2, "uint16": 2, "int32": 4, "int64": 8, "float64": 8, "uuid": 16}
 # How many partitions of one message, and how many topics of one connection, are remembered.
-_MOST_PARTITIONS = 128
+_MAX_PARTITIONS = 128
 # {a topic's id: its name}. Ids are unique everywhere, and a client may ask for them on another connection.
 _TOPICS: dict[bytes, str] = {}
 
@@ -78,17 +81,19 @@ class _Schema:
 class _Summary:
     """A summary of a message of any size. `partitions` maps each topic's name or id to its partition numbers."""
 
-    # The last value of each number.
+    # {the name of a numeric field: its last value}
     numbers: dict[str, int] = field(default_factory=dict)
     partitions: dict[bytes, list[int]] = field(default_factory=dict)
-    count: int = 0
+    partition_count: int = 0
     topics: set[str] = field(default_factory=set)
     has_records: bool = False
     has_error: bool = False
 
 
 @dataclass(frozen=True, slots=True)
-class _Asked:
+class _Pending:
+    """What the parser needs to know of a request to read its reply."""
+
     api: str
     correlation: bytes
     reply: _Schema | None
@@ -99,45 +104,58 @@ class Kafka(Parser):
     requires = {"kafka": _REMEDY}
 
     def __init__(self) -> None:
-        self._in_flight: InFlight[_Asked] = InFlight()
+        self._in_flight: InFlight[_Pending] = InFlight()
         # A Fetch lists only what has changed since the last. So its name has all topics that the connection fetches.
         self._fetched: set[str] = set()
 
     @staticmethod
     def recognises(side: Side, first: bytes) -> bool | None:
-        # The size, the API, its version, the correlation id, and the length of the client's name.
+        # A request starts with its size (4 bytes), the API (2), its version (2), the correlation id (4), and the
+        # length of the client's name (2). In a plausible request, each of the first bytes is below its limit here.
         limits = (7, 256, 256, 256, 1, 128, 1, 64)
         if side == "reply" or any(byte >= limit for byte, limit in zip(first, limits, strict=False)):
             return False
-        if len(first) >= 4 and int.from_bytes(first[:4]) < 10:
+        size = int.from_bytes(first[:4])
+        if len(first) >= 4 and size < _REQUEST_HEADER.size:
             return False
-        if len(first) < 14:
+        if len(first) < 4 + _REQUEST_HEADER.size:
             return None
-        return -1 <= int.from_bytes(first[12:14], signed=True) <= int.from_bytes(first[:4]) - 10
+        client_name_bytes = int.from_bytes(first[12:14], signed=True)  # -1 stands for null
+        return -1 <= client_name_bytes <= size - _REQUEST_HEADER.size
 
     def requests(self, stream: Stream) -> Parsing[None]:
         while True:
             exchange = yield from stream.begin("kafka")
-            message = _Message(stream, int.from_bytes((yield from stream.read(4)), signed=True))
-            key, version, correlation, client = struct.unpack("!hh4sh", (yield from message.read(10)))
-            api, request, reply = _api(key, version)
-            yield from message.read(max(client, 0))
+            size = int.from_bytes((yield from stream.read(4)), signed=True)
+            message = _MessageReader(stream, size)
+            header = yield from message.read(_REQUEST_HEADER.size)
+            api_key, version, correlation, client_name_bytes = _REQUEST_HEADER.unpack(header)
+            api, request_schema, reply_schema = _api(api_key, version)
+            yield from message.read(max(client_name_bytes, 0))
+
             exchange.routine = bool(_ROUTINE.fullmatch(api))
-            summary = yield from message.body(None if exchange.routine else request)
+            summary = yield from message.body(None if exchange.routine else request_schema)
             exchange.name = self._name(api, summary)
             exchange.one_way = summary.numbers.get("Acks") == 0
             if exchange.one_way:
                 continue
+
             failure = None
-            if reply and summary.count <= _MOST_PARTITIONS and len(self._in_flight) < MOST_WITH_TEXT:
+            is_within_limits = (
+                summary.partition_count <= _MAX_PARTITIONS and len(self._in_flight) < MOST_WITH_TEXT
+            )
+            if reply_schema and is_within_limits:
                 if api in _REFUSALS:
-                    stand_in = struct.pack("!ihh4sh", 10, _API_VERSIONS, 0, correlation, -1)
-                    exchange.refusal = _error(*_REFUSALS[api], correlation, reply, summary, stand_in)
-                if api in _FAILURES and summary.numbers.get("Acks", -1) == -1:
-                    failure = _error(*_FAILURES[api], correlation, reply, summary)
-            self._in_flight.add(exchange, _Asked(api, correlation, reply, failure))
+                    stand_in = _api_versions_request(correlation)
+                    exchange.refusal = _error(*_REFUSALS[api], correlation, reply_schema, summary, stand_in)
+                waits_for_replicas = summary.numbers.get("Acks", -1) == -1
+                if api in _FAILURES and waits_for_replicas:
+                    failure = _error(*_FAILURES[api], correlation, reply_schema, summary)
+            self._in_flight.add(exchange, _Pending(api, correlation, reply_schema, failure))
             stream.cut()
-            # Polls count as equal by their texts, so these lose the correlation id and the session's epoch.
+
+            # Polls are compared by their texts. So those texts must not contain what differs between equal polls:
+            # the correlation id (bytes 8 to 11), and the epoch of a Fetch's session.
             if api == "Fetch":
                 exchange.request = exchange.name.encode()
             elif _READS.fullmatch(api):
@@ -148,7 +166,7 @@ class Kafka(Parser):
         if api == "EndTxn" and "Committed" in request.numbers:
             return f"EndTxn {'commit' if request.numbers['Committed'] else 'abort'}"
         if api == "Fetch":
-            topics = self._fetched = set(sorted(self._fetched | topics)[:_MOST_PARTITIONS])
+            topics = self._fetched = set(sorted(self._fetched | topics)[:_MAX_PARTITIONS])
         return f"{api} {joined(sorted(topics))}".strip()
 
     def replies(self, stream: Stream) -> Parsing[None]:
@@ -156,44 +174,53 @@ class Kafka(Parser):
             yield from stream.begin("kafka")
             if not self._in_flight:
                 raise Unreadable
-            exchange, asked = self._in_flight.popleft()  # a broker answers in the order of the requests
+            exchange, pending = self._in_flight.popleft()  # a broker answers in the order of the requests
             stream.answer(exchange)
-            message = _Message(stream, int.from_bytes((yield from stream.read(4)), signed=True))
-            if (yield from message.read(4)) != asked.correlation:
+            size = int.from_bytes((yield from stream.read(4)), signed=True)
+            message = _MessageReader(stream, size)
+            if (yield from message.read(4)) != pending.correlation:
                 raise Unreadable
-            summary = yield from message.body(None if exchange.refused else asked.reply)
-            _conclude(exchange, asked, summary)
+            summary = yield from message.body(None if exchange.refused else pending.reply)
+            _conclude(exchange, pending, summary)
             stream.cut()
             if exchange.harmless:
+                # Equal polls must have equal replies, so the size and the correlation id (8 bytes) are left out.
                 exchange.reply = b"empty" if exchange.outcome == "empty" else exchange.reply[8:]
 
 
-def _conclude(exchange: Exchange, asked: _Asked, reply: _Summary) -> None:
+def _api_versions_request(correlation: bytes) -> bytes:
+    """Return a request that changes nothing: version 0 of ApiVersions, without a client's name."""
+    header = _REQUEST_HEADER.pack(_API_VERSIONS, 0, correlation, -1)
+    return len(header).to_bytes(4) + header
+
+
+def _conclude(exchange: Exchange, pending: _Pending, reply: _Summary) -> None:
+    """Set the outcome of an exchange from its reply, and whether it has changed nothing."""
     if reply.has_error or exchange.refused:
         exchange.outcome = "error"
-    elif asked.reply is None:
+    elif pending.reply is None:
         exchange.outcome = "reply"
     else:
-        exchange.outcome = "empty" if asked.api == "Fetch" and not reply.has_records else "ok"
-        exchange.failure = asked.failure
+        exchange.outcome = "empty" if pending.api == "Fetch" and not reply.has_records else "ok"
+        exchange.failure = pending.failure
     # Records move the consumer on, so the next Fetch is no repeat.
-    exchange.harmless = bool(_READS.fullmatch(asked.api)) and not reply.has_records
+    exchange.harmless = bool(_READS.fullmatch(pending.api)) and not reply.has_records
 
 
-class _Message:
+class _MessageReader:
     """A reader of one request or reply, whose size has already been read."""
 
     def __init__(self, stream: Stream, size: int) -> None:
         self._stream = stream
-        self._left = size
+        self._left_bytes = size
         self._is_flexible = False
         self._summary = _Summary()
         self._topic = b""
 
     def read(self, size: int) -> Parsing[bytes]:
         """Read `size` bytes, and return the first few of them."""
-        self._left -= size
-        if self._left < 0:
+        self._left_bytes -= size
+        if self._left_bytes < 0:
             raise Unreadable
         return (yield from self._stream.read(size))
 
@@ -201,67 +228,89 @@ class _Message:
         """Read the header's tagged fields and the rest of the message, and return a summary."""
         if schema:
             self._is_flexible = schema.is_flexible
-            yield from self._struct(())
-            yield from self._struct(schema.fields)
-        yield from self.read(self._left)
+            yield from self._read_struct(())
+            yield from self._read_struct(schema.fields)
+        yield from self.read(self._left_bytes)
         return self._summary
 
-    def _struct(self, fields: tuple[_Field, ...]) -> Parsing[None]:
-        name = topic_id = b""
+    def _read_struct(self, fields: tuple[_Field, ...]) -> Parsing[None]:
+        """Read one struct, and note its topics and numbers in the summary."""
+        topic_name = b""
+        topic_id = b""
         for part in fields:
-            count = (yield from self._length(4)) if part.is_array else 1
-            if part.kind == "struct" and part.is_nullable and not part.is_array:
-                count = int((yield from self.read(1)) < b"\x80")  # a negative byte stands for null
-            if count > self._left:
+            if part.is_array:
+                count = yield from self._read_length(4)
+            elif part.kind == "struct" and part.is_nullable:
+                marker = yield from self.read(1)
+                count = 1 if marker < b"\x80" else 0  # a negative byte stands for null
+            else:
+                count = 1
+            if count > self._left_bytes:
                 raise Unreadable
+
             for _ in range(count):
                 if part.kind == "struct":
-                    yield from self._struct(part.fields)
+                    yield from self._read_struct(part.fields)
                     continue
-                size = _SIZES.get(part.kind) or (yield from self._length(2 if part.kind == "string" else 4))
+                size = _SIZES.get(part.kind)
+                if size is None:
+                    size = yield from self._read_length(2 if part.kind == "string" else 4)
                 value = yield from self.read(size)
-                if part.is_topic and value.strip(b"\0"):
-                    name, topic_id = (name, value) if part.kind == "uuid" else (value, topic_id)
-                    self._note_topic(name, topic_id)
+                names_topic = part.is_topic and value.strip(b"\0")
+                if names_topic and part.kind == "uuid":
+                    topic_id = value
+                    self._note_topic(topic_name, topic_id)
+                elif names_topic:
+                    topic_name = value
+                    self._note_topic(topic_name, topic_id)
                 else:
                     self._note(part, value)
+
         if self._is_flexible:
-            for _ in range((yield from self._varint())):
-                yield from self._varint()
-                yield from self.read((yield from self._varint()))
+            yield from self._skip_tagged_fields()
+
+    def _skip_tagged_fields(self) -> Parsing[None]:
+        count = yield from self._read_varint()
+        for _ in range(count):
+            yield from self._read_varint()  # the tag
+            size = yield from self._read_varint()
+            yield from self.read(size)
 
     def _note_topic(self, name: bytes, topic_id: bytes) -> None:
         self._topic = name or topic_id
         topics = self._summary.topics
-        shown = masked(name.decode("latin-1")) if name else _TOPICS.get(topic_id, "*")
+        shown_name = masked(name.decode("latin-1")) if name else _TOPICS.get(topic_id, "*")
         if name and topic_id:
             _TOPICS.pop(topic_id, None)
-            store(_TOPICS, topic_id, shown)
-        if len(topics) < _MOST_PARTITIONS:
-            topics.add(shown)
+            store(_TOPICS, topic_id, shown_name)
+        if len(topics) < _MAX_PARTITIONS:
+            topics.add(shown_name)
 
     def _note(self, part: _Field, value: bytes) -> None:
         summary = self._summary
         if part.kind == "records":
             summary.has_records |= bool(value)
         elif part.kind in _SIZES:
-            summary.numbers[part.name] = number = int.from_bytes(value, signed=True)
-            summary.has_error |= part.name.endswith("ErrorCode") and number != 0
+            number = int.from_bytes(value, signed=True)
+            summary.numbers[part.name] = number
+            if part.name.endswith("ErrorCode") and number != 0:
+                summary.has_error = True
             if part.name in ("Index", "PartitionIndex"):
-                summary.count += 1
-                if summary.count <= _MOST_PARTITIONS:
+                summary.partition_count += 1
+                if summary.partition_count <= _MAX_PARTITIONS:
                     summary.partitions.setdefault(self._topic, []).append(number)
 
-    def _length(self, size: int) -> Parsing[int]:
+    def _read_length(self, size: int) -> Parsing[int]:
         """Read the length of a string or an array, and return 0 for null.
 
         size: the number of bytes of the length field in versions that are not flexible
         """
         if self._is_flexible:
-            return max((yield from self._varint()) - 1, 0)
+            return max((yield from self._read_varint()) - 1, 0)
         return max(int.from_bytes((yield from self.read(size)), signed=True), 0)
 
-    def _varint(self) -> Parsing[int]:
+    def _read_varint(self) -> Parsing[int]:
+        """Read a number of up to five bytes. Each has seven of its bits, and a flag that says whether more follow."""
         number = 0
         for shift in range(0, 35, 7):
             (byte,) = yield from self.read(1)
@@ -275,7 +324,7 @@ def _api(key: int, version: int) -> tuple[str, _Schema | None, _Schema | None]:
     """Return an API's name, and the schemas of its request and its reply if they are known."""
     if not (0 <= key < 128 and 0 <= version < 64):
         raise Unreadable
-    name = _names().get(key, f"API {key}")
+    name = _api_names().get(key, f"API {key}")
     if key == _API_VERSIONS:  # its reply is never flexible at the start, and may have any version
         return name, None, _Schema((_Field("ErrorCode", "int16"),), is_flexible=False)
     request = _schema(f"{name}Request", version)
@@ -287,7 +336,7 @@ def _api(key: int, version: int) -> tuple[str, _Schema | None, _Schema | None]:
 
 
 @cache
-def _names() -> dict[int, str]:
+def _api_names() -> dict[int, str]:
     try:
         import kafka.protocol.schemas  # noqa: F401
         from kafka.protocol.api_key import ApiKey
@@ -308,24 +357,24 @@ def _description(message: str) -> Any:
 
 @cache
 def _schema(message: str, version: int) -> _Schema | None:
-    described = _description(message)
-    if described is None or version > int(described["validVersions"].rpartition("-")[2]):
+    description = _description(message)
+    if description is None or version > int(description["validVersions"].rpartition("-")[2]):
         return None
-    return _Schema(_fields(described["fields"], version), _covers(described["flexibleVersions"], version))
+    return _Schema(_fields(description["fields"], version), _covers(description["flexibleVersions"], version))
 
 
-def _fields(described: list[Any], version: int) -> tuple[_Field, ...]:
+def _fields(descriptions: list[Any], version: int) -> tuple[_Field, ...]:
     return tuple(
         _Field(
-            each["name"],
-            "struct" if "fields" in each else each["type"].removeprefix("[]"),
-            each["type"].startswith("[]"),
-            each.get("entityType") == "topicName" or each["name"] == "TopicId",
-            _fields(each.get("fields", []), version),
-            _covers(each.get("nullableVersions", "none"), version),
+            name=description["name"],
+            kind="struct" if "fields" in description else description["type"].removeprefix("[]"),
+            is_array=description["type"].startswith("[]"),
+            is_topic=description.get("entityType") == "topicName" or description["name"] == "TopicId",
+            fields=_fields(description.get("fields", []), version),
+            is_nullable=_covers(description.get("nullableVersions", "none"), version),
         )
-        for each in described
-        if _covers(each["versions"], version) and "tag" not in each
+        for description in descriptions
+        if _covers(description["versions"], version) and "tag" not in description
     )
 
 
@@ -344,30 +393,35 @@ def _error(
     stand_in: bytes | None = None,
 ) -> Replace:
     """Return a transient error whose reply reports the error `code` for every partition in the request."""
-    tags = b"\0" * schema.is_flexible
+    # In a flexible version, the header and each struct end with their number of tagged fields.
+    no_tags = b"\0" if schema.is_flexible else b""
 
-    def length(number: int, size: int) -> bytes:
+    def encode_length(length: int, size: int) -> bytes:
         if not schema.is_flexible:
-            return number.to_bytes(size)
-        high, low = divmod(number + 1, 0x80)
+            return length.to_bytes(size)
+        # A compact length is the length plus one, as a varint. Two bytes are enough here.
+        high, low = divmod(length + 1, 0x80)
         return bytes((low | 0x80, high) if high else (low,))
 
-    def build(part: _Field, topic: bytes, partition: int) -> bytes:
+    def encode_struct(fields: tuple[_Field, ...], topic: bytes, partition: int) -> bytes:
+        return b"".join(encode_field(part, topic, partition) for part in fields) + no_tags
+
+    def encode_field(part: _Field, topic: bytes, partition: int) -> bytes:
         if part.is_array:
-            if any(inner.is_topic for inner in part.fields):
-                rows = [(each, 0) for each in request.partitions]
-            elif any(inner.name == "ErrorCode" for inner in part.fields):
-                rows = [(topic, each) for each in request.partitions[topic]]
+            if any(inner.is_topic for inner in part.fields):  # the array of topics
+                structs = [encode_struct(part.fields, requested, 0) for requested in request.partitions]
+            elif any(inner.name == "ErrorCode" for inner in part.fields):  # the array of a topic's partitions
+                structs = [encode_struct(part.fields, topic, index) for index in request.partitions[topic]]
             else:
-                rows = []
-            structs = (b"".join(build(inner, *row) for inner in part.fields) + tags for row in rows)
-            return length(len(rows), 4) + b"".join(structs)
+                structs = []
+            return encode_length(len(structs), 4) + b"".join(structs)
         if part.kind == "string":
-            return length(len(topic), 2) + topic if part.is_topic else length(0, 2)
-        if part.is_topic:
+            text = topic if part.is_topic else b""
+            return encode_length(len(text), 2) + text
+        if part.is_topic:  # a topic's id
             return topic
         numbers = {"ErrorCode": code, "ThrottleTimeMs": 0, "Index": partition, "PartitionIndex": partition}
         return numbers.get(part.name, -1).to_bytes(_SIZES[part.kind], signed=True)
 
-    reply = correlation + tags + b"".join(build(part, b"", 0) for part in schema.fields) + tags
+    reply = correlation + no_tags + encode_struct(schema.fields, b"", 0)
     return Replace(name, len(reply).to_bytes(4) + reply, stand_in)

@@ -12,7 +12,7 @@ from crosswind.clusters.proxies.exchanges.stream import store
 # How much of a script is read. BullMQ's longest has about 50 KB.
 SOURCE_BYTES = 128 * 1024
 # After its prefix, a key may hold any value, such as a user's name. So only these words are shown.
-_KNOWN = re.compile(
+_KNOWN_SUFFIX = re.compile(
     r"active|archived|completed|dead|delayed|failed|jobs|leases?|locks?|pending|processed|processing|queues?"
     r"|reserved|retry|scheduled?|stalled|wait(ing)?"
 )
@@ -24,14 +24,17 @@ _SUMMARIES: dict[bytes, str] = {}
 
 def key_pattern(keys: list[bytes]) -> str:
     """Summarise Redis keys by their prefixes and well-known suffixes, as in "asynq: pending, active" or "stock:*"."""
-    words: dict[str, list[str]] = {}
+    suffixes_by_prefix: dict[str, list[str]] = {}
     for key in keys:
-        *before, last = key.decode("latin-1").split(":")
-        prefix = masked(before[0].strip("{}")) if before else "*"
-        words.setdefault(prefix, []).extend([last] if _KNOWN.fullmatch(last) else [])
+        *leading_parts, suffix = key.decode("latin-1").split(":")
+        prefix = masked(leading_parts[0].strip("{}")) if leading_parts else "*"
+        suffixes = suffixes_by_prefix.setdefault(prefix, [])
+        if _KNOWN_SUFFIX.fullmatch(suffix):
+            suffixes.append(suffix)
+
     patterns = []
-    for prefix, known in words.items():
-        listed = ", ".join(dict.fromkeys(known))
+    for prefix, suffixes in suffixes_by_prefix.items():
+        listed = ", ".join(dict.fromkeys(suffixes))
         if prefix != "*":
             patterns.append(f"{prefix}: {listed}" if listed else f"{prefix}:*")
         elif listed:
@@ -45,13 +48,14 @@ def learn(source: bytes) -> str:
     The summary is the script's first comment or, if there is none, the commands that the script calls.
     """
     comment = _COMMENT.match(source)
-    words = (
-        comment[1].decode().strip(" ,-")
-        if comment
-        else joined(list(map(bytes.decode, _CALL.findall(source)))).upper()
-    )
-    store(_SUMMARIES, hashlib.sha1(source, usedforsecurity=False).hexdigest().encode(), words)
-    return words
+    if comment:
+        summary = comment[1].decode().strip(" ,-")
+    else:
+        commands = [command.decode() for command in _CALL.findall(source)]
+        summary = joined(commands).upper()
+    sha = hashlib.sha1(source, usedforsecurity=False).hexdigest().encode()
+    store(_SUMMARIES, sha, summary)
+    return summary
 
 
 def note(sha: bytes) -> str:
@@ -59,5 +63,5 @@ def note(sha: bytes) -> str:
 
     Whether the text is sent depends on the server's cache, so the summary is not part of an exchange's name.
     """
-    words = _SUMMARIES.get(sha)
-    return f"script: {words}" if words else ""
+    summary = _SUMMARIES.get(sha)
+    return f"script: {summary}" if summary else ""

@@ -19,12 +19,20 @@ from crosswind.clusters.proxies.exchanges.names import masked
 from crosswind.clusters.proxies.exchanges.parser import Parser
 from crosswind.clusters.proxies.exchanges.stream import InFlight, Parsing, Stream, Unreadable, store
 
+# A message starts with its size, its id, the id of the message that it answers, and its opcode.
+_HEADER = struct.Struct("<4i")
+# An OP_MSG with an empty document: the header, the flags (4 bytes), the kind of the section (1) and the document (5).
+_MIN_MESSAGE_BYTES = 26
 _OP_REPLY = 1
 _OP_QUERY = 2004
 _OP_COMPRESSED = 2012
 _OP_MSG = 2013
+# The flags of an OP_MSG.
 _HAS_CHECKSUM = 1
 _MORE_TO_COME = 2
+# The kinds of sections in an OP_MSG.
+_BODY_SECTION = b"\0"
+_SEQUENCE_SECTION = b"\1"
 _ROUTINE = {
     *("hello", "isMaster", "ismaster", "ping", "buildInfo", "buildinfo", "connectionStatus", "whatsmyuri"),
     *("saslStart", "saslContinue", "authenticate", "getnonce", "logout"),
@@ -39,11 +47,12 @@ _ON_COLLECTIONS = (
 )
 # The fields in which equal polls, and their replies, differ.
 _VOLATILE = {"lsid", "txnNumber", "$clusterTime", "operationTime", "readConcern", "maxTimeMS", "opTime"}
-# {a BSON type: the size of its value}, and {a type whose value starts with a length: the bytes that it leaves out}
+# {a BSON type of fixed size: the size of its value}
 _SIZES = {1: 8, 6: 0, 7: 12, 8: 1, 9: 8, 10: 0, 16: 4, 17: 8, 18: 8, 19: 16, 127: 0, 255: 0}
-_LEFT_OUT = {2: 4, 3: 0, 4: 0, 5: 5, 12: 16, 13: 4, 14: 4, 15: 0}
+# {a BSON type whose value starts with a length: how many bytes of the value that length does not count}
+_UNCOUNTED_BYTES = {2: 4, 3: 0, 4: 0, 5: 5, 12: 16, 13: 4, 14: 4, 15: 0}
 _REGEX = 11
-_MOST_FIELDS = 64
+_MAX_FIELDS = 64
 # Stands for a value that is too large to keep, or that is not valid.
 _OPAQUE = object()
 _STEPPED_DOWN = {
@@ -66,7 +75,7 @@ _ABORTED = {"code": 251, "codeName": "NoSuchTransaction", "errmsg": "Transaction
 class _Transaction:
     number: bytes
     # The last command that touched documents. It names the commit.
-    touched: str = "nothing"
+    last_command: str = "nothing"
     # The writes that are not known to have changed nothing.
     writes: int = 0
     has_ended: bool = False
@@ -84,8 +93,8 @@ class _Message:
     """
 
     number: int
-    answers: int
-    kind: int
+    response_to: int
+    opcode: int
     more_to_come: bool = False
     command: str = ""
     fields: dict[str, bytes] = field(default_factory=dict)
@@ -108,17 +117,20 @@ class _Message:
         return value.get(inner) if isinstance(value, dict) else None
 
     def steady_text(self) -> bytes:
+        """Return the fields without those in which equal polls differ."""
         return b"".join(raw for name, raw in self.fields.items() if name not in _VOLATILE)
 
 
 @dataclass(frozen=True, slots=True)
-class _Asked:
+class _Pending:
+    """What the parser needs to know of a request to read its reply."""
+
     number: int
     command: str
     may_write: bool = False
     transaction: _Transaction | None = None
     # Whether the server waits for other members after the write, and whether a driver may then repeat it.
-    waits: bool = False
+    waits_for_members: bool = False
     is_retryable: bool = False
 
 
@@ -126,24 +138,29 @@ class MongoDB(Parser):
     requires = {"pymongo": "pip install pymongo"}
 
     def __init__(self) -> None:
-        self._in_flight: InFlight[_Asked] = InFlight()
+        self._in_flight: InFlight[_Pending] = InFlight()
         self._is_replica_set = False
         # An error with the version that the driver knows already does not make it wait for news of the server.
         self._topology = b""
 
     @staticmethod
     def recognises(side: Side, first: bytes) -> bool | None:
-        # The size of a hello, its id, the id that it answers, and its kind.
-        if side == "reply" or first[1:2] > b"\x08" or any(first[2:4]) or any(first[8:12]):
+        # A connection starts with a hello, which is small and answers no message. See `_HEADER` for the fields.
+        is_large = first[1:2] > b"\x08" or any(first[2:4])
+        is_response = any(first[8:12])
+        if side == "reply" or is_large or is_response:
             return False
-        if len(first) >= 4 and int.from_bytes(first[:4], "little") < 26:
+        if len(first) >= 4 and int.from_bytes(first[:4], "little") < _MIN_MESSAGE_BYTES:
             return False
-        return None if len(first) < 16 else int.from_bytes(first[12:16], "little") in (_OP_QUERY, _OP_MSG)
+        if len(first) < _HEADER.size:
+            return None
+        opcode = int.from_bytes(first[12:16], "little")
+        return opcode in (_OP_QUERY, _OP_MSG)
 
     def requests(self, stream: Stream) -> Parsing[None]:
         while True:
             exchange = yield from stream.begin("mongodb")
-            request = yield from _read(stream)
+            request = yield from _read_message(stream)
             command = request.command
             transaction = _transaction(request)
             exchange.name = _name(request, transaction)
@@ -151,19 +168,29 @@ class MongoDB(Parser):
             exchange.one_way = request.more_to_come
             if exchange.one_way:
                 continue
+
             may_write = _may_write(request)
             commits = command == "commitTransaction"
-            may_fail = request.kind == _OP_MSG  # our errors are OP_MSG, which never answers an OP_QUERY
+            may_fail = request.opcode == _OP_MSG  # our errors are OP_MSG, which never answers an OP_QUERY
             exchange.refusal = self._refusal(request, transaction) if may_fail else None
-            if transaction:
-                transaction.writes += may_write
-                transaction.has_ended |= commits
-            waits = commits or (command in _WRITES and not transaction)
-            waits &= may_fail and self._is_replica_set and request.within("writeConcern", "w") not in (0, 1)
-            asked = _Asked(
-                request.number, command, may_write, transaction, waits, "txnNumber" in request.fields
+            if transaction and may_write:
+                transaction.writes += 1
+            if transaction and commits:
+                transaction.has_ended = True
+
+            takes_effect_now = commits or (command in _WRITES and not transaction)
+            needs_other_members = (
+                may_fail and self._is_replica_set and request.within("writeConcern", "w") not in (0, 1)
             )
-            self._in_flight.add(exchange, asked)
+            pending = _Pending(
+                request.number,
+                command,
+                may_write,
+                transaction,
+                waits_for_members=takes_effect_now and needs_other_members,
+                is_retryable="txnNumber" in request.fields,
+            )
+            self._in_flight.add(exchange, pending)
             stream.cut()
             if request.is_whole:
                 exchange.request = request.steady_text()[:TEXT_BYTES]
@@ -174,23 +201,32 @@ class MongoDB(Parser):
         If the request is part of an open transaction, the error also aborts that transaction on the server.
         """
         commits = request.command == "commitTransaction"
-        writes = request.command in _WRITES
+        is_write = request.command in _WRITES
         if transaction:
-            if transaction.has_ended or not (commits or writes):
+            if transaction.has_ended or not (commits or is_write):
                 return None
             error = _ABORTED if commits else _CONFLICT
-            copied = ("lsid", "txnNumber", "autocommit", "apiVersion", "apiStrict", "apiDeprecationErrors")
-            session = b"".join(request.fields.get(name, b"") for name in copied)
+            session_fields = (
+                "lsid",
+                "txnNumber",
+                "autocommit",
+                "apiVersion",
+                "apiStrict",
+                "apiDeprecationErrors",
+            )
+            session = b"".join(request.fields.get(name, b"") for name in session_fields)
             stand_in = _encode({"abortTransaction": 1, "$db": "admin"}) + session
             reply = _encode({"ok": 0.0, **error, "errorLabels": ["TransientTransactionError"]})
-        elif writes or request.command in _READS:
+        elif is_write or request.command in _READS:
             error = self._unavailable(request)
             stand_in = _encode({"ping": 1, "$db": "admin"})
             reply = _encode({"ok": 0.0, **error}) + self._topology + _labels("txnNumber" in request.fields)
         else:
             return None
         return Replace(
-            str(error["codeName"]), _build(reply, 0, request.number), _build(stand_in, request.number, 0)
+            str(error["codeName"]),
+            reply=_build_message(reply, number=0, response_to=request.number),
+            request=_build_message(stand_in, number=request.number, response_to=0),
         )
 
     def _unavailable(self, request: _Message) -> dict[str, object]:
@@ -201,53 +237,65 @@ class MongoDB(Parser):
         return _NO_SECONDARY_OK if self._is_replica_set and needs_primary else _SHUTTING_DOWN
 
     def replies(self, stream: Stream) -> Parsing[None]:
-        streaming: tuple[Exchange, _Asked] | None = None
+        streaming: tuple[Exchange, _Pending] | None = None
         while True:
             exchange = yield from stream.begin("mongodb")
             if streaming:  # the last reply has announced this one
-                first, asked = streaming
-                exchange.name = first.name
-                exchange.routine = first.routine
+                previous_exchange, pending = streaming
+                exchange.name = previous_exchange.name
+                exchange.routine = previous_exchange.routine
             elif self._in_flight:  # a server answers in the order of the requests
-                exchange, asked = self._in_flight.popleft()
+                exchange, pending = self._in_flight.popleft()
                 stream.answer(exchange)
             else:
                 raise Unreadable
-            reply = yield from _read(stream)
-            if reply.answers != asked.number:
+
+            reply = yield from _read_message(stream)
+            if reply.response_to != pending.number:
                 raise Unreadable
-            self._conclude(exchange, asked, reply)
+            self._conclude(exchange, pending, reply)
             if streaming and exchange.outcome == "ok":
                 exchange.outcome = "pushed"
-            streaming = (exchange, _Asked(reply.number, asked.command)) if reply.more_to_come else None
+            streaming = (exchange, _Pending(reply.number, pending.command)) if reply.more_to_come else None
             stream.cut()
             if exchange.harmless and reply.is_whole:
                 exchange.reply = b"empty" if exchange.outcome == "empty" else reply.steady_text()[:TEXT_BYTES]
 
-    def _conclude(self, exchange: Exchange, asked: _Asked, reply: _Message) -> None:
-        command = asked.command
-        transaction = asked.transaction
-        exchange.outcome = outcome = "error" if exchange.refused else _outcome(command, reply)
+    def _conclude(self, exchange: Exchange, pending: _Pending, reply: _Message) -> None:
+        """Set an exchange's outcome from its reply, whether it has changed nothing, and how a fault can fail it."""
+        command = pending.command
+        transaction = pending.transaction
+        outcome = "error" if exchange.refused else _outcome(command, reply)
+        exchange.outcome = outcome
         if command.lower() in ("hello", "ismaster"):
             self._is_replica_set = "setName" in reply.fields
             self._topology = reply.fields.get("topologyVersion", b"")
+
         if command == "commitTransaction":
             exchange.harmless = transaction is not None
         elif command in _WRITES or command == "getMore":
             exchange.harmless = outcome == "empty"
         else:
-            exchange.harmless = command in _READS and not asked.may_write
+            exchange.harmless = command in _READS and not pending.may_write
+
         if transaction:
-            transaction.writes -= asked.may_write and exchange.harmless
-            exchange.harmless &= not transaction.writes
-            if outcome == "ok" and (asked.may_write or (command in _READS and not transaction.writes)):
-                transaction.touched = exchange.name or command
-        if asked.waits and outcome == "ok" and reply.is_whole:
+            if pending.may_write and exchange.harmless:
+                transaction.writes -= 1
+            if transaction.writes:
+                exchange.harmless = False
+            # The commit is named after the last write, or after the last read if there was no write.
+            names_commit = pending.may_write or (command in _READS and not transaction.writes)
+            if outcome == "ok" and names_commit:
+                transaction.last_command = exchange.name or command
+
+        if pending.waits_for_members and outcome == "ok" and reply.is_whole:
             error = (
-                _encode({"writeConcernError": _STEPPED_DOWN}) + self._topology + _labels(asked.is_retryable)
+                _encode({"writeConcernError": _STEPPED_DOWN}) + self._topology + _labels(pending.is_retryable)
             )
             fields = b"".join(reply.fields.values()) + error
-            exchange.failure = Replace("write concern error", _build(fields, reply.number, reply.answers))
+            exchange.failure = Replace(
+                "write concern error", _build_message(fields, reply.number, reply.response_to)
+            )
 
 
 def _name(request: _Message, transaction: _Transaction | None) -> str:
@@ -255,11 +303,15 @@ def _name(request: _Message, transaction: _Transaction | None) -> str:
     if not re.fullmatch(r"_?[A-Za-z]{1,40}", command):
         return "command"
     if command == "commitTransaction" and transaction:
-        return f"commitTransaction of {transaction.touched}"
+        return f"commitTransaction of {transaction.last_command}"
     collection = None
     if command == "bulkWrite":
-        first = re.search(rb"\x02ns\0.{4}[^.\0]*\.([^\0]*)\0", request.fields.get("nsInfo", b""), re.DOTALL)
-        collection = first and first[1].decode("latin-1")
+        # Find the first string field `ns`, whose value is "database.collection".
+        namespace = re.search(
+            rb"\x02ns\0.{4}[^.\0]*\.([^\0]*)\0", request.fields.get("nsInfo", b""), re.DOTALL
+        )
+        if namespace:
+            collection = namespace[1].decode("latin-1")
     elif command == "getMore" or command in _ON_COLLECTIONS:
         collection = request.get("collection" if command == "getMore" else command)
     return f"{command} {masked(collection)}" if isinstance(collection, str) else command
@@ -278,14 +330,16 @@ def _transaction(request: _Message) -> _Transaction | None:
     """Return the transaction that a command is part of."""
     if "autocommit" not in request.fields:
         return None
-    session, number = (request.fields.get(name, b"")[:256] for name in ("lsid", "txnNumber"))
-    known = _TRANSACTIONS.pop(session, None)
+    session = request.fields.get("lsid", b"")[:256]
+    number = request.fields.get("txnNumber", b"")[:256]
+    # The entry is removed and stored again, so that it counts as the newest.
+    transaction = _TRANSACTIONS.pop(session, None)
     if "startTransaction" in request.fields:
-        known = _Transaction(number)
-    elif known is None or known.number != number:  # its start was not seen
-        known = _Transaction(number, "unknown commands", writes=1, has_ended=True)
-    store(_TRANSACTIONS, session, known)
-    return known
+        transaction = _Transaction(number)
+    elif transaction is None or transaction.number != number:  # its start was not seen
+        transaction = _Transaction(number, "unknown commands", writes=1, has_ended=True)
+    store(_TRANSACTIONS, session, transaction)
+    return transaction
 
 
 def _outcome(command: str, reply: _Message) -> str:
@@ -303,31 +357,39 @@ def _outcome(command: str, reply: _Message) -> str:
     elif command in ("update", "delete", "count"):
         is_empty = reply.get("n") == 0
     else:
-        is_empty = [] in (
+        batches = (
             reply.get("values"),
-            *(reply.within("cursor", it) for it in ("firstBatch", "nextBatch")),
+            reply.within("cursor", "firstBatch"),
+            reply.within("cursor", "nextBatch"),
         )
+        is_empty = [] in batches
     return "empty" if is_empty else "ok"
 
 
-def _read(stream: Stream) -> Parsing[_Message]:
-    size, number, answers, kind = struct.unpack("<4i", (yield from stream.read(16)))
-    reader = _Reader(stream, _Message(number, answers, kind), size - 16)
-    if kind == _OP_MSG:
+def _read_message(stream: Stream) -> Parsing[_Message]:
+    header = yield from stream.read(_HEADER.size)
+    size, number, response_to, opcode = _HEADER.unpack(header)
+    reader = _Reader(stream, _Message(number, response_to, opcode), size - _HEADER.size)
+    if opcode == _OP_MSG:
         yield from reader.sections()
-    elif kind == (_OP_QUERY if stream.side == "request" else _OP_REPLY):
-        yield from reader.read(4)
-        if kind == _OP_QUERY and not (yield from reader.name()).endswith(b".$cmd\0"):
+    elif opcode == _OP_QUERY and stream.side == "request":
+        yield from reader.read(4)  # flags
+        collection = yield from reader.name()
+        if not collection.endswith(b".$cmd\0"):
             raise Unreadable  # an old driver's filter, whose first field is no command
-        yield from reader.read(8 if kind == _OP_QUERY else 16)
+        yield from reader.read(8)  # numberToSkip and numberToReturn
         yield from reader.document()
-    elif kind == _OP_COMPRESSED:
+    elif opcode == _OP_REPLY and stream.side == "reply":
+        yield from reader.read(4)  # responseFlags
+        yield from reader.read(16)  # cursorID, startingFrom and numberReturned
+        yield from reader.document()
+    elif opcode == _OP_COMPRESSED:
         raise Unreadable(
             problem="compressed messages of MongoDB have no names; set no `compressors` in the driver"
         )
     else:
         raise Unreadable
-    yield from reader.read(reader.left)
+    yield from reader.read(reader.left_bytes)
     return reader.message
 
 
@@ -337,68 +399,88 @@ class _Reader:
     def __init__(self, stream: Stream, message: _Message, size: int) -> None:
         self._stream = stream
         self.message = message
-        self.left = size
-        self._room = TEXT_BYTES
+        self.left_bytes = size
+        self._room_bytes = TEXT_BYTES
 
     def read(self, size: int, keep: int = 256) -> Parsing[bytes]:
-        self.left -= size
-        if self.left < 0:
+        self.left_bytes -= size
+        if self.left_bytes < 0:
             raise Unreadable
         return (yield from self._stream.read(size, keep))
 
     def name(self) -> Parsing[bytes]:
         """Read a zero-terminated string, and return it with its terminator."""
-        kept = b""
-        while not kept.endswith(b"\0"):
+        string = b""
+        while not string.endswith(b"\0"):
             text, end, _ = (yield from self._stream.peek(256)).partition(b"\0")
-            kept += yield from self.read(len(text + end))
-            if len(kept) > 1024:
+            string += yield from self.read(len(text + end))
+            if len(string) > 1024:
                 raise Unreadable
-        return kept
+        return string
 
     def sections(self) -> Parsing[None]:
+        """Read the flags and the sections of an OP_MSG."""
         flags = int.from_bytes((yield from self.read(4)), "little")
         self.message.more_to_come = bool(flags & _MORE_TO_COME)
-        while self.left > (4 if flags & _HAS_CHECKSUM else 0):
+        checksum_bytes = 4 if flags & _HAS_CHECKSUM else 0
+        while self.left_bytes > checksum_bytes:
             kind = yield from self.read(1)
-            if kind == b"\0":
+            if kind == _BODY_SECTION:
                 yield from self.document()
-            elif kind == b"\1":  # a sequence of documents, such as those of an insert
-                end = self.left - int.from_bytes((yield from self.read(4)), "little")
+            elif kind == _SEQUENCE_SECTION:  # a sequence of documents, such as those of an insert
+                end = yield from self._read_end()
                 name = yield from self.name()
-                yield from self._field(name, b"", self.left - end)
+                yield from self._read_field(name, b"", self.left_bytes - end)
             else:
                 raise Unreadable
 
+    def _read_end(self) -> Parsing[int]:
+        """Read a size that counts its own four bytes. Return how much of the message is left after that many bytes."""
+        left_before = self.left_bytes
+        size = int.from_bytes((yield from self.read(4)), "little")
+        return left_before - size
+
     def document(self) -> Parsing[None]:
-        end = self.left - int.from_bytes((yield from self.read(4)), "little")
-        while (kind := (yield from self.read(1))) != b"\0":
+        """Read a BSON document into the message's fields. The name of its first field is the command."""
+        end = yield from self._read_end()
+        while True:
+            type_byte = yield from self.read(1)
+            if type_byte == b"\0":
+                break
+            bson_type = type_byte[0]
             name = yield from self.name()
-            start = b""
-            size = _SIZES.get(kind[0], 0)
             self.message.command = self.message.command or name[:-1].decode("latin-1")
-            if kind[0] in _LEFT_OUT:
-                start = yield from self.read(4)
-                size = int.from_bytes(start, "little") + _LEFT_OUT[kind[0]] - 4
-            elif kind[0] == _REGEX:
-                start = (yield from self.name()) + (yield from self.name())
-            elif kind[0] not in _SIZES:
+
+            # Read as much of the value as is needed to know the size of its rest.
+            if bson_type in _UNCOUNTED_BYTES:
+                value_start = yield from self.read(4)
+                rest_bytes = int.from_bytes(value_start, "little") + _UNCOUNTED_BYTES[bson_type] - 4
+            elif bson_type == _REGEX:
+                pattern = yield from self.name()
+                options = yield from self.name()
+                value_start = pattern + options
+                rest_bytes = 0
+            elif bson_type in _SIZES:
+                value_start = b""
+                rest_bytes = _SIZES[bson_type]
+            else:
                 raise Unreadable
-            yield from self._field(name, kind + name + start, size)
-        if self.left != end:
+            yield from self._read_field(name, type_byte + name + value_start, rest_bytes)
+        if self.left_bytes != end:
             raise Unreadable
 
-    def _field(self, name: bytes, start: bytes, size: int) -> Parsing[None]:
+    def _read_field(self, name: bytes, start: bytes, size: int) -> Parsing[None]:
         """Read the rest of a field and store it. A small field is stored whole even if a large field came before it."""
-        kept = yield from self.read(size, max(self._room, 256))
+        rest = yield from self.read(size, max(self._room_bytes, 256))
         message = self.message
-        self._room -= len(start) + len(kept)
-        if len(message.fields) < _MOST_FIELDS:
-            message.fields[name[:-1].decode("latin-1")] = start + kept
-        message.is_whole &= self._room >= 0 and len(message.fields) < _MOST_FIELDS
+        self._room_bytes -= len(start) + len(rest)
+        if len(message.fields) < _MAX_FIELDS:
+            message.fields[name[:-1].decode("latin-1")] = start + rest
+        message.is_whole &= self._room_bytes >= 0 and len(message.fields) < _MAX_FIELDS
 
 
 def _encode(fields: dict[str, Any]) -> bytes:
+    """Return the BSON of the fields, without the size before a document and the zero after it."""
     import bson
 
     return bson.encode(fields)[4:-1]
@@ -412,6 +494,8 @@ def _document(fields: bytes) -> bytes:
     return (len(fields) + 5).to_bytes(4, "little") + fields + b"\0"
 
 
-def _build(fields: bytes, number: int, answers: int) -> bytes:
-    body = bytes(5) + _document(fields)
-    return struct.pack("<4i", 16 + len(body), number, answers, _OP_MSG) + body
+def _build_message(fields: bytes, number: int, response_to: int) -> bytes:
+    """Return an OP_MSG with one document."""
+    no_flags = bytes(4)
+    body = no_flags + _BODY_SECTION + _document(fields)
+    return _HEADER.pack(_HEADER.size + len(body), number, response_to, _OP_MSG) + body

@@ -61,6 +61,16 @@ _SIMPLE = {
     0x1B: "set option",
     _RESET: "reset connection",
 }
+# The id with which MariaDB's clients refer to the statement that they have prepared last.
+_LAST_PREPARED = b"\xff" * 4
+# A packet starts with the size of its payload (3 bytes) and its sequence number (1), which is 0 for a command.
+_HEADER_BYTES = 4
+# A request for TLS is a login that ends before the user's name.
+_SSL_REQUEST_BYTES = 32
+# An EXECUTE starts with the command (1 byte), the statement's id (4), flags (1) and a number of iterations (4).
+_EXECUTE_HEAD_BYTES = 10
+# How the server's packets start.
+_GREETING = b"\x0a"
 _OK = b"\x00"
 _UPLOAD = b"\xfb"
 _END = b"\xfe"
@@ -68,7 +78,7 @@ _ERROR = b"\xff"
 _PROGRESS = b"\xff\xff\xff"  # MariaDB's report looks like an error
 _DEADLOCK = b"\xff\xbd\x04#40001Deadlock found when trying to get lock; try restarting transaction"
 # A packet of this size continues in the next.
-_FULL = 0xFFFFFF
+_FULL_PACKET_BYTES = 0xFFFFFF
 _ROUTINE = sql.ROUTINE | {"USE", *(f"SELECT {name}" for name in sql.ABOUT_THE_SESSION)}
 _SETS_AUTOCOMMIT = re.compile(
     rb"(?i)(\bSET\s|,)\s*((SESSION|LOCAL)\s+|@@((SESSION|LOCAL)\.)?)?AUTOCOMMIT\s*:?=\s*'?(1|ON|TRUE)\b"
@@ -85,7 +95,7 @@ _XA = re.compile(rb"(?i)\bXA\s+(START|BEGIN)\b")
 _MATCHED = re.compile(rb"[^:]*: [1-9]")
 # {the type of a binary value: its size}. Other values start with their size.
 _SIZES = {1: 1, 2: 2, 13: 2, 3: 4, 9: 4, 4: 4, 5: 8, 8: 8, 6: 0}
-_MOST_STATEMENTS = 32
+_MAX_STATEMENTS = 32
 # {a character set in which a character's second byte may look like a backslash: the first bytes of such characters}
 _FIRST_BYTES = {b"big5": rb"\xa1-\xf9"} | dict.fromkeys((b"gbk", b"gb18030"), rb"\x81-\xfe")
 _FIRST_BYTES |= dict.fromkeys((b"sjis", b"cp932"), rb"\x81-\x9f\xe0-\xfc")
@@ -133,11 +143,12 @@ class MySQL(Parser):
         self._in_flight: InFlight[tuple[int, _Statement]] = InFlight()  # with the command
         self._prepared: dict[bytes, _Statement] = {}
         self._last_prepared = _Statement()
-        self._capabilities = self._status = 0
+        self._capabilities = 0
+        self._status = 0
         self._charset = b""
         self._is_uploading = False
         # The last statement of the transaction that touched rows. It names the COMMIT.
-        self._touched = "nothing"
+        self._last_statement = "nothing"
         self._may_have_written = False
         self._is_xa = False  # such a transaction refuses a plain ROLLBACK
         # The tables whose change has begun no transaction since the last COMMIT, although autocommit is off.
@@ -145,52 +156,76 @@ class MySQL(Parser):
 
     @staticmethod
     def recognises(side: Side, first: bytes) -> bool | None:
-        if side == "request" or not first[0] or any(first[1:4]):
+        # The server speaks first, with a packet of 1 to 255 bytes whose sequence number is 0.
+        if side == "request" or not first[0] or any(first[1:_HEADER_BYTES]):
             return False
-        return first[4] in b"\x0a\xff" if first[4:] else None
+        payload = first[_HEADER_BYTES:]
+        if not payload:
+            return None
+        return payload.startswith((_GREETING, _ERROR))
 
     def requests(self, stream: Stream) -> Parsing[None]:
         exchange = yield from stream.begin("mysql")
-        self._agree((yield from _packet(stream)))
+        login = yield from _read_packet(stream)
+        self._note_login(login)
         exchange.name = "login"
         exchange.routine = True
+        # The reply to a login is like that to a CHANGE_USER.
         self._in_flight.add(exchange, (_CHANGE_USER, _Statement()))
-        while True:
-            before = exchange
-            exchange = yield from stream.begin("mysql")
-            header = yield from stream.read(4)
-            if header[3] or self._is_uploading:  # more of a login, or the file of LOAD DATA LOCAL
-                stream.answer(exchange := before)
-                self._is_uploading &= bool((yield from _payload(stream, header)))
-            else:
-                self._command(exchange, (yield from _payload(stream, header)))
 
-    def _agree(self, login: bytes) -> None:
-        self._capabilities &= int.from_bytes(login[:4], "little")
+        while True:
+            previous_exchange = exchange
+            exchange = yield from stream.begin("mysql")
+            header = yield from stream.read(_HEADER_BYTES)
+            sequence_number = header[3]
+            if sequence_number or self._is_uploading:  # more of a login, or the file of LOAD DATA LOCAL
+                exchange = previous_exchange
+                stream.answer(exchange)
+                payload = yield from _read_payload(stream, header)
+                if not payload:  # an empty packet ends the file
+                    self._is_uploading = False
+            else:
+                payload = yield from _read_payload(stream, header)
+                self._note_command(exchange, payload)
+
+    def _note_login(self, login: bytes) -> None:
+        """Note the capabilities and the character set of a login. Raise Unreadable if they hide the traffic."""
+        client_capabilities = int.from_bytes(login[:4], "little")
+        self._capabilities &= client_capabilities
         if not self._capabilities & _PROTOCOL_41:
             raise Unreadable
-        if self._capabilities & _SSL and len(login) <= 32:  # a login within TLS has the flag too
+        if (
+            self._capabilities & _SSL and len(login) <= _SSL_REQUEST_BYTES
+        ):  # a login within TLS has the flag too
             raise Unreadable("tls")
-        self._charset = _CHARSETS.get(int.from_bytes(login[8:9]), b"")
+        collation = int.from_bytes(login[8:9])
+        self._charset = _CHARSETS.get(collation, b"")
         if self._capabilities & _COMPRESS:
             raise Unreadable(problem="MySQL's traffic is compressed; turn that off in the client")
 
-    def _command(self, exchange: Exchange, packet: bytes) -> None:
+    def _note_command(self, exchange: Exchange, packet: bytes) -> None:
+        """Name the exchange of a command, and queue it if it gets a reply."""
         if not packet:
             raise Unreadable
         command = packet[0]
-        number = packet[1:5]
-        statement = self._last_prepared if number == b"\xff" * 4 else self._prepared.get(number, _Statement())
+        # Only some commands have a statement's id. The others get an unknown statement here, or replace it below.
+        statement_id = packet[1:5]
+        if statement_id == _LAST_PREPARED:
+            statement = self._last_prepared
+        else:
+            statement = self._prepared.get(statement_id, _Statement())
+
         exchange.routine = True
         if command in _ONE_WAY:
             exchange.name = _ONE_WAY[command]
             exchange.one_way = True
             statement.has_long_data |= command == _LONG_DATA
             if command == _CLOSE:
-                self._prepared.pop(number, None)
+                self._prepared.pop(statement_id, None)
             return
+
         if command == _QUERY:
-            statement = self._read(packet, self._text_of(packet))
+            statement = self._parse_statement(packet, self._text_of(packet))
             self._name(exchange, statement)
         elif command in (_EXECUTE, _BULK_EXECUTE):
             exchange.remember("request", statement.text)
@@ -198,7 +233,8 @@ class MySQL(Parser):
             if not self._may_drop(statement, packet):
                 exchange.refusal = None
         elif command == _PREPARE:
-            statement = self._last_prepared = self._read(packet, packet[1:])
+            statement = self._parse_statement(packet, packet[1:])
+            self._last_prepared = statement
             exchange.name = "prepare"
             exchange.deferred = True
         elif command == _FETCH:
@@ -214,51 +250,54 @@ class MySQL(Parser):
         """Return the SQL text of a query, skipping the query attributes that precede it."""
         reader = BytesIO(query[1:])
         if self._capabilities & _QUERY_ATTRIBUTES:
-            count = _integer(reader)
-            _ = _integer(reader)
-            if count > len(query):
-                raise Unreadable
-            nulls = int.from_bytes(reader.read((count + 7) // 8), "little")
-            reader.read(bool(count))
-            types = [(reader.read(2), _string(reader))[0] for _ in range(count)]
-            for at, kind in enumerate(types):
-                if kind and not nulls >> at & 1:
-                    reader.read(_SIZES[kind[0]]) if kind[0] in _SIZES else _string(reader)
+            _skip_query_attributes(reader, len(query))
         return reader.read()
 
-    def _read(self, packet: bytes, text: bytes) -> _Statement:
+    def _parse_statement(self, packet: bytes, text: bytes) -> _Statement:
+        """Parse the SQL text of a packet, and note the engines of the tables that it defines."""
         dialect = sql.MYSQL_WITHOUT_ESCAPES if self._status & _NO_BACKSLASH_ESCAPES else sql.MYSQL
-        inner = _SETTINGS.sub(b"", _without_second_bytes(text, self._charset))
-        parsed = sql.statements(inner, dialect) or sql.statements(_RUN_COMMENT.sub(b"", inner), dialect)
-        names = [it.name for it in parsed]
-        for each in parsed:
-            _note_engine(each)
-        hides_work = (
-            len(packet) >= TEXT_BYTES or len(names) > _MOST_STATEMENTS or bool(_DISGUISED.search(inner))
+        query = _SETTINGS.sub(b"", _without_second_bytes(text, self._charset))
+        statements = sql.statements(query, dialect)
+        if not statements:  # the whole query may be in a comment that the server runs
+            statements = sql.statements(_RUN_COMMENT.sub(b"", query), dialect)
+        for statement in statements:
+            _note_engine(statement)
+
+        names = [statement.name for statement in statements]
+        is_truncated = len(packet) >= TEXT_BYTES or len(names) > _MAX_STATEMENTS
+        del names[_MAX_STATEMENTS:-1]
+        hides_work = is_truncated or bool(_DISGUISED.search(query))
+        has_run_comment = b"/*!" in text or b"/*M!" in text  # the server runs such comments
+        return _Statement(
+            names,
+            text,
+            hides_writes=hides_work or has_run_comment or sql.has_hidden_writes(query, dialect),
+            hides_work=hides_work,
+            waits_for_rows=bool(statements) and statements[0].waits_for_rows,
+            without_values=without_values(query, dialect),
         )
-        hides_writes = hides_work
-        hides_writes |= b"/*!" in text or b"/*M!" in text  # the server runs such comments
-        del names[_MOST_STATEMENTS:-1]
-        hides_writes = hides_writes or sql.has_hidden_writes(inner, dialect)
-        waits = bool(parsed) and parsed[0].waits_for_rows
-        shown = without_values(inner, dialect)
-        return _Statement(names, text, hides_writes, hides_work, waits, without_values=shown)
 
     def _name(self, exchange: Exchange, statement: _Statement) -> None:
+        """Name an exchange after its statements, and offer a deadlock for it if one could really happen."""
         exchange.statement = statement.without_values
         work = [name for name in statement.names if not _is_routine(name)]
-        if statement.hides_work:
-            work = work if set(work) - {"COMMIT"} else statement.names[:1] or ["long query"]
+        if statement.hides_work and set(work) <= {"COMMIT"}:
+            work = statement.names[:1] or ["long query"]
         commits = work == ["COMMIT"] or (not work and self._commits_implicitly(statement))
-        exchange.name = f"COMMIT of {self._touched}" if commits else joined(work or statement.names)
-        exchange.name = exchange.name or "empty query"
+        if commits:
+            exchange.name = f"COMMIT of {self._last_statement}"
+        else:
+            exchange.name = joined(work or statement.names) or "empty query"
         exchange.routine = not (work or commits)
-        self._is_xa |= "XA" in work and bool(_XA.search(statement.text))
+        if "XA" in work and _XA.search(statement.text):
+            self._is_xa = True
+
         # A COMMIT gets no deadlock. Only a cluster such as Galera gives one there, and the protocol does not show it.
         if statement.waits_for_rows and not self._is_xa and self._has_row_locks(_table(statement.names[0])):
+            # With this capability, a query starts with its number of attributes (0) and of their sets (1).
             attributes = b"\0\1" if self._capabilities & _QUERY_ATTRIBUTES else b""
-            rollback = _build(0, b"\3" + attributes + b"ROLLBACK AND NO CHAIN NO RELEASE")
-            exchange.refusal = Replace("deadlock", _build(1, _DEADLOCK), rollback)
+            rollback = _build_packet(0, bytes([_QUERY]) + attributes + b"ROLLBACK AND NO CHAIN NO RELEASE")
+            exchange.refusal = Replace("deadlock", reply=_build_packet(1, _DEADLOCK), request=rollback)
 
     def _has_row_locks(self, table: str) -> bool:
         """Return whether a table uses InnoDB, the default engine. MyISAM locks whole tables, and never deadlocks."""
@@ -266,7 +305,7 @@ class MySQL(Parser):
 
     def _commits_implicitly(self, statement: _Statement) -> bool:
         """Return whether a statement implicitly commits pending writes. BEGIN and `SET autocommit = 1` can do that."""
-        if self._in_flight or not self._touched.startswith((*sql.WRITES, "CALL")):
+        if self._in_flight or not self._last_statement.startswith((*sql.WRITES, "CALL")):
             return False
         if statement.names == ["SET"]:
             return not self._status & _AUTOCOMMIT and bool(_SETS_AUTOCOMMIT.search(statement.text))
@@ -276,124 +315,163 @@ class MySQL(Parser):
         """Return whether this EXECUTE can be kept from the server without breaking later ones.
 
         Clients may send the parameter types only once, so an EXECUTE that brings new types must reach the server.
+        This method also records those types in `statement`, and notes that the EXECUTE uses up its long data.
         """
-        count = statement.parameters
-        known = statement.types
-        has_long_data = statement.has_long_data
+        parameter_count = statement.parameters
+        previous_types = statement.types
+        had_long_data = statement.has_long_data
         statement.has_long_data = False
-        if count is None or execute[0] != _EXECUTE or (count and self._capabilities & _QUERY_ATTRIBUTES):
+        if parameter_count is None or execute[0] != _EXECUTE:
             return False
-        bound = execute[10 + (count + 7) // 8 :]
-        if count and bound[:1] == b"\1":
-            statement.types = bound[1 : 1 + 2 * count]
-        return statement.types == known and not has_long_data
+        if parameter_count and self._capabilities & _QUERY_ATTRIBUTES:
+            return False
+
+        # After the bitmap of NULLs, one byte says whether types follow. Each type has two bytes.
+        bindings = execute[_EXECUTE_HEAD_BYTES + _bitmap_bytes(parameter_count) :]
+        if parameter_count and bindings[:1] == b"\1":
+            statement.types = bindings[1 : 1 + 2 * parameter_count]
+        return statement.types == previous_types and not had_long_data
 
     def replies(self, stream: Stream) -> Parsing[None]:
         while True:
             pushed = yield from stream.begin("mysql")
-            if self._in_flight:
-                exchange, (command, statement) = self._in_flight.popleft()
-                stream.answer(exchange)
-                exchange.outcome = yield from self._reply(stream, command, statement)
-                if command in (_QUERY, _EXECUTE):
-                    exchange.harmless = not self._may_have_written
-                if not self._status & _IN_TRANSACTION:
-                    self._touched = "nothing"
-                    self._may_have_written = False
-                    self._is_xa &= bool(self._in_flight)
+            if not self._in_flight:
+                packet = yield from _read_packet(stream)
+                self._note_push(pushed, packet)
                 continue
-            packet = yield from _packet(stream)
-            if packet.startswith(_ERROR):  # before the server closes the connection
-                pushed.name = "notice"
-            elif packet.startswith(b"\x0a") and not self._capabilities:
-                fields = packet.partition(b"\0")[2]
-                self._capabilities = int.from_bytes(fields[13:15] + fields[18:20], "little")
-                pushed.name = "greeting"
-            else:
-                raise Unreadable
-            pushed.outcome = "pushed"
-            pushed.routine = True
 
-    def _reply(self, stream: Stream, command: int, statement: _Statement) -> Parsing[str]:
+            exchange, (command, statement) = self._in_flight.popleft()
+            stream.answer(exchange)
+            exchange.outcome = yield from self._read_reply(stream, command, statement)
+            if command in (_QUERY, _EXECUTE):
+                exchange.harmless = not self._may_have_written
+            if not self._status & _IN_TRANSACTION:
+                self._last_statement = "nothing"
+                self._may_have_written = False
+                if not self._in_flight:
+                    self._is_xa = False
+
+    def _note_push(self, exchange: Exchange, packet: bytes) -> None:
+        """Name a packet that answers no request: the greeting, or an error before the server closes the connection."""
+        if packet.startswith(_ERROR):
+            exchange.name = "notice"
+        elif packet.startswith(_GREETING) and not self._capabilities:
+            # After the server's version come the connection's id (4 bytes), a salt (8), a filler (1), the lower half
+            # of the capabilities (2), the character set (1), the status (2), and the upper half (2).
+            _, _, fields = packet.partition(b"\0")
+            self._capabilities = int.from_bytes(fields[13:15] + fields[18:20], "little")
+            exchange.name = "greeting"
+        else:
+            raise Unreadable
+        exchange.outcome = "pushed"
+        exchange.routine = True
+
+    def _read_reply(self, stream: Stream, command: int, statement: _Statement) -> Parsing[str]:
         """Read one reply, and return its outcome."""
         if command in (_QUERY, _EXECUTE, _BULK_EXECUTE):
-            return (yield from self._results(stream, statement))
+            return (yield from self._read_results(stream, statement))
         if command in (_FETCH, _FIELD_LIST):
-            return (yield from self._rows(stream))
-        packet = yield from _packet(stream)
+            return (yield from self._read_rows(stream))
+
+        packet = yield from _read_packet(stream)
+        # Authentication may take several rounds.
         while command == _CHANGE_USER and not packet.startswith((_OK, _ERROR)):
-            packet = yield from _packet(stream)
+            packet = yield from _read_packet(stream)
         if packet.startswith(_ERROR):
             return "error"
         if command == _PREPARE:
-            columns, statement.parameters = (int.from_bytes(packet[at : at + 2], "little") for at in (5, 7))
-            store(self._prepared, packet[1:5], statement)
-            for count in (statement.parameters, columns):
-                if count and packet[12:13] != b"\0":
-                    yield from self._definitions(stream, count)
+            statement_id = packet[1:5]
+            column_count = int.from_bytes(packet[5:7], "little")
+            statement.parameters = int.from_bytes(packet[7:9], "little")
+            metadata_follows = packet[12:13] != b"\0"  # a packet without this flag is always followed by it
+            store(self._prepared, statement_id, statement)
+            for count in (statement.parameters, column_count):
+                if count and metadata_follows:
+                    yield from self._read_definitions(stream, count)
         elif command in (_CHANGE_USER, _RESET):
             self._prepared.clear()
             self._note_ok(packet)
         return "ok"
 
-    def _results(self, stream: Stream, statement: _Statement) -> Parsing[str]:
-        """Read the result of each statement of a query."""
+    def _read_results(self, stream: Stream, statement: _Statement) -> Parsing[str]:
+        """Read the result of each statement of a query, and return the outcome of the whole query."""
         outcomes = set()
         names = iter(statement.names)
         self._may_have_written |= statement.hides_writes
         while True:
             name = next(names, None)
-            outcome = yield from self._result(stream)
+            outcome = yield from self._read_result(stream)
             if outcome == "error":
                 self._may_have_written = True  # not every engine undoes the statement
                 return outcome
-            if name == "SET" and (sets := _SETS_CHARSET.match(statement.text)):
-                self._charset = sets[1].lower()
-            if name in ("COMMIT", "ROLLBACK"):
-                self._without_transactions.clear()
-            elif name and name.startswith(sql.WRITES) and not self._status & (_IN_TRANSACTION | _AUTOCOMMIT):
-                store(self._without_transactions, _table(name), None)
+            if name:
+                self._note_session_changes(name, statement)
+
             if name in ("BEGIN", "COMMIT"):  # the next transaction may have begun already
-                self._touched = "nothing"
+                self._last_statement = "nothing"
             elif name and not _is_routine(name):
-                writes = name.startswith(sql.WRITES)
-                outcome = "empty" if outcome == "empty" or (writes and outcome == "0") else "ok"
-                outcomes.add(outcome)
-                self._may_have_written |= writes and outcome == "ok"
-                if outcome == "ok" and (writes or not self._touched.startswith(sql.WRITES)):
-                    self._touched = name
+                is_write = name.startswith(sql.WRITES)
+                is_empty = outcome == "empty" or (is_write and outcome == "0")
+                outcomes.add("empty" if is_empty else "ok")
+                if is_write and not is_empty:
+                    self._may_have_written = True
+                # The COMMIT is named after the last write, or after the last read if there was no write.
+                if not is_empty and (is_write or not self._last_statement.startswith(sql.WRITES)):
+                    self._last_statement = name
             if not self._status & _MORE_RESULTS:
                 return "empty" if outcomes == {"empty"} else "ok"
 
-    def _result(self, stream: Stream) -> Parsing[str]:
+    def _note_session_changes(self, name: str, statement: _Statement) -> None:
+        """Note what a successful statement shows of the character set, and of tables that have no transactions."""
+        if name == "SET":
+            if match := _SETS_CHARSET.match(statement.text):
+                self._charset = match[1].lower()
+        elif name in ("COMMIT", "ROLLBACK"):
+            self._without_transactions.clear()
+        elif name.startswith(sql.WRITES) and not self._status & (_IN_TRANSACTION | _AUTOCOMMIT):
+            store(self._without_transactions, _table(name), None)
+
+    def _read_result(self, stream: Stream) -> Parsing[str]:
         """Read one result. Return "error", "ok", "empty" for no rows, or "0" for no changed rows."""
-        packet = yield from _packet(stream)
+        packet = yield from _read_packet(stream)
         while packet.startswith((_UPLOAD, _PROGRESS)):
             self._is_uploading |= packet.startswith(_UPLOAD)
-            packet = yield from _packet(stream)
+            packet = yield from _read_packet(stream)
         if packet.startswith(_ERROR):
             return self._note_error(stream, packet)
         if packet.startswith(_OK):
-            return "ok" if self._note_ok(packet) else "0"
+            changed_rows = self._note_ok(packet)
+            return "ok" if changed_rows else "0"
+
+        # A result set has the number of its columns, their definitions, and its rows.
         reader = BytesIO(packet)
-        columns = _integer(reader)
+        column_count = _read_integer(reader)
+        are_definitions_cached = reader.read(1) == b"\0"
         self._status &= ~_CURSOR_EXISTS
-        yield from self._definitions(stream, 0 if reader.read(1) == b"\0" else columns)  # or they are cached
-        outcome = "ok" if self._status & _CURSOR_EXISTS else (yield from self._rows(stream))
+        yield from self._read_definitions(stream, 0 if are_definitions_cached else column_count)
+
+        # A cursor's rows come only with a FETCH, so such a result is not known to be empty. The status that shows the
+        # cursor comes after the definitions or, if they have no end packet, in the packet that ends the rows.
+        if self._status & _CURSOR_EXISTS:
+            return "ok"
+        outcome = yield from self._read_rows(stream)
         return "ok" if outcome == "empty" and self._status & _CURSOR_EXISTS else outcome
 
-    def _definitions(self, stream: Stream, count: int) -> Parsing[None]:
+    def _read_definitions(self, stream: Stream, count: int) -> Parsing[None]:
         for _ in range(count):
-            yield from _packet(stream)
+            yield from _read_packet(stream)
         if not self._capabilities & _DEPRECATE_EOF:
-            self._note_end((yield from _packet(stream)))
+            end_packet = yield from _read_packet(stream)
+            self._note_end(end_packet)
 
-    def _rows(self, stream: Stream) -> Parsing[str]:
+    def _read_rows(self, stream: Stream) -> Parsing[str]:
         outcome = "empty"
         while True:
-            header = yield from stream.read(4)
-            packet = yield from _payload(stream, header, 32)
-            if packet.startswith(_END) and _size(header) < _FULL:  # otherwise a row with a huge first value
+            header = yield from stream.read(_HEADER_BYTES)
+            packet = yield from _read_payload(stream, header, keep=32)
+            if (
+                packet.startswith(_END) and _payload_size(header) < _FULL_PACKET_BYTES
+            ):  # otherwise a row with a huge first value
                 self._note_end(packet)
                 return outcome
             if not packet.startswith(_ERROR):
@@ -407,20 +485,25 @@ class MySQL(Parser):
         if self._capabilities & _DEPRECATE_EOF:
             self._note_ok(packet)
         else:
+            # The status follows the packet's first byte and the number of warnings (2 bytes).
             self._status = int.from_bytes(packet[3:5], "little")
 
     def _note_ok(self, packet: bytes) -> int:
         """Record the server's status from an OK packet, and return the number of changed rows."""
         reader = BytesIO(packet[1:])
-        rows = _integer(reader)
-        _ = _integer(reader)
+        changed_rows = _read_integer(reader)
+        _read_integer(reader)  # the last inserted id
         self._status = int.from_bytes(reader.read(2), "little")
-        self._may_have_written |= bool(_MATCHED.match(reader.read()[2:]))
-        return rows
+        reader.read(2)  # the number of warnings
+        if _MATCHED.match(reader.read()):
+            self._may_have_written = True
+        return changed_rows
 
     def _note_error(self, stream: Stream, packet: bytes) -> str:
-        stream.exchange.server_error = error_name(str(int.from_bytes(packet[1:3], "little")))
-        if packet[:3] == _DEADLOCK[:3]:
+        """Note the error of an error packet in the current exchange, and return the outcome "error"."""
+        error_number = int.from_bytes(packet[1:3], "little")
+        stream.exchange.server_error = error_name(str(error_number))
+        if packet[:3] == _DEADLOCK[:3]:  # a deadlock rolls the transaction back
             self._status &= ~_IN_TRANSACTION
         return "error"
 
@@ -436,15 +519,51 @@ def _table(name: str) -> str:
 
 def _note_engine(statement: sql.Statement) -> None:
     """If the statement creates or alters a table, record whether that table has row locks that can block others."""
-    if statement.name not in ("CREATE", "ALTER") or not (
-        found := _DEFINES_TABLE.match(" ".join(statement.words))
-    ):
+    if statement.name not in ("CREATE", "ALTER"):
         return
-    is_temporary, may_exist, table = found.groups()
-    engine = b"".join(_ENGINE.findall(statement.text)[-1:]).lower()
+    definition = _DEFINES_TABLE.match(" ".join(statement.words))
+    if not definition:
+        return
+    is_temporary, may_exist, table = definition.groups()
+    engines = _ENGINE.findall(statement.text)
+    engine = engines[-1].lower() if engines else b""
+
     has_row_locks = not is_temporary and engine not in _WITHOUT_ROW_LOCKS
-    if not has_row_locks or not (may_exist or (statement.name == "ALTER" and not engine)):
-        store(_TABLES, _table(sql.masked_table(table)), has_row_locks)
+    may_keep_old_engine = may_exist or (statement.name == "ALTER" and not engine)
+    if has_row_locks and may_keep_old_engine:
+        return
+    store(_TABLES, _table(sql.masked_table(table)), has_row_locks)
+
+
+def _skip_query_attributes(reader: BytesIO, query_bytes: int) -> None:
+    """Read the attributes at the start of a query: their number, a bitmap of NULLs, their types, and their values."""
+    count = _read_integer(reader)
+    _read_integer(reader)  # the number of sets, which is always 1
+    if count > query_bytes:
+        raise Unreadable
+    if not count:
+        return
+    null_bitmap = int.from_bytes(reader.read(_bitmap_bytes(count)), "little")
+    reader.read(1)  # the flag that says that types follow
+
+    types = []
+    for _ in range(count):
+        types.append(reader.read(2))  # the type, and its flags
+        _read_string(reader)  # the attribute's name
+
+    for index, type_and_flags in enumerate(types):
+        is_null = (null_bitmap >> index) & 1
+        if not type_and_flags or is_null:
+            continue
+        value_type = type_and_flags[0]
+        if value_type in _SIZES:
+            reader.read(_SIZES[value_type])
+        else:
+            _read_string(reader)
+
+
+def _bitmap_bytes(bit_count: int) -> int:
+    return (bit_count + 7) // 8
 
 
 def _without_second_bytes(text: bytes, charset: bytes) -> bytes:
@@ -455,35 +574,37 @@ def _without_second_bytes(text: bytes, charset: bytes) -> bytes:
     if charset not in _FIRST_BYTES:
         return text
     character = rb"(?s)(\\.)|[%b][\x40-\x7e\x80-\xfe]" % _FIRST_BYTES[charset]
-    return re.sub(character, lambda found: found[1] or b"\xff", text)
+    return re.sub(character, lambda match: match[1] or b"\xff", text)
 
 
-def _packet(stream: Stream) -> Parsing[bytes]:
-    return (yield from _payload(stream, (yield from stream.read(4))))
+def _read_packet(stream: Stream) -> Parsing[bytes]:
+    header = yield from stream.read(_HEADER_BYTES)
+    return (yield from _read_payload(stream, header))
 
 
-def _payload(stream: Stream, header: bytes, keep: int = TEXT_BYTES) -> Parsing[bytes]:
+def _read_payload(stream: Stream, header: bytes, keep: int = TEXT_BYTES) -> Parsing[bytes]:
     """Read a packet's payload and its continuation packets, and return the first `keep` bytes."""
-    first = yield from stream.read(_size(header), keep)
-    while _size(header) == _FULL:
-        header = yield from stream.read(4)
-        yield from stream.read(_size(header), 0)
-    return first
+    start = yield from stream.read(_payload_size(header), keep)
+    while _payload_size(header) == _FULL_PACKET_BYTES:
+        header = yield from stream.read(_HEADER_BYTES)
+        yield from stream.read(_payload_size(header), keep=0)
+    return start
 
 
-def _size(header: bytes) -> int:
+def _payload_size(header: bytes) -> int:
     return int.from_bytes(header[:3], "little")
 
 
-def _integer(reader: BytesIO) -> int:
-    first = int.from_bytes(reader.read(1))
-    more = {0xFC: 2, 0xFD: 3, 0xFE: 8}.get(first)
-    return int.from_bytes(reader.read(more), "little") if more else first
+def _read_integer(reader: BytesIO) -> int:
+    """Read a length-encoded integer. Its first byte is either the value, or says how many bytes the value has."""
+    first_byte = int.from_bytes(reader.read(1))
+    value_bytes = {0xFC: 2, 0xFD: 3, 0xFE: 8}.get(first_byte)
+    return int.from_bytes(reader.read(value_bytes), "little") if value_bytes else first_byte
 
 
-def _string(reader: BytesIO) -> bytes:
-    return reader.read(min(_integer(reader), TEXT_BYTES))
+def _read_string(reader: BytesIO) -> bytes:
+    return reader.read(min(_read_integer(reader), TEXT_BYTES))
 
 
-def _build(sequence: int, payload: bytes) -> bytes:
+def _build_packet(sequence: int, payload: bytes) -> bytes:
     return len(payload).to_bytes(3, "little") + bytes([sequence]) + payload

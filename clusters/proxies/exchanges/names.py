@@ -11,5 +11,8 @@ _WORD = re.compile(r"|v\d{1,2}|[A-Z]{1,12}|[A-Za-z][a-z]{0,19}(?:[A-Z][a-z]{2,14
 def masked(name: str) -> str:
     """Return a name with * in place of each part that is not a word, such as an id."""
     parts = re.split(r"([-_.:/@])", _UUID.sub("*", name))
-    kept = "".join(part if at % 2 or _WORD.fullmatch(part) else "*" for at, part in enumerate(parts))
-    return re.sub(r"\*(?:[-_]*\*)+", "*", kept)[:80]
+    # The parts with an odd index are the separators.
+    masked_name = "".join(
+        part if index % 2 or _WORD.fullmatch(part) else "*" for index, part in enumerate(parts)
+    )
+    return re.sub(r"\*(?:[-_]*\*)+", "*", masked_name)[:80]

@@ -25,6 +25,8 @@ _BUCKET = re.compile(r"\$(KV|O)\.([^.]+)\..*")
 _SETUP = re.compile(r".*(info|names|list|create|update)")
 _STATUS = re.compile(rb"NATS/1\.0 +(\d{3})")
 _ERROR = re.compile(rb'\{("type":"[\w.]*",)?"error":\{"code":')
+# The first byte of a TLS handshake.
+_TLS_HANDSHAKE = b"\x16"
 
 
 class Nats(Parser):
@@ -39,8 +41,8 @@ class Nats(Parser):
     def __init__(self) -> None:
         self._pings: InFlight[None] = InFlight()
         # The requests that wait, by the subject for their reply; and the subjects at which other clients wait.
-        self._asked: dict[str, Exchange] = {}
-        self._owed: dict[str, None] = {}
+        self._requests_by_reply_subject: dict[str, Exchange] = {}
+        self._peer_reply_subjects: dict[str, None] = {}
 
     @staticmethod
     def recognises(side: Side, first: bytes) -> bool | None:
@@ -49,28 +51,31 @@ class Nats(Parser):
     def requests(self, stream: Stream) -> Parsing[None]:
         while True:
             exchange = yield from stream.begin("nats")
-            verb, words = yield from _line(stream)
-            if verb in ("PUB", "HPUB"):
-                (subject, *reply_to), _, body = yield from _message(stream, words, verb == "HPUB")
+            operation, arguments = yield from _read_control_line(stream)
+            if operation in ("PUB", "HPUB"):
+                subjects, _, body = yield from _read_message(stream, arguments, has_head=operation == "HPUB")
+                subject, *reply_to = subjects
                 self._name(exchange, subject, body)
-                exchange.one_way |= not reply_to
+                if not reply_to:
+                    exchange.one_way = True
                 if not exchange.one_way:
-                    store(self._asked, reply_to[0], exchange)
-            elif verb in ("CONNECT", "PING", "PONG", "SUB", "UNSUB"):
-                exchange.name = verb
+                    store(self._requests_by_reply_subject, reply_to[0], exchange)
+            elif operation in ("CONNECT", "PING", "PONG", "SUB", "UNSUB"):
+                exchange.name = operation
                 exchange.routine = True
-                exchange.one_way = verb != "PING"
-                if verb == "PING":
+                exchange.one_way = operation != "PING"
+                if operation == "PING":
                     self._pings.add(exchange, None)
             else:
                 raise Unreadable
 
     def _name(self, exchange: Exchange, subject: str, body: bytes) -> None:
+        """Name a published message by its subject, which shows whether it is a call of JetStream, an ack or a reply."""
         if api := _API.fullmatch(subject):
-            verb = api[1].lower().replace(".", " ").replace("consumer msg next", "pull")
-            exchange.name = f"{verb} {masked(api[2] or '')}".strip()
-            exchange.one_way = verb == "pull"
-            exchange.routine = exchange.one_way or bool(_SETUP.fullmatch(verb))
+            call = api[1].lower().replace(".", " ").replace("consumer msg next", "pull")
+            exchange.name = f"{call} {masked(api[2] or '')}".strip()
+            exchange.one_way = call == "pull"
+            exchange.routine = exchange.one_way or bool(_SETUP.fullmatch(call))
         elif ack := _ACK.fullmatch(subject):
             exchange.name = f"{_ACKS.get(body[:4], 'ack')} {masked(ack[1])}"
         elif bucket := _BUCKET.fullmatch(subject):
@@ -78,7 +83,7 @@ class Nats(Parser):
         elif subject.startswith("$JS.FC."):
             exchange.name = "flow control"
             exchange.routine = True
-        elif subject in self._owed or subject.startswith("_INBOX."):
+        elif subject in self._peer_reply_subjects or subject.startswith("_INBOX."):
             exchange.name = "respond"
         else:
             exchange.name = f"publish {masked(subject)}"
@@ -86,60 +91,78 @@ class Nats(Parser):
     def replies(self, stream: Stream) -> Parsing[None]:
         while True:
             pushed = yield from stream.begin("nats")
-            verb, words = yield from _line(stream)
+            operation, arguments = yield from _read_control_line(stream)
             name = ""
-            if verb in ("MSG", "HMSG"):
-                (subject, *rest), head, body = yield from _message(stream, words, verb == "HMSG")
+            if operation in ("MSG", "HMSG"):
+                addresses, head, body = yield from _read_message(
+                    stream, arguments, has_head=operation == "HMSG"
+                )
+                # After the subject come the subscription's id and, if the sender wants a reply, the subject for it.
+                subject = addresses[0]
+                reply_to = "".join(addresses[2:])
                 status = _STATUS.match(head)
-                if asked := self._asked.pop(subject, None):
-                    _answer(stream, asked, status[1] if status else b"", head, body)
+                if request := self._requests_by_reply_subject.pop(subject, None):
+                    _answer(stream, request, status[1] if status else b"", head, body)
                     continue
-                name = "" if status else self._delivery(subject, "".join(rest[1:]))
-            elif verb == "PONG" and self._pings:
-                _answer(stream, self._pings.popleft()[0])
+                if not status:
+                    name = self._name_delivery(subject, reply_to)
+            elif operation == "PONG" and self._pings:
+                ping, _ = self._pings.popleft()
+                _answer(stream, ping)
                 continue
-            elif verb not in ("INFO", "PING", "PONG", "+OK", "-ERR"):
+            elif operation not in ("INFO", "PING", "PONG", "+OK", "-ERR"):
                 raise Unreadable
             pushed.name = name or "notice"
             pushed.outcome = "pushed"
             pushed.routine = not name
 
-    def _delivery(self, subject: str, reply_to: str) -> str:
+    def _name_delivery(self, subject: str, reply_to: str) -> str:
         if ack := _ACK.fullmatch(reply_to):
             return f"deliver {masked(ack[1])}"
         if reply_to:
-            store(self._owed, reply_to, None)
+            store(self._peer_reply_subjects, reply_to, None)
         return "message " + ("inbox" if subject.startswith("_INBOX.") else masked(subject))
 
 
 def _answer(
-    stream: Stream, asked: Exchange, status: bytes = b"", head: bytes = b"", body: bytes = b""
+    stream: Stream, request: Exchange, status: bytes = b"", head: bytes = b"", body: bytes = b""
 ) -> None:
-    failed = status or _ERROR.match(body) or b"\nNats-Service-Error" in head
-    asked.outcome = "empty" if status == b"404" else "error" if failed else "ok"
-    asked.harmless = (asked.name or "").startswith(("direct get", "stream msg get"))
-    stream.answer(asked)
+    """Make the current message the reply to a request, and set the request's outcome."""
+    if status == b"404":
+        request.outcome = "empty"
+    elif status or _ERROR.match(body) or b"\nNats-Service-Error" in head:
+        request.outcome = "error"
+    else:
+        request.outcome = "ok"
+    request.harmless = (request.name or "").startswith(("direct get", "stream msg get"))
+    stream.answer(request)
 
 
-def _line(stream: Stream) -> Parsing[tuple[str, list[str]]]:
-    """Read a line, and return its verb and its other words."""
-    if (yield from stream.peek(1)) == b"\x16":  # TLS, which may never send a line's end
+def _read_control_line(stream: Stream) -> Parsing[tuple[str, list[str]]]:
+    """Read a line, and return its operation, such as "PUB", and its arguments."""
+    if (yield from stream.peek(1)) == _TLS_HANDSHAKE:  # TLS may never send a line's end
         raise Unreadable
-    verb, *words = (yield from stream.line(_LINE_BYTES)).decode("latin-1").split() or [""]
-    return verb.upper(), words
+    line = yield from stream.line(_LINE_BYTES)
+    operation, *arguments = line.decode("latin-1").split() or [""]
+    return operation.upper(), arguments
 
 
-def _message(stream: Stream, words: list[str], has_head: bool) -> Parsing[tuple[list[str], bytes, bytes]]:
+def _read_message(
+    stream: Stream, arguments: list[str], has_head: bool
+) -> Parsing[tuple[list[str], bytes, bytes]]:
     """Read the headers and body that follow a message's control line.
 
-    Return (`words` without the size fields, the first bytes of the headers, the first bytes of the body).
+    Return (`arguments` without the size fields, the first bytes of the headers, the first bytes of the body).
     """
-    count = 2 if has_head else 1
-    if len(words) <= count or not all(it.isdecimal() for it in words[-count:]):
+    # The line ends with the size of the headers, if there are any, and the total size.
+    size_fields = 2 if has_head else 1
+    if len(arguments) <= size_fields or not all(
+        argument.isdecimal() for argument in arguments[-size_fields:]
+    ):
         raise Unreadable
-    head_size = int(words[-2]) if has_head else 0
+    head_size = int(arguments[-2]) if has_head else 0
     head = yield from stream.read(head_size)
-    body = yield from stream.read(int(words[-1]) - head_size)
+    body = yield from stream.read(int(arguments[-1]) - head_size)
     if (yield from stream.read(2)) != b"\r\n":
         raise Unreadable
-    return words[:-count], head, body
+    return arguments[:-size_fields], head, body

@@ -26,10 +26,10 @@ _FIELD = re.compile(rf"\{{\s*(?:{_NAME}\s*:\s*)?({_NAME})", re.ASCII)
 
 def in_head(target: str, headers: Mapping[bytes, bytes]) -> str:
     """Return the operation that a request's headers or query name, if any."""
-    if found := _TARGET.fullmatch(headers.get(b"x-amz-target", b"")):
-        return found[1].decode()
+    if match := _TARGET.fullmatch(headers.get(b"x-amz-target", b"")):
+        return match[1].decode()
     path, _, query = target.partition("?")
-    return _of_call(dict(parse_qsl(query))) if "graphql" in path.lower() else ""
+    return _operation_of_call(dict(parse_qsl(query))) if "graphql" in path.lower() else ""
 
 
 def may_be_in_body(target: str, headers: Mapping[bytes, bytes]) -> bool:
@@ -47,23 +47,33 @@ def in_body(body: bytes) -> str:
     try:
         calls = json.loads(body)
     except (ValueError, RecursionError):
-        return _of_call({"query": body.decode("latin-1")}) if body[:1].isalpha() else ""
-    names = (_of_call(it) for it in (calls if isinstance(calls, list) else [calls]) if isinstance(it, dict))
+        return _operation_of_call({"query": body.decode("latin-1")}) if body[:1].isalpha() else ""
+    if not isinstance(calls, list):
+        calls = [calls]
+    names = (_operation_of_call(call) for call in calls if isinstance(call, dict))
     return joined(sorted(filter(None, names)))
 
 
-def _of_call(call: Mapping[str, object]) -> str:
+def _operation_of_call(call: Mapping[str, object]) -> str:
+    """Return the method of a JSON-RPC call, or the operation of a GraphQL call, such as "mutation Pay"; or else ""."""
     method = call.get("method")
-    query = call.get("query")
-    chosen = call.get("operationName")
     if isinstance(method, str) and ("jsonrpc" in call or {"id", "params"} <= call.keys()):
         return method if _METHOD.fullmatch(method) else ""
-    chosen = chosen if isinstance(chosen, str) and re.fullmatch(_NAME, chosen, re.ASCII) else None
+
+    chosen_name = call.get("operationName")
+    if not (isinstance(chosen_name, str) and re.fullmatch(_NAME, chosen_name, re.ASCII)):
+        chosen_name = None
+    query = call.get("query")
     if not isinstance(query, str):  # a persisted query
-        return chosen if chosen and "extensions" in call else ""
+        return chosen_name if chosen_name and "extensions" in call else ""
+
     code = _NO_CODE.sub("", query).strip()
-    code = "query" + code if code.startswith("{") else code
-    operation = next((it for it in _OPERATION.finditer(code) if chosen in (None, it[2])), None)
-    if not operation or not (field := _FIELD.search(code, operation.end() - 1)):
-        return ""
-    return f"{operation[1]} {operation[2] or field[1]}"
+    if code.startswith("{"):  # the short form of a query
+        code = "query" + code
+    for operation in _OPERATION.finditer(code):
+        operation_type, name = operation.groups()
+        if chosen_name in (None, name):
+            # An operation without a name is called after its first field.
+            first_field = _FIELD.search(code, operation.end() - 1)
+            return f"{operation_type} {name or first_field[1]}" if first_field else ""
+    return ""

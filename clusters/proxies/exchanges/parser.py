@@ -73,4 +73,8 @@ class Parser(ABC):
 
 def starts_with(first: bytes, expected: bytes) -> bool | None:
     """Tell whether a connection starts with the expected bytes. Return None if more bytes are needed."""
-    return first.startswith(expected) or (None if expected.startswith(first) else False)
+    if first.startswith(expected):
+        return True
+    if expected.startswith(first):
+        return None
+    return False

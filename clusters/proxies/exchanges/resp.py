@@ -40,8 +40,19 @@ _VERBS = {b"ack", b"dequeue", b"enqueue", b"fetch", b"nack", b"pop", b"push", b"
 _MESSAGES = {b"message", b"pmessage", b"smessage"}
 _CONFIRMATION = re.compile(rb"[ps]?(un)?subscribe")
 _COMMAND = re.compile(rb"[A-Za-z][A-Za-z_.-]{0,31}")
-_MOST_WORDS = 32
-_MOST_DEPTH = 64
+# A value starts with a byte for its kind.
+_ARRAY = b"*"
+_MAP = b"%"
+_PUSH = b">"
+_ATTRIBUTES = b"|"
+_NULL = b"_"
+_KINDS = b"+-:,#(_$=!*~>%|"
+_AGGREGATE_KINDS = b"*~>%"  # array, set, push, map
+_BULK_KINDS = b"$=!"  # string, verbatim string, error. Their size comes before their bytes
+_ERROR_KINDS = b"-!"
+_STATUS_KINDS = b"+-"  # simple string, simple error
+_MAX_WORDS = 32
+_MAX_DEPTH = 64
 _LOADING_TEXT = b"LOADING Redis is loading the dataset in memory\r\n"
 _ABORTED = b"-EXECABORT Transaction discarded because of"
 # Redis runs these commands while it loads: COMMAND gives them the flag `loading`. PING is not among them.
@@ -77,7 +88,10 @@ class _Loading:
         if piece.exchange not in self.commands:
             return None
         request, reply = self.commands[piece.exchange]
-        return (request if piece.side == "request" else reply) if piece.names else b"", b""
+        if not piece.names:  # one piece of the message carries the whole replacement
+            return b"", b""
+        replacement = request if piece.side == "request" else reply
+        return replacement, b""
 
 
 @dataclass(slots=True)
@@ -89,10 +103,10 @@ class _Value:
     count: int = 0
     only_zeros: bool = True
 
-    def add(self, word: bytes, zero: bool = False) -> None:
+    def add(self, word: bytes, is_zero: bool = False) -> None:
         self.count += 1
-        self.only_zeros &= zero
-        if self.count <= _MOST_WORDS:
+        self.only_zeros &= is_zero
+        if self.count <= _MAX_WORDS:
             self.words.append(word)
 
     @property
@@ -102,9 +116,11 @@ class _Value:
 
     @property
     def outcome(self) -> str:
-        if self.kind in b"-!":
+        if self.kind in _ERROR_KINDS:
             return "error"
-        return "empty" if not self.count else "0" if self.only_zeros else "ok"
+        if not self.count:
+            return "empty"
+        return "0" if self.only_zeros else "ok"
 
 
 class Redis(Parser):
@@ -113,41 +129,44 @@ class Redis(Parser):
         # In RESP2, the kinds of channel that have subscriptions. The server counts shard channels apart.
         self._subscribed: set[str] = set()
         self._more_confirmations = 0
+        # The number of the caller's current chunk, which is what the proxy has read from its socket at once.
         self._chunk = 0
         self._loading = _Loading(-1, is_too_late=False)
 
     @staticmethod
     def recognises(side: Side, first: bytes) -> bool | None:
-        if side == "reply" or not first.startswith(b"*"):
+        if side == "reply" or not first.startswith(_ARRAY):
             return False
         return None if len(first) < 3 else re.match(rb"\*\d[\d\r]", first) is not None
 
     def requests(self, stream: Stream) -> Parsing[None]:
-        for _ in self._commands(stream):  # a parser yields at the end of each chunk
+        for _ in self._read_commands(stream):  # a parser yields at the end of each chunk
             self._chunk += 1
             yield
 
-    def _commands(self, stream: Stream) -> Parsing[None]:
+    def _read_commands(self, stream: Stream) -> Parsing[None]:
+        # Between MULTI and EXEC: an exchange that collects the text of the queued commands, and their names.
         transaction: Exchange | None = None
         queued: list[str] = []
-        first_refusable = -1  # the chunk with the transaction's first command that a loading server refuses
+        # The chunk with the transaction's first command that a loading server refuses.
+        first_refusable_chunk: int | None = None
         while True:
             exchange = yield from stream.begin("redis")
-            value = yield from _read(stream, _Value())
-            exchange.name = name = _name(value)
-            exchange.routine = name in _ROUTINE
-            _describe_script(exchange, value.words)
-            if not (exchange.routine or name.startswith(("EVAL", "FCALL", "SCRIPT"))) and value.words[1:]:
-                exchange.statement = f"{name} {lua.key_pattern(value.words[1:2]) or '?'}"
+            value = yield from _read_value(stream, _Value())
+            name = _name(value)
+            _describe_command(exchange, name, value.words)
             self._in_flight.add(exchange, value.count - 1)
-            if name in ("EXEC", "DISCARD", "RESET"):
-                if transaction and name == "EXEC":
-                    exchange.name = f"EXEC of {joined(queued) or 'nothing'}"
-                    exchange.request = transaction.request
-                    if first_refusable == self._chunk:
-                        self._offer(stream, _DISCARD, _ABORTED + b" previous errors.\r\n")
-                    elif first_refusable >= 0:
-                        self._offer(stream, _DISCARD, _ABORTED + b": " + _LOADING_TEXT)
+
+            if transaction and name == "EXEC":
+                exchange.name = f"EXEC of {joined(queued) or 'nothing'}"
+                exchange.request = transaction.request
+                if first_refusable_chunk == self._chunk:
+                    # The queued commands of this chunk are refused together with the EXEC.
+                    self._offer_loading_error(stream, _DISCARD, _ABORTED + b" previous errors.\r\n")
+                elif first_refusable_chunk is not None:
+                    self._offer_loading_error(stream, _DISCARD, _ABORTED + b": " + _LOADING_TEXT)
+                transaction = None
+            elif name in ("EXEC", "DISCARD", "RESET"):
                 transaction = None
             elif transaction:
                 exchange.name = "queued command"
@@ -155,39 +174,47 @@ class Redis(Parser):
                 exchange.deferred = True
                 exchange.operation = ""
                 if not _WHILE_LOADING.fullmatch(name):
-                    first_refusable = self._chunk if first_refusable < 0 else first_refusable
-                    self._offer(stream, _INVALID)
-                stream.cut()
+                    if first_refusable_chunk is None:
+                        first_refusable_chunk = self._chunk
+                    self._offer_loading_error(stream, _INVALID)
+                stream.cut()  # this completes `exchange.request`
                 transaction.remember("request", exchange.request)
-                if name not in queued and len(queued) < _MOST_WORDS:
+                if name not in queued and len(queued) < _MAX_WORDS:
                     queued.append(name)
             elif name == "MULTI":
                 transaction = Exchange("redis")
                 queued = []
-                first_refusable = -1
+                first_refusable_chunk = None
             elif not (self._subscribed or _WHILE_LOADING.fullmatch(name)):
-                self._offer(stream, _PING)
+                self._offer_loading_error(stream, _PING)
 
-    def _offer(self, stream: Stream, request: bytes, reply: bytes = b"-" + _LOADING_TEXT) -> None:
+    def _offer_loading_error(
+        self, stream: Stream, request: bytes, reply: bytes = b"-" + _LOADING_TEXT
+    ) -> None:
         """Record a command that a loading server would refuse, so that a fault can inject the LOADING error there.
 
         The error cannot be injected if the server will run an earlier command that was sent together with this one.
+
+        request, reply: what the server and the caller then get instead
         """
         exchange = stream.exchange
+        if self._loading.chunk != self._chunk:
+            previous_command = next(reversed(self._loading.commands), None)
+            is_unanswered = bool(previous_command and not previous_command.outcome)
+            self._loading = _Loading(self._chunk, is_too_late=is_unanswered)
         loading = self._loading
-        if loading.chunk != self._chunk:
-            last = next(reversed(loading.commands), None)
-            self._loading = loading = _Loading(self._chunk, is_too_late=bool(last and not last.outcome))
         loading.commands[exchange] = request, reply
         exchange.refusal = None if loading.is_too_late else loading
-        loading.is_too_late |= not exchange.routine
+        if not exchange.routine:
+            loading.is_too_late = True
 
     def replies(self, stream: Stream) -> Parsing[None]:
         while True:
             pushed = yield from stream.begin("redis")
-            if self._in_flight and (yield from stream.peek(1)) in b"+-":  # never a push
-                stream.answer(self._in_flight[0][0])
-            value = yield from _read(stream, _Value())
+            if self._in_flight and (yield from stream.peek(1)) in _STATUS_KINDS:  # never a push
+                oldest_request, _ = self._in_flight[0]
+                stream.answer(oldest_request)
+            value = yield from _read_value(stream, _Value())
             if self._is_reply(value):
                 if not self._in_flight:
                     raise Unreadable
@@ -195,57 +222,86 @@ class Redis(Parser):
                 exchange.outcome = value.outcome
                 stream.answer(exchange)
                 name = exchange.name or ""
-                exchange.harmless = bool(
-                    _READS.fullmatch(name) or (_TAKES.fullmatch(name) and not value.count)
-                )
+                took_nothing = _TAKES.fullmatch(name) and not value.count
+                exchange.harmless = bool(_READS.fullmatch(name) or took_nothing)
                 if name == "RESET":
                     self._subscribed.clear()
             else:
-                pushed.routine = not {*_MESSAGES, b"invalidate"}.intersection(value.words[:1])
-                pushed.name = "notice" if pushed.routine else value.words[0].decode()
+                has_message = {*_MESSAGES, b"invalidate"}.intersection(value.words[:1])
+                pushed.routine = not has_message
+                pushed.name = value.words[0].decode() if has_message else "notice"
                 pushed.outcome = "pushed"
 
     def _is_reply(self, value: _Value) -> bool:
         """Return whether a value is a reply, and not a pushed message.
 
         In RESP2 a push looks like an ordinary list, so only the connection's subscription state tells them apart.
+        This method also updates that state.
         """
-        if value.kind not in b"*>" or not value.words:
-            return value.kind != b">"
-        first = value.words[0]
-        may_be_push = value.kind == b">" or self._subscribed
-        if not _CONFIRMATION.fullmatch(first):
-            return value.kind == b"*" and not (self._subscribed and first in _MESSAGES)
-        asked = bool(self._in_flight) and self._in_flight[0][0].name == first.decode().upper()
-        if not (asked or may_be_push or self._more_confirmations):
-            return True
-        channels = "shard" if first in (b"ssubscribe", b"sunsubscribe") else "ordinary"
-        self._subscribed.discard(channels)
-        if value.kind == b"*" and value.words[-1] != b"0":
-            self._subscribed.add(channels)
+        if value.kind not in (_ARRAY, _PUSH) or not value.words:
+            return value.kind != _PUSH
+        first_word = value.words[0]
+        if _CONFIRMATION.fullmatch(first_word):
+            return self._note_confirmation(value)
+        is_message = self._subscribed and first_word in _MESSAGES
+        return value.kind == _ARRAY and not is_message
+
+    def _note_confirmation(self, value: _Value) -> bool:
+        """Note a value that looks like the confirmation of a SUBSCRIBE or its like. Return whether it is a reply."""
+        command = value.words[0]
+        was_requested = False
+        channel_count = 0
+        if self._in_flight:
+            oldest_request, channel_count = self._in_flight[0]
+            was_requested = oldest_request.name == command.decode().upper()
+        may_be_push = value.kind == _PUSH or self._subscribed
+        if not (was_requested or may_be_push or self._more_confirmations):
+            return True  # an ordinary list that happens to start with such a word
+
+        channel_kind = "shard" if command in (b"ssubscribe", b"sunsubscribe") else "ordinary"
+        remaining_subscriptions = value.words[-1]
+        self._subscribed.discard(channel_kind)
+        if value.kind == _ARRAY and remaining_subscriptions != b"0":
+            self._subscribed.add(channel_kind)
+
         # The server confirms each channel of a command. The first confirmation counts as the reply.
         if self._more_confirmations:
             self._more_confirmations -= 1
             return False
-        if asked:
-            self._more_confirmations = max(self._in_flight[0][1] - 1, 0)
-        return asked
+        if was_requested:
+            self._more_confirmations = max(channel_count - 1, 0)
+        return was_requested
 
 
 def _name(value: _Value) -> str:
+    """Return the name of a command. That of a script or a function also says which one is called."""
     words = value.words
-    if value.kind != b"*" or not words or not _COMMAND.fullmatch(words[0]):
+    if value.kind != _ARRAY or not words or not _COMMAND.fullmatch(words[0]):
         raise Unreadable
     command = words[0].decode().upper()
-    if command == "CLIENT" and words[1:] and words[1].upper() == b"REPLY":
+    if command == "CLIENT" and len(words) > 1 and words[1].upper() == b"REPLY":
         raise Unreadable  # replies no longer pair with requests
+
     if command in _SCRIPTS and len(words) > 2 and words[2].isdigit():
-        script = [words[1][:6]] if re.fullmatch(rb"[0-9a-f]{40}", words[1]) else []
-        verb = _VERBS.intersection(words[3 + int(words[2]) :][:1])
-        return b" ".join([command.encode(), *(verb or script)]).decode()
-    if command in ("FCALL", "FCALL_RO") and words[1:] and _COMMAND.fullmatch(words[1]):
+        _, script, key_count, *keys_and_arguments = words
+        arguments = keys_and_arguments[int(key_count) :]
+        if arguments and arguments[0] in _VERBS:
+            return f"{command} {arguments[0].decode()}"
+        if re.fullmatch(rb"[0-9a-f]{40}", script):  # the script's hash
+            return f"{command} {script[:6].decode()}"
+    elif command in ("FCALL", "FCALL_RO") and len(words) > 1 and _COMMAND.fullmatch(words[1]):
         return f"{command} {words[1].decode()}"
     return command
+
+
+def _describe_command(exchange: Exchange, name: str, words: list[bytes]) -> None:
+    """Give an exchange its name, and what helps a reader: the summary of its script, or the pattern of its key."""
+    exchange.name = name
+    exchange.routine = name in _ROUTINE
+    _describe_script(exchange, words)
+    is_script = name.startswith(("EVAL", "FCALL", "SCRIPT"))
+    if len(words) > 1 and not exchange.routine and not is_script:
+        exchange.statement = f"{name} {lua.key_pattern([words[1]]) or '?'}"
 
 
 def _describe_script(exchange: Exchange, words: list[bytes]) -> None:
@@ -253,42 +309,49 @@ def _describe_script(exchange: Exchange, words: list[bytes]) -> None:
     if command == "SCRIPT" and len(words) == 3 and words[1].upper() == b"LOAD":
         lua.learn(words[2])
     elif command in _SCRIPTS and len(words) > 2 and words[2].isdigit():
-        keys = lua.key_pattern(words[3 : 3 + int(words[2])])
+        _, script, key_count, *keys_and_arguments = words
+        key_pattern = lua.key_pattern(keys_and_arguments[: int(key_count)])
         if "SHA" in command:
-            operation = keys
-            exchange.note = lua.note(words[1])
+            operation = key_pattern
+            exchange.note = lua.note(script)
         else:
-            operation = lua.learn(words[1]) or keys
-        if (exchange.name or "").split()[-1].encode() not in _VERBS:
+            operation = lua.learn(script) or key_pattern
+        name_has_verb = (exchange.name or "").split()[-1].encode() in _VERBS
+        if not name_has_verb:
             exchange.operation = operation
 
 
-def _read(stream: Stream, value: _Value, depth: int = 0) -> Parsing[_Value]:
+def _read_value(stream: Stream, value: _Value, depth: int = 0) -> Parsing[_Value]:
     """Read one RESP value from the stream, and add it to the summary `value`."""
     kind = yield from stream.read(1)
-    if kind not in b"+-:,#(_$=!*~>%|" or depth > _MOST_DEPTH:
+    if kind not in _KINDS or depth > _MAX_DEPTH:
         raise Unreadable
     line = yield from stream.line()
-    if kind == b"|":  # attributes come before the value that they describe
-        for _ in range(2 * _size(line)):
-            yield from _read(stream, _Value(), depth + 1)
-        return (yield from _read(stream, value, depth + 1))
-    value.kind = value.kind or kind
-    if kind in b"*~>%":
-        for _ in range(_size(line) * (2 if kind == b"%" else 1)):
-            yield from _read(stream, value, depth + 1)
-    elif kind in b"$=!":
-        size = _size(line)
-        if size >= 0:
-            value.add((yield from stream.read(size, lua.SOURCE_BYTES if value.is_at_script else 256)))
+    if kind == _ATTRIBUTES:  # these pairs come before the value that they describe, and are skipped
+        for _ in range(2 * _parse_size(line)):
+            yield from _read_value(stream, _Value(), depth + 1)
+        return (yield from _read_value(stream, value, depth + 1))
+
+    value.kind = value.kind or kind  # the outermost kind counts
+    if kind in _AGGREGATE_KINDS:
+        element_count = _parse_size(line)
+        if kind == _MAP:
+            element_count *= 2  # keys and values
+        for _ in range(element_count):
+            yield from _read_value(stream, value, depth + 1)
+    elif kind in _BULK_KINDS:
+        size = _parse_size(line)
+        if size >= 0:  # -1 stands for null
+            word = yield from stream.read(size, keep=lua.SOURCE_BYTES if value.is_at_script else 256)
+            value.add(word)
             if (yield from stream.read(2)) != b"\r\n":
                 raise Unreadable
-    elif kind != b"_":
-        value.add(line, zero=kind + line in (b":0", b"#f"))
+    elif kind != _NULL:
+        value.add(line, is_zero=kind + line in (b":0", b"#f"))  # the integer 0, or false
     return value
 
 
-def _size(line: bytes) -> int:
+def _parse_size(line: bytes) -> int:
     if not (line.isdigit() or line == b"-1"):
         raise Unreadable
     return int(line)

@@ -13,11 +13,16 @@ from crosswind.clusters.proxies.exchanges.stream import InFlight, Parsing, Strea
 _ROUTINE = ("EHLO", "HELO", "AUTH", "STARTTLS", "NOOP", "RSET", "QUIT", "VRFY", "HELP")
 _ENVELOPE = ("MAIL", "RCPT", "DATA", "BDAT")
 _MESSAGE = "send mail"
+# The codes with which the server asks for the text of a mail, and for the next step of an AUTH.
+_START_MAIL_INPUT = b"354"
+_AUTH_CHALLENGE = b"334"
+# The first byte of a TLS handshake.
+_TLS_HANDSHAKE = b"\x16"
 # A server may answer any command so. Both sides then close the connection.
 _CLOSING = Replace(
     "421 Service not available", b"421 4.3.2 Service not available, closing transmission channel\r\n"
 )
-_MOST_LINE_BYTES = 2**20
+_MAX_LINE_BYTES = 2**20
 
 
 class Smtp(Parser):
@@ -25,44 +30,52 @@ class Smtp(Parser):
 
     def __init__(self) -> None:
         self._in_flight: InFlight[bytearray] = InFlight()  # with the command or the mail
-        self._code = b""  # of the last reply, which says what the client sends next
+        self._last_code = b""  # of the last reply, which says what the client sends next
 
     @staticmethod
     def recognises(side: Side, first: bytes) -> bool | None:
         return side == "reply" and starts_with(first, b"220")
 
     def requests(self, stream: Stream) -> Parsing[None]:
+        # The parts of a mail that BDAT commands have sent so far.
         chunks = bytearray()
         while True:
             exchange = yield from stream.begin("smtp")
-            code = self._code
-            self._code = b""
+            last_code = self._last_code
+            self._last_code = b""
             is_alone = not self._in_flight
-            self._in_flight.add(exchange, data := bytearray())
-            if code == b"354":
+            # `replies` gets this buffer, which is filled below with the command or the mail.
+            data = bytearray()
+            self._in_flight.add(exchange, data)
+            if last_code == _START_MAIL_INPUT:
                 exchange.name = _MESSAGE
                 exchange.refusal = _CLOSING
-                while (line := (yield from stream.line(_MOST_LINE_BYTES))) != b".":
-                    data += (line.removeprefix(b".") + b"\n")[: mails.MOST_BYTES - len(data)]
+                yield from _read_mail(stream, data)
                 continue
+
             line = yield from stream.line()
-            verb, *words = ["AUTH"] if code == b"334" else line.decode("latin-1").upper().split(" ")
-            if verb not in (*_ROUTINE, *_ENVELOPE):  # FTP has the same greeting
+            command, *arguments = line.decode("latin-1").upper().split(" ")
+            if last_code == _AUTH_CHALLENGE:  # the line has credentials, and no command
+                command = "AUTH"
+            if command not in (*_ROUTINE, *_ENVELOPE):  # FTP has the same greeting
                 raise Unreadable
-            exchange.name = _MESSAGE if verb == "BDAT" and "LAST" in words else verb
-            exchange.routine = verb in _ROUTINE
+            is_last_chunk = command == "BDAT" and "LAST" in arguments
+            exchange.name = _MESSAGE if is_last_chunk else command
+            exchange.routine = command in _ROUTINE
             exchange.refusal = _CLOSING if is_alone and not exchange.routine else None
-            if verb == "BDAT":
-                if not (words and words[0].isdecimal()):
+
+            if command == "BDAT":
+                if not (arguments and arguments[0].isdecimal()):
                     raise Unreadable
-                chunks += yield from stream.read(int(words[0]), mails.MOST_BYTES - len(chunks))
-                data += chunks if exchange.name == _MESSAGE else b""
+                chunks += yield from stream.read(int(arguments[0]), keep=mails.MOST_BYTES - len(chunks))
+                if is_last_chunk:
+                    data += chunks
             else:
                 data += line
                 chunks.clear()
-            if verb == "STARTTLS":
+            if command == "STARTTLS":
                 stream.cut()
-                if (yield from stream.peek(1)) == b"\x16":
+                if (yield from stream.peek(1)) == _TLS_HANDSHAKE:
                     raise Unreadable("tls")
 
     def replies(self, stream: Stream) -> Parsing[None]:
@@ -73,17 +86,22 @@ class Smtp(Parser):
             if self._in_flight:
                 exchange, data = self._in_flight.popleft()
                 stream.answer(exchange)
-            while (line := (yield from stream.line()))[3:4] == b"-":
-                pass
+
+            # A hyphen after the code means that the reply has another line.
+            line = yield from stream.line()
+            while line[3:4] == b"-":
+                line = yield from stream.line()
             if not re.match(rb"[2-5]\d\d", line):
                 raise Unreadable
-            self._code, is_accepted = line[:3], line.startswith(b"2")
+            self._last_code = line[:3]
+            is_accepted = line.startswith(b"2")
+
             if data is None:
                 exchange.name = "notice"
                 exchange.outcome = "pushed"
                 exchange.routine = True
                 continue
-            exchange.outcome = self._code.decode()
+            exchange.outcome = self._last_code.decode()
             exchange.harmless = exchange.name != _MESSAGE
             if is_accepted and exchange.name == "MAIL":
                 recipients = []
@@ -91,3 +109,13 @@ class Smtp(Parser):
                 recipients += re.findall(r": *<?([^\s>]*)", data.decode(errors="replace"))[:1]
             elif is_accepted and exchange.name == _MESSAGE:
                 exchange.mail = mails.row_of(recipients, bytes(data))
+
+
+def _read_mail(stream: Stream, mail: bytearray) -> Parsing[None]:
+    """Read the lines after a DATA command into `mail`. A line with only a dot ends them."""
+    while True:
+        line = yield from stream.line(_MAX_LINE_BYTES)
+        if line == b".":
+            return
+        # The client has put another dot before each line that starts with one.
+        mail += (line.removeprefix(b".") + b"\n")[: mails.MOST_BYTES - len(mail)]

@@ -125,31 +125,28 @@ def statement_names(text: bytes, dialect: Dialect = POSTGRES) -> list[str]:
 
 def may_deadlock(names: list[str], text: bytes) -> bool:
     """Return whether a deadlock may abort the query, because a statement listed in `names` waits for row locks."""
-    return any(it.name in names and it.waits_for_rows for it in statements(text))
+    return any(statement.name in names and statement.waits_for_rows for statement in statements(text))
 
 
 def calls_own_function(request: bytes) -> bool:
     """Tell whether a request seems to call a function that is not built in, and so may read and write any table."""
-    called = (it.decode().upper() for it in _CALLED.findall(request.translate(None, b'"`')))
-    return not all(_BEFORE_BRACKET.fullmatch(it) or _READS_NO_TABLE.fullmatch(it) for it in called)
+    called_names = (name.decode().upper() for name in _CALLED.findall(request.translate(None, b'"`')))
+    return not all(
+        _BEFORE_BRACKET.fullmatch(name) or _READS_NO_TABLE.fullmatch(name) for name in called_names
+    )
 
 
 def has_hidden_writes(text: bytes, dialect: Dialect = POSTGRES) -> bool:
     """Return whether the statements may change data that the row count of an UPDATE or DELETE does not include."""
     for tokens, _, _ in _statements(text, dialect):
         words = [word.upper() for _, word in tokens]
-        if _SYNONYMS.get(words[0], words[0]) not in (
-            "SELECT",
-            "UPDATE",
-            "DELETE",
-            "BEGIN",
-            "COMMIT",
-            "ROLLBACK",
-        ):
+        verb = _SYNONYMS.get(words[0], words[0])
+        if verb not in ("SELECT", "UPDATE", "DELETE", "BEGIN", "COMMIT", "ROLLBACK"):
             return True
-        for word, following, third in zip(words, words[1:], [*words[2:], ""], strict=False):
-            is_call = following == "(" and third != "SELECT" and not _BEFORE_BRACKET.fullmatch(word)
-            if is_call or following == "INTO":
+        for word, next_word, third_word in zip(words, words[1:], [*words[2:], ""], strict=False):
+            # A bracket that starts with SELECT is a subquery, not the arguments of a function.
+            is_call = next_word == "(" and third_word != "SELECT" and not _BEFORE_BRACKET.fullmatch(word)
+            if is_call or next_word == "INTO":
                 return True
     return False
 
@@ -158,19 +155,28 @@ def _statements(text: bytes, dialect: Dialect) -> Iterator[tuple[list[tuple[int,
     """Yield (tokens, start offset, end offset) for each statement. Each token is a pair (bracket depth, text)."""
     decoded = text.decode(errors="surrogateescape")
     tokens: list[tuple[int, str]] = []
-    depth = start = position = 0
-    for token, after in (*_tokens(decoded, dialect), (";", len(decoded))):
+    depth = 0
+    # Where the current statement starts, in the bytes of `text` and in the characters of `decoded`.
+    start_byte = 0
+    start_character = 0
+    final_semicolon = (";", len(decoded))
+    for token, end_character in (*_tokens(decoded, dialect), final_semicolon):
         if token == ";":
-            end = start + len(decoded[position:after].encode(errors="surrogateescape"))
+            statement_text = decoded[start_character:end_character]
+            end_byte = start_byte + len(statement_text.encode(errors="surrogateescape"))
             if tokens:
-                yield tokens, start, end
+                yield tokens, start_byte, end_byte
             tokens = []
-            start = end
-            position = after
-        else:
-            depth += (token == "(") - (token == ")")
-            if tokens or token.isalpha():
-                tokens.append((depth, token))
+            start_byte = end_byte
+            start_character = end_character
+            continue
+
+        if token == "(":
+            depth += 1
+        elif token == ")":
+            depth -= 1
+        if tokens or token.isalpha():  # a statement starts with its verb, not with a bracket
+            tokens.append((depth, token))
 
 
 def _tokens(text: str, dialect: Dialect) -> Iterator[tuple[str, int]]:
@@ -178,37 +184,49 @@ def _tokens(text: str, dialect: Dialect) -> Iterator[tuple[str, int]]:
 
     Comments can be nested in PostgreSQL.
     """
-    position = comments = 0
-    while found := (COMMENT_MARK if comments else dialect).search(text, position):
-        position = found.end()
-        if comments or found.lastgroup == "comment":
-            comments += 1 if found[0] == "/*" else -1
-        elif found.lastgroup == "quoted":
+    position = 0
+    comment_depth = 0
+    while True:
+        pattern = COMMENT_MARK if comment_depth else dialect
+        match = pattern.search(text, position)
+        if not match:
+            return
+        position = match.end()
+        if comment_depth or match.lastgroup == "comment":
+            comment_depth += 1 if match[0] == "/*" else -1
+        elif match.lastgroup == "quoted":
             yield "*", position
-        elif found.lastgroup == "token":
-            yield found["token"], position
+        elif match.lastgroup == "token":
+            yield match["token"], position
 
 
 def _name(tokens: list[tuple[int, str]]) -> str:
-    tokens = [token for token in tokens if token[1].upper() not in _MODIFIERS] or tokens
+    """Return the name of a statement: its verb, and its table or function if it has one."""
+    tokens = [(depth, word) for depth, word in tokens if word.upper() not in _MODIFIERS] or tokens
+    depths = [depth for depth, _ in tokens]
     words = [word.upper() for _, word in tokens]
     verb = _SYNONYMS.get(words[0], words[0][:20])
     if verb == "WITH":
-        for at in range(1, len(words)):
-            if words[at] in ("INSERT", "UPDATE", "DELETE", "MERGE") and words[at - 1] in "()":
-                return _name(tokens[at:])
+        # The statement is named after its first write, in one of the brackets or after them.
+        for index in range(1, len(words)):
+            if words[index] in ("INSERT", "UPDATE", "DELETE", "MERGE") and words[index - 1] in "()":
+                return _name(tokens[index:])
         verb = "SELECT"
-    named = [at for at in range(1, len(words)) if words[at] not in "()"]
-    tables = [at for at in named if words[at - 1] == _BEFORE_TABLE.get(verb)]
-    if verb == "SELECT":
-        functions = [at for at in named if words[at + 1 : at + 2] == ["("]]
-        functions.sort(key=lambda at: words[at] in ABOUT_THE_SESSION)
-        tables = sorted(tables, key=lambda at: tokens[at][0]) or functions
-    elif verb in ("INSERT", "REPLACE"):  # MySQL needs no INTO
-        tables = tables or named
-    if not tables:
+
+    # Each of these lists holds indices of tokens. The first candidate gives the name.
+    word_indices = [index for index in range(1, len(words)) if words[index] not in "()"]
+    candidates = [index for index in word_indices if words[index - 1] == _BEFORE_TABLE.get(verb)]
+    if verb == "SELECT" and candidates:
+        candidates.sort(key=lambda index: depths[index])  # the outermost table comes first
+    elif verb == "SELECT":
+        candidates = [index for index in word_indices if words[index + 1 : index + 2] == ["("]]  # functions
+        candidates.sort(key=lambda index: words[index] in ABOUT_THE_SESSION)
+    elif verb in ("INSERT", "REPLACE") and not candidates:  # MySQL needs no INTO
+        candidates = word_indices
+    if not candidates:
         return verb
-    return f"{verb} {masked_table(tokens[tables[0]][1])}"
+    _, table = tokens[candidates[0]]
+    return f"{verb} {masked_table(table)}"
 
 
 def masked_table(token: str) -> str:

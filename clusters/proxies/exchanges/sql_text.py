@@ -35,24 +35,46 @@ def without_values(query: bytes, dialect: Dialect = POSTGRES) -> str:
 
     Lists of values, rows of one shape and long lists of selected columns are folded.
     """
-    text = query.decode(errors="replace")
+    text = _mask_literals(query.decode(errors="replace"), dialect)
+    line = " ".join(text.split()).rstrip("; ")
+    line = _SPLIT_VALUE.sub("?", line)
+    line = _LIST.sub(r"\1…)", line)
+    line = _MORE_ROWS.sub(r"\1", line)
+    line = _COLUMNS.sub(r"\1…", line)
+    return line[:MOST_CHARACTERS]
+
+
+def _mask_literals(text: str, dialect: Dialect) -> str:
+    """Replace each literal by ?, and each comment by a space."""
     parts = []
-    position = comments = 0
-    while found := (COMMENT_MARK if comments else dialect).search(text, position):
-        between = "" if comments else text[position : found.start()]
-        position = found.end()
-        if comments or found.lastgroup == "comment":
-            comments += 1 if found[0] == "/*" else -1
+    position = 0
+    comment_depth = 0
+    while True:
+        pattern = COMMENT_MARK if comment_depth else dialect
+        match = pattern.search(text, position)
+        if not match:
+            break
+        # What lies between two matches, such as spaces and operators, is kept.
+        between = "" if comment_depth else text[position : match.start()]
+        position = match.end()
+        lexeme = match[0]
+
+        is_placeholder = between.endswith("$") and lexeme.isdecimal()  # such as $1
+        if comment_depth or match.lastgroup == "comment":
+            comment_depth += 1 if lexeme == "/*" else -1
             parts += [between, " "]
-        elif found.lastgroup == "token" or (between.endswith("$") and found[0].isdecimal()):
-            parts += [between, found[0]]
-        elif found[0] == "1" and parts and parts[-1].upper() == "SELECT":  # an idiom, and no value
+        elif match.lastgroup == "token" or is_placeholder:
+            parts += [between, lexeme]
+        elif lexeme == "1" and parts and parts[-1].upper() == "SELECT":  # an idiom, and no value
             parts.append(" 1")
+        elif lexeme.startswith(("--", "#", "/*")):  # a whole comment
+            parts += [between, " "]
         else:
-            parts += [between, " " if found[0].startswith(("--", "#", "/*")) else "?"]
-    line = " ".join(("".join(parts) + ("" if comments else text[position:])).split()).rstrip("; ")
-    line = _MORE_ROWS.sub(r"\1", _LIST.sub(r"\1…)", _SPLIT_VALUE.sub("?", line)))
-    return _COLUMNS.sub(r"\1…", line)[:MOST_CHARACTERS]
+            parts += [between, "?"]
+
+    if not comment_depth:
+        parts.append(text[position:])
+    return "".join(parts)
 
 
 def error_name(code: str) -> str:

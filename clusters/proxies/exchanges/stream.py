@@ -34,8 +34,10 @@ class Stream:
         self.side: Side = side
         self.exchange = Exchange("unknown")
         self.is_within_message = False
+        # Where in the chunk the current message began, or -1 if it began in an earlier chunk.
         self._begun_at = -1
         self._data = b""
+        # The bytes from `_start` to `_position` have been read, but are not yet part of a piece.
         self._start = 0
         self._position = 0
         self._pieces: list[Piece] = []
@@ -69,17 +71,20 @@ class Stream:
     def _add(self, data: bytes, exchange: Exchange, detail: object = None) -> None:
         side = self.side
         label = exchange.label(self.side)
-        names = bool(label) and side not in exchange.named
+        is_first_label = bool(label) and side not in exchange.named
         error = None
-        if names:
+        if is_first_label:
             exchange.check()
             exchange.named += (side,)
+            # A fault can replace a message only if none of its bytes has been forwarded.
             if data and side not in exchange.begun:
                 error = exchange.refusal if side == "request" else exchange.failure
-        if side not in exchange.begun and (label or not exchange.is_buffered or side == "reply"):
+
+        waits_in_proxy = side == "request" and exchange.is_buffered and not label
+        if side not in exchange.begun and not waits_in_proxy:
             exchange.begun += (side,)
         exchange.remember(side, data)
-        self._pieces.append(Piece(data, side, exchange, label, names, error, detail))
+        self._pieces.append(Piece(data, side, exchange, label, is_first_label, error, detail))
 
     def rewind(self) -> None:
         """Move the read position back to the end of the last piece, so that another parser can take over."""
@@ -94,7 +99,8 @@ class Stream:
         self.is_within_message = True
         if self._begun_at == self._position:
             raise RuntimeError("a parser began a new message without reading any byte of the previous one")
-        self._begun_at, self.exchange = self._position, Exchange(protocol)
+        self._begun_at = self._position
+        self.exchange = Exchange(protocol)
         return self.exchange
 
     def answer(self, exchange: Exchange) -> None:
@@ -124,23 +130,23 @@ class Stream:
         """Read `size` bytes and return the first `keep`."""
         if size < 0:
             raise Unreadable
-        kept = b""
+        start = b""
         while size:
             data = yield from self.peek(size)
-            kept += data[: keep - len(kept)]
+            start += data[: keep - len(start)]
             self._position += len(data)
             size -= len(data)
-        return kept
+        return start
 
     def line(self, keep: int = 256) -> Parsing[bytes]:
         """Read a line and return its first `keep` bytes, without the line end."""
-        kept = b""
+        start = b""
         while True:
             data, end, _ = (yield from self.peek(keep)).partition(b"\n")
-            kept += data[: keep - len(kept)]
+            start += data[: keep - len(start)]
             self._position += len(data) + len(end)
             if end:
-                return kept.removesuffix(b"\r")
+                return start.removesuffix(b"\r")
 
 
 class InFlight(deque[tuple[Exchange, T]], Generic[T]):
@@ -151,8 +157,8 @@ class InFlight(deque[tuple[Exchange, T]], Generic[T]):
         if len(self) >= MOST_IN_FLIGHT:
             raise Unreadable
         if len(self) > MOST_WITH_TEXT:
-            before = self[-1][0]
-            before.request = before.request[:128]
+            previous = self[-1][0]
+            previous.request = previous.request[:128]
         self.append((exchange, facts))
 
 
@@ -164,8 +170,8 @@ class ById(dict[int, tuple[Exchange, T]], Generic[T]):
         if len(self) >= MOST_IN_FLIGHT:
             raise Unreadable
         if len(self) > MOST_WITH_TEXT:
-            before = next(reversed(self.values()))[0]
-            before.request = before.request[:128]
+            previous = next(reversed(self.values()))[0]
+            previous.request = previous.request[:128]
         self[key] = exchange, facts
 
 

@@ -45,11 +45,15 @@ class Watcher:
         self._requests = Stream("request")
         self._replies = Stream("reply")
         self._parsing: dict[Stream, Parsing[None]] = {}
-        self._candidates: list[type[Parser] | str] = [*([parser] if parser else []), *PARSERS]
+        self._candidates: list[type[Parser] | str] = list(PARSERS)
+        if parser:
+            self._candidates.insert(0, parser)
         self._parser: type[Parser] = Turns
         # What has passed before a parser recognised it.
         self._opening = {self._requests: b"", self._replies: b""}
+        # The pieces at which a fault has injected an error.
         self._struck: list[Piece] = []
+        # For a parser with `was_turns`, this watcher also splits the same bytes into turns.
         self._by_turns: Watcher | None = None
 
     def sent(self, data: bytes) -> list[Piece]:
@@ -76,7 +80,9 @@ class Watcher:
     def forward(self, piece: Piece) -> tuple[bytes, bytes]:
         """Return (bytes for the receiver, bytes to send back to the sender). Call this for each piece, in order."""
         for struck in reversed(self._struck):
-            if struck.error and (rewritten := struck.error.rewrite(struck, piece)):
+            if not struck.error:
+                continue
+            if rewritten := struck.error.rewrite(struck, piece):
                 return rewritten
         return piece.data, b""
 
@@ -99,34 +105,40 @@ class Watcher:
 
     def _choose(self, stream: Stream, data: bytes) -> bool:
         """Choose the parser, or return False if more bytes are needed."""
-        before = self._opening[stream]
-        first = before + data
-        undecided = False
-        if any(passed for other, passed in self._opening.items() if other is not stream):
+        forwarded = self._opening[stream]
+        opening = forwarded + data
+        other_side_has_spoken = any(passed for other, passed in self._opening.items() if other is not stream)
+        if other_side_has_spoken:
             raise Unreadable
+
+        needs_more_bytes = False
         for candidate in self._candidates:
+            is_built_in = isinstance(candidate, str)
             self._parser = _load(candidate) if isinstance(candidate, str) else candidate
-            answer = self._parser.recognises(stream.side, first)
-            if answer:
-                self._start(stream, before, data)
+            is_recognised = self._parser.recognises(stream.side, opening)
+            if is_recognised:
+                self._start(stream, forwarded, data)
                 return True
-            undecided |= answer is None and len(first) < MOST_OPENING_BYTES
-            if undecided and not isinstance(candidate, str):
-                break
-        if not undecided:
-            raise Unreadable("tls" if first.startswith(b"\x16\x03") else "unknown")
-        self._opening[stream] = first
+            if is_recognised is None and len(opening) < MOST_OPENING_BYTES:
+                needs_more_bytes = True
+            if needs_more_bytes and not is_built_in:
+                break  # no built-in parser may take the connection before the user's has decided
+
+        if not needs_more_bytes:
+            is_tls_handshake = opening.startswith(b"\x16\x03")
+            raise Unreadable("tls" if is_tls_handshake else "unknown")
+        self._opening[stream] = opening
         return False
 
-    def _start(self, stream: Stream, before: bytes, data: bytes) -> None:
-        """Start the chosen parser, and feed it `before`, the bytes that were forwarded before it was chosen."""
+    def _start(self, stream: Stream, forwarded: bytes, data: bytes) -> None:
+        """Start the chosen parser, and feed it `forwarded`, the bytes that were forwarded before it was chosen."""
         for module, remedy in self._parser.requires.items():
             if not _is_installed(module):
                 raise Unreadable(problem=f"names for {self._parser.__name__} need {module}: {remedy}")
         self._use(self._parser())
         self._by_turns = Watcher(Turns) if self._parser.was_turns else None
         try:
-            stream.feed(before)
+            stream.feed(forwarded)
             next(self._parsing[stream])
         finally:
             stream.pieces()
@@ -139,18 +151,19 @@ class Watcher:
         }
 
     def _turns_after(self, error: BaseException) -> Turns:
+        """Return the parser for the rest of a connection whose own parser has failed, with the reason for the user."""
         if isinstance(error, Unreadable):
             return Turns(error.protocol, error.problem)
         name = self._parser.__name__
         if isinstance(error, StopIteration):
             return Turns("unknown", f"parser {name} returned; let `requests` and `replies` loop for ever")
-        # The error's own text may hold a value.
+
+        # The error's own text may hold a value, so only its location is shown. A line of the user's is preferred.
         frames = traceback.extract_tb(error.__traceback__)
-        at = ([frame for frame in frames if Path(frame.filename).parent != Path(__file__).parent] or frames)[
-            -1
-        ]
-        place = f"{Path(at.filename).name}:{at.lineno}"
-        return Turns("unknown", f"parser {name} raised {type(error).__name__} at {place}")
+        user_frames = [frame for frame in frames if Path(frame.filename).parent != Path(__file__).parent]
+        last_frame = (user_frames or frames)[-1]
+        location = f"{Path(last_frame.filename).name}:{last_frame.lineno}"
+        return Turns("unknown", f"parser {name} raised {type(error).__name__} at {location}")
 
 
 def _with_turn(pieces: list[Piece], turns: list[Piece]) -> list[Piece]:
