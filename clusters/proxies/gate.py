@@ -27,11 +27,15 @@ ASK_AFTER_S = 0.002
 SLOW_S = 3.0
 UNASKED_S = 0.5
 GAVE_UP = "its caller closed the connection while it was held"
-# The least and the most time between two looks at the threads.
-_LOOK_S = 0.001
-_SLOWEST_LOOK_S = 0.03
+# The shortest and the longest pause between two checks of the threads.
+_MIN_POLL_S = 0.001
+_MAX_POLL_S = 0.03
 _REDIS_KEY = re.compile(rb"\*\d+\r\n\$\d+\r\n\w+\r\n\$\d+\r\n([^\r]*)")
 _SCRIPT = re.compile(rb"\*\d+\r\n\$\d+\r\n(?:EVAL|FCALL)\w*\r\n\$(\d+)\r\n", re.IGNORECASE)
+# PostgreSQL's ReadyForQuery with the status "in a transaction", and with "in a failed transaction".
+_READY_IN_TRANSACTION = (b"Z\0\0\0\5T", b"Z\0\0\0\5E")
+# How many of a request's tables or keys are reported.
+_MAX_KEYS = 32
 _READS_ROWS = re.compile(rb"\b(SELECT|JOIN|USING)\b|\bSET\b.*\bFROM\b", re.IGNORECASE | re.DOTALL)
 
 
@@ -76,42 +80,55 @@ class Gate:
         self._activity = activity
         self._requests: dict[Exchange, _Request] = {}
         self._in_transaction: set[Tap] = set()
-        self._events = 0
-        self._stirred = asyncio.Event()
+        self._event_count = 0
+        self._has_traffic = asyncio.Event()
         self.pushes = Pushes()
         for tap in taps.open:
-            asked = tap.asked
-            if asked and not asked.outcome and may_block(asked):
-                self._requests[asked] = _Request(tap, asked, False, "sent")
+            last_request = tap.asked
+            if last_request and not last_request.outcome and may_block(last_request):
+                self._requests[last_request] = _Request(tap, last_request, is_step=False, state="sent")
 
     # What taps call.
 
     def arrive(self, tap: Tap, pieces: list[Piece]) -> None:
-        self._stir()
-        for piece in (it for it in pieces if it.names):
+        """Record newly arrived pieces before they are forwarded, and decide which of them are held."""
+        self._note_traffic()
+        for piece in pieces:
+            if not piece.names:
+                continue
             exchange = piece.exchange
             if piece.side == "request":
-                is_step = self._is_step(tap, exchange)
-                if is_step or (exchange.protocol in PROTOCOLS and not exchange.one_way):
-                    state = "held" if is_step else "sent"
-                    content = hash((tap.link[1], exchange.request))
-                    self._requests[exchange] = _Request(tap, exchange, is_step, state, content)
-            elif self._is_push(tap, exchange) and self.pushes.arrive(tap, exchange, pieces):
+                self._note_request(tap, exchange)
                 continue
-            elif (request := self._requests.get(exchange)) and request.state in ("sent", "waits"):
-                # Otherwise one COMMIT would set two actors going.
-                is_kept = request.is_step and (request.keeps_reply or request.state == "waits")
-                request.state = "answered" if is_kept else "done"
+            is_held_push = self._is_push(tap, exchange) and self.pushes.arrive(tap, exchange, pieces)
+            if not is_held_push:
+                self._note_reply(exchange)
+
+    def _note_request(self, tap: Tap, exchange: Exchange) -> None:
+        """Hold a request if it is a step. Follow other requests to a database too, without holding them."""
+        is_step = self._is_step(tap, exchange)
+        if is_step or (exchange.protocol in PROTOCOLS and not exchange.one_way):
+            state = "held" if is_step else "sent"
+            content = hash((tap.server, exchange.request))
+            self._requests[exchange] = _Request(tap, exchange, is_step, state, content)
+
+    def _note_reply(self, exchange: Exchange) -> None:
+        request = self._requests.get(exchange)
+        if request and request.state in ("sent", "waits"):
+            # The reply to a blocked step is always held. Otherwise one COMMIT would set two actors going.
+            holds_reply = request.is_step and (request.keeps_reply or request.state == "waits")
+            request.state = "answered" if holds_reply else "done"
 
     def holds(self, piece: Piece) -> bool:
         if piece.side == "reply" and self.pushes.holds(piece.exchange):
             return True
         request = self._requests.get(piece.exchange)
-        return request is not None and request.state == ("held" if piece.side == "request" else "answered")
+        holding_state = "held" if piece.side == "request" else "answered"
+        return request is not None and request.state == holding_state
 
     def leave(self, tap: Tap) -> None:
         """Stop holding a connection that has ended, or that a fault has hit."""
-        self._stir()
+        self._note_traffic()
         self.pushes.held.pop(tap, None)
         for request in self._requests.values():
             if request.tap is tap:
@@ -126,12 +143,13 @@ class Gate:
         return exchange.outcome == "pushed" and not (exchange.routine or self._awaits_reply(tap))
 
     def _awaits_reply(self, tap: Tap) -> bool:
-        asked = tap.asked
-        if not asked or asked.outcome or asked.one_way or tap.is_withdrawn:
+        last_request = tap.asked
+        if not last_request or last_request.outcome or last_request.one_way or tap.is_withdrawn:
             return False
-        return asked not in self._requests or self._requests[asked].state != "held"
+        return last_request not in self._requests or self._requests[last_request].state != "held"
 
     def _is_step(self, tap: Tap, exchange: Exchange) -> bool:
+        """Tell whether the schedule decides when this request is sent. Also follow the open transactions."""
         name = exchange.name or ""
         if exchange.protocol in ("postgres", "mysql"):
             if name.startswith(("COMMIT", "ROLLBACK")) and tap in self._in_transaction:
@@ -140,11 +158,14 @@ class Gate:
                 return True  # a ROLLBACK is routine, but frees locks
             if not exchange.routine:
                 self._in_transaction.add(tap)
-        return not exchange.routine and not (tap.link[0] in self._workers and may_block(exchange))
+        if exchange.routine:
+            return False
+        is_idle_worker = tap.caller in self._workers and may_block(exchange)
+        return not is_idle_worker
 
-    def _stir(self) -> None:
-        self._events += 1
-        self._stirred.set()
+    def _note_traffic(self) -> None:
+        self._event_count += 1
+        self._has_traffic.set()
 
     # What the schedule calls.
 
@@ -153,7 +174,8 @@ class Gate:
 
         keep_reply: whether to hold the reply when it arrives
         """
-        for request in [it for it in self._requests.values() if it.exchange.number == number]:
+        requests = [request for request in self._requests.values() if request.exchange.number == number]
+        for request in requests:
             if request.state == "held":
                 request.state = "done" if request.exchange.one_way else "sent"
                 request.keeps_reply = keep_reply
@@ -170,17 +192,19 @@ class Gate:
         """
         self.pushes.catches = action == "catch"
         if action == "withdraw":
-            for it in [
+            blocking_reads = [
                 request
                 for request in self._requests.values()
                 if request.state == "waits" and not request.is_step
-            ]:
-                if it.tap.link[1] == node:
-                    await self.pushes.withdraw(it.tap, it.exchange, self._servers[node])
+            ]
+            for read in blocking_reads:
+                if read.tap.server == node:
+                    await self.pushes.withdraw(read.tap, read.exchange, self._servers[node])
         elif action == "deliver":
-            self._deliver([it for it in self.pushes.held if it.link[0] == node])
+            self._deliver([tap for tap in self.pushes.held if tap.caller == node])
 
     def _deliver(self, taps: list[Tap]) -> None:
+        """Forward the held pushes of these connections, and send their withdrawn reads again."""
         for tap in taps:
             exchange = self.pushes.held.pop(tap)
             if request := self._requests.get(exchange):
@@ -194,22 +218,26 @@ class Gate:
         Return False if they do not become idle within `limit_s`.
         """
         if wait_s:
-            await self._nap(wait_s)
+            await self._wait_for_traffic(wait_s)
         began_s = time.monotonic()
         while time.monotonic() < began_s + limit_s and self._taps.gate is self:
             # A reply cannot overtake a push on its connection.
             self._deliver(list(filter(self._awaits_reply, self.pushes.held)))
-            # A database may push after it has replied, so one that has a listener is watched.
-            events = self._events
-            databases = self._databases() - {it.link[1] for it in self._taps.open if it.listens}
-            if await self._is_answered() and (before := self._activity(databases)) is not None:
+
+            event_count = self._event_count
+            # A database may push after it has replied, so the threads of one that has a listener are watched.
+            unwatched = self._databases() - {tap.server for tap in self._taps.open if tap.listens}
+            activity = self._activity(unwatched) if await self._are_databases_idle() else None
+            if activity is not None:
                 for _ in range(4):  # read what those threads sent before they slept
                     await asyncio.sleep(0)
-                if events == self._events and before == self._activity(databases):
+                if event_count == self._event_count and activity == self._activity(unwatched):
                     return True
-            if events == self._events:
-                # On a busy machine, frequent looks take the processor from the very thread that is awaited.
-                await self._nap(min(max(_LOOK_S, (time.monotonic() - began_s) / 2), _SLOWEST_LOOK_S))
+
+            if event_count == self._event_count:
+                # On a busy machine, frequent checks take the processor from the very thread that is awaited.
+                waited_s = time.monotonic() - began_s
+                await self._wait_for_traffic(min(max(_MIN_POLL_S, waited_s / 2), _MAX_POLL_S))
         return False
 
     def report(self) -> list[Facts]:
@@ -220,93 +248,101 @@ class Gate:
         requests = [
             request for request in self._requests.values() if request.is_step or request.state == "waits"
         ]
-        self._requests = {key: it for key, it in self._requests.items() if it.state != "done"}
-        return list(map(_facts, requests))
+        self._requests = {
+            exchange: request for exchange, request in self._requests.items() if request.state != "done"
+        }
+        return list(map(_describe, requests))
 
     def unasked(self, nodes: Collection[str]) -> list[Facts]:
         """Describe the requests that these nodes have sent by themselves: how long ago, and over how long a time."""
-        waiting = {it.link[0] for it in self._taps.open if it.listens or (it.asked and may_block(it.asked))}
-        waiting.update(self._taps.unasked.pushed_s)
-        return [
-            _facts(_Request(tap, exchange, True, "done"))
-            | {
-                "age_s": time.monotonic() - last_s,
-                "span_s": last_s - first_s,
-                "awaits_work": tap.link[0] in waiting,
-            }
-            for tap, exchange, first_s, last_s in self._taps.unasked
-            if tap.link[0] in nodes and exchange.outcome
-        ]
+        awaiting_work = {
+            tap.caller for tap in self._taps.open if tap.listens or (tap.asked and may_block(tap.asked))
+        }
+        awaiting_work.update(self._taps.unasked.pushed_s)
 
-    async def _nap(self, seconds: float) -> None:
-        self._stirred.clear()
+        descriptions = []
+        for tap, exchange, first_s, last_s in self._taps.unasked:
+            if tap.caller in nodes and exchange.outcome:
+                description = _describe(_Request(tap, exchange, is_step=True, state="done"))
+                description["age_s"] = time.monotonic() - last_s
+                description["span_s"] = last_s - first_s
+                description["awaits_work"] = tap.caller in awaiting_work
+                descriptions.append(description)
+        return descriptions
+
+    async def _wait_for_traffic(self, seconds: float) -> None:
+        self._has_traffic.clear()
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(seconds):
-                await self._stirred.wait()
+                await self._has_traffic.wait()
 
     def _databases(self) -> set[str]:
         """Return the database servers. Their replies show when they are idle, so their threads need not be watched."""
         taps = self._taps.open
-        named = {tap.link[1] for tap in taps if tap.asked and tap.asked.protocol in PROTOCOLS}
-        return named - {tap.link[0] for tap in taps}
+        servers = {tap.server for tap in taps if tap.asked and tap.asked.protocol in PROTOCOLS}
+        return servers - {tap.caller for tap in taps}
 
-    async def _is_answered(self) -> bool:
+    async def _are_databases_idle(self) -> bool:
         """Tell whether every request to a database is answered or blocked in the server.
 
         Requests that were already known to be blocked are checked last.
         """
         databases = self._databases()
-        behind = set(self.pushes.held)
-        due = []
+        # Only the oldest unfinished request of a connection counts, because later ones queue behind it.
+        occupied_taps = set(self.pushes.held)
+        unanswered = []
         for request in self._requests.values():
-            if request.state != "done" and request.tap not in behind:
-                behind.add(request.tap)
-                if (
-                    request.state in ("sent", "waits")
-                    and request.tap.link[1] in databases
-                    and not request.doubt
-                ):
-                    due.append(request)
-        for request in sorted(due, key=lambda it: it.state == "waits"):
-            if not await self._waits(request):
+            if request.state == "done" or request.tap in occupied_taps:
+                continue
+            occupied_taps.add(request.tap)
+            is_in_database = request.state in ("sent", "waits") and request.tap.server in databases
+            if is_in_database and not request.doubt:
+                unanswered.append(request)
+
+        for request in sorted(unanswered, key=lambda request: request.state == "waits"):
+            if not await self._is_blocked(request):
                 return False
         return True
 
-    async def _waits(self, request: _Request) -> bool:
+    async def _is_blocked(self, request: _Request) -> bool:
+        """Ask the server whether an unanswered request is blocked, and if so, set its state to "waits".
+
+        A request that stays unanswered for too long counts as blocked too, and gets a `doubt`.
+        """
         tap = request.tap
-        exchange = request.exchange
-        limit_s = SLOW_S
-        if (
-            request.state == "sent"
-            and time.monotonic() - request.since_s < ASK_AFTER_S
-            and not may_block(exchange)
-        ):
+        server = tap.server
+        was_just_sent = request.state == "sent" and time.monotonic() - request.since_s < ASK_AFTER_S
+        if was_just_sent and not may_block(request.exchange):
             return False
-        peers = [it.opening for it in self._taps.open if it.link[1] == tap.link[1]]
-        doubt = f"{tap.link[1]} gave no reply within {SLOW_S:g} s, and named no lock of another actor"
+
+        peer_openings = [peer.opening for peer in self._taps.open if peer.server == server]
         try:
-            waits = await self._servers[tap.link[1]].waits(exchange, tap.opening, peers)
+            is_blocked = await self._servers[server].waits(request.exchange, tap.opening, peer_openings)
+            timeout_s = SLOW_S
+            doubt = f"{server} gave no reply within {SLOW_S:g} s, and named no lock of another actor"
         except CannotAsk:
-            waits = False
-            limit_s = UNASKED_S
-            doubt = f"{tap.link[1]} could not be asked about locks; let its user log in without a password"
-        if request.state not in ("sent", "waits"):
+            is_blocked = False
+            timeout_s = UNASKED_S
+            doubt = f"{server} could not be asked about locks; let its user log in without a password"
+
+        if request.state not in ("sent", "waits"):  # the request has ended while we were asking
             return False
-        if waits:
+        if is_blocked:
             request.state = "waits"
             request.since_s = time.monotonic()
-        elif time.monotonic() - request.since_s > limit_s:
+            return True
+        if time.monotonic() - request.since_s > timeout_s:
             request.state = "waits"
             request.doubt = doubt
-            waits = True
-        return waits
+            return True
+        return False
 
 
 def _autocommits(exchange: Exchange) -> bool:
     """Return whether an exchange is an SQL statement outside a transaction. For MySQL, this is always assumed."""
     if exchange.protocol not in ("postgres", "mysql"):
         return False
-    is_open = exchange.protocol == "postgres" and exchange.reply.endswith((b"Z\0\0\0\5T", b"Z\0\0\0\5E"))
+    is_open = exchange.protocol == "postgres" and exchange.reply.endswith(_READY_IN_TRANSACTION)
     return not (is_open or (exchange.name or "").startswith(("COMMIT", "ROLLBACK")))
 
 
@@ -314,7 +350,7 @@ def _calls_function(exchange: Exchange) -> bool:
     return exchange.title.startswith(("CALL", "DO")) or sql.calls_own_function(exchange.request)
 
 
-def _reads_too(exchange: Exchange) -> bool:
+def _depends_on_unlocked_rows(exchange: Exchange) -> bool:
     """Return whether a write may depend on rows that it does not lock.
 
     It may if it contains a query, calls a function, or consists of several statements.
@@ -329,30 +365,35 @@ def script_keys(request: bytes) -> list[bytes]:
     """Return the keys that the calls of Redis scripts in a request declare."""
     keys = []
     for call in _SCRIPT.finditer(request):
-        count, *words = request[call.end() + int(call[1]) :].split(b"\r\n")[2::2] or [b""]
-        keys += words[: int(count) if count.isdigit() else 0]
+        script_bytes = int(call[1])
+        lines = request[call.end() + script_bytes :].split(b"\r\n")
+        # The first line is empty, since it ends the script. Then each argument has a line for its size, and its own.
+        key_count, *arguments = lines[2::2] or [b""]
+        if key_count.isdigit():
+            keys += arguments[: int(key_count)]
     return keys
 
 
-def _facts(request: _Request) -> Facts:
+def _describe(request: _Request) -> Facts:
+    """Describe a request for the schedule. Keys and tables are given as hashes."""
     exchange = request.exchange
-    name = request.exchange.name or ""
+    name = exchange.name or ""
     if exchange.protocol == "redis":
         touches = [] if name.startswith(("EVAL", "FCALL")) else _REDIS_KEY.findall(exchange.request)
         writes = not exchange.harmless and name != "WATCH"
     else:
-        touches = [it.rpartition(" ")[2] for it in name.split(", ")]
-        writes = (
-            any(it in name for it in sql.WRITES)
-            if exchange.protocol in PROTOCOLS
-            else not name.startswith("GET")
-        )
+        # The last word of a name, such as "UPDATE accounts", is what the request touches.
+        touches = [part.rpartition(" ")[2] for part in name.split(", ")]
+        if exchange.protocol in PROTOCOLS:
+            writes = any(verb in name for verb in sql.WRITES)
+        else:
+            writes = not name.startswith("GET")
     is_sql = exchange.protocol in ("postgres", "mysql") and not name.startswith(("COMMIT", "ROLLBACK"))
     return {
         "number": exchange.number,
         "connection": id(request.tap),
-        "source": request.tap.link[0],
-        "target": request.tap.link[1],
+        "source": request.tap.caller,
+        "target": request.tap.server,
         "protocol": exchange.protocol,
         "label": exchange.title,
         "statement": exchange.statement,
@@ -361,12 +402,12 @@ def _facts(request: _Request) -> Facts:
         "is_step": request.is_step,
         "one_way": bool(exchange.one_way),
         "content": request.content,
-        "touches": list(map(hash, itertools.islice(touches, 32))),
-        "script_keys": list(map(hash, script_keys(exchange.request)[:32])),
+        "touches": list(map(hash, itertools.islice(touches, _MAX_KEYS))),
+        "script_keys": list(map(hash, script_keys(exchange.request)[:_MAX_KEYS])),
         "writes": writes,
         "harmless": exchange.harmless,
         "autocommits": _autocommits(exchange),
-        "is_compound": is_sql and _reads_too(exchange),
+        "is_compound": is_sql and _depends_on_unlocked_rows(exchange),
         "calls_function": is_sql and _calls_function(exchange),
         "deadlock": is_deadlock(exchange),
         "doubt": request.doubt,

@@ -32,6 +32,13 @@ class Frame(NamedTuple):
     size_bytes: int
 
 
+class _HeadersState(NamedTuple):
+    """The highest stream that a HEADERS frame has named, and whether its CONTINUATION is still to come."""
+
+    highest_stream: int = 0
+    awaits_continuation: bool = False
+
+
 class Frames:
     """Tracks the frames in one direction of a connection. The bytes may arrive in chunks of any size.
 
@@ -40,15 +47,15 @@ class Frames:
     """
 
     def __init__(self, *, client: bool, opaque: bool = False) -> None:
-        self._client = client
-        self._began = False
-        self._opaque = opaque
+        self._is_client = client
+        self._has_begun = False
+        self._is_opaque = opaque
         self._pending = b""  # the start of a header, or of a frame that is passed whole
         self._left_bytes = 0  # of the current frame
         self._admitted = True  # whether that frame passes
-        # The highest stream that HEADERS named, and whether their CONTINUATION is still to come: of all, of
-        # what passed.
-        self._seen = self._passed = (0, False)
+        # The state after all frames, and after only those that have passed.
+        self._seen = _HeadersState()
+        self._passed = _HeadersState()
 
     def split(self, data: bytes, admit: Callable[[Frame], bool]) -> tuple[bytes, bytes]:
         """Split `data` into (bytes to forward, bytes to hold back). `admit` decides whether a frame is forwarded.
@@ -56,23 +63,27 @@ class Frames:
         `admit` is called once, at the start of each frame, and its answer applies to the whole frame. An incomplete
         header or an incomplete small frame is buffered until the next call.
         """
-        parts: tuple[list[bytes], list[bytes]] = ([], [])
+        forwarded: list[bytes] = []
+        held: list[bytes] = []
         data = self._pending + data
-        at = 0
-        while at < len(data):
+        position = 0
+        while position < len(data):
             if not self._left_bytes:
-                frame = self._frame(data, at)
+                frame = self._frame_at(data, position)
                 if frame is None:
                     break
                 self._left_bytes = frame.size_bytes
                 self._admitted = admit(frame)
                 self._note(frame)
-            piece = data[at : at + self._left_bytes]
-            parts[0 if self._admitted else 1].append(piece)
-            at += len(piece)
+            piece = data[position : position + self._left_bytes]
+            if self._admitted:
+                forwarded.append(piece)
+            else:
+                held.append(piece)
+            position += len(piece)
             self._left_bytes -= len(piece)
-        self._pending = data[at:]
-        return b"".join(parts[0]), b"".join(parts[1])
+        self._pending = data[position:]
+        return b"".join(forwarded), b"".join(held)
 
     def says_of_itself(self, frame: Frame) -> bool:
         """Return whether a frame is a control frame that may overtake the messages that are held back.
@@ -81,10 +92,10 @@ class Frames:
         If the start of a header block was forwarded, the rest must follow, since no other frame may come in between.
         """
         if frame.kind == WINDOW_UPDATE:
-            own = self._client and frame.stream % 2 == 1
-            return not own or frame.stream <= self._passed[0]
+            is_opened_by_sender = self._is_client and frame.stream % 2 == 1  # a client's streams have odd ids
+            return not is_opened_by_sender or frame.stream <= self._passed.highest_stream
         if frame.kind == CONTINUATION:
-            return self._passed[1]
+            return self._passed.awaits_continuation
         return frame.kind in _WHOLE
 
     def admit_rest(self) -> None:
@@ -100,28 +111,30 @@ class Frames:
 
     def _note(self, frame: Frame) -> None:
         if frame.kind in (HEADERS, CONTINUATION):
-            self._seen = (max(self._seen[0], frame.stream), not frame.flags & END_HEADERS)
+            self._seen = _HeadersState(
+                max(self._seen.highest_stream, frame.stream), not frame.flags & END_HEADERS
+            )
             if self._admitted:
                 self._passed = self._seen
 
-    def _frame(self, data: bytes, at: int) -> Frame | None:
+    def _frame_at(self, data: bytes, position: int) -> Frame | None:
         """Return the frame that begins here, or None if more bytes are needed."""
-        if not self._began and not self._opaque:
-            self._opaque = not self._could_begin(data[at:])
-        if self._opaque:
-            return Frame(OPAQUE, 0, 0, len(data) - at)
-        if not self._began and self._client:
-            if len(data) - at < len(CLIENT_PREFACE):
+        if not self._has_begun and not self._is_opaque:
+            self._is_opaque = not self._could_begin(data[position:])
+        if self._is_opaque:
+            return Frame(OPAQUE, 0, 0, len(data) - position)
+        if not self._has_begun and self._is_client:
+            if len(data) - position < len(CLIENT_PREFACE):
                 return None
-            self._began = True
+            self._has_begun = True
             return Frame(PREFACE, 0, 0, len(CLIENT_PREFACE))
-        header = data[at : at + HEADER_BYTES]
+        header = data[position : position + HEADER_BYTES]
         if len(header) < HEADER_BYTES:
             return None
         frame = parse(header)
-        if frame.kind in _WHOLE and len(data) - at < frame.size_bytes:
+        if frame.kind in _WHOLE and len(data) - position < frame.size_bytes:
             return None
-        self._began = True
+        self._has_begun = True
         return frame
 
     def _could_begin(self, data: bytes) -> bool:
@@ -129,15 +142,16 @@ class Frames:
 
         A client starts with the preface, and a server with a small SETTINGS frame.
         """
-        if self._client:
+        if self._is_client:
             return CLIENT_PREFACE.startswith(data[: len(CLIENT_PREFACE)])
         return data[0] == 0 and (len(data) < 4 or data[3] == SETTINGS)
 
 
 def parse(header: bytes) -> Frame:
     """Parse a frame's 9-byte header."""
-    stream = int.from_bytes(header[5:9], "big") & 0x7FFF_FFFF
-    return Frame(header[3], header[4], stream, HEADER_BYTES + int.from_bytes(header[:3], "big"))
+    payload_bytes = int.from_bytes(header[:3], "big")
+    stream = int.from_bytes(header[5:9], "big") & 0x7FFF_FFFF  # the highest bit is reserved
+    return Frame(kind=header[3], flags=header[4], stream=stream, size_bytes=HEADER_BYTES + payload_bytes)
 
 
 def build(kind: int, payload: bytes = b"", *, flags: int = 0, stream: int = 0) -> bytes:

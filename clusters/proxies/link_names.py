@@ -13,13 +13,16 @@ _LINK = re.compile(r"\s*([A-Za-z][\w-]*?)\s*->\s*([A-Za-z][\w-]*|\S+:\d+|[/@]\S+
 
 def parse_links(option: str, given: object) -> list[Pair]:
     """Parse `given`, a text or a list of texts, into links. Raises ValueError with a message that names `option`."""
+    texts = given if isinstance(given, (list, tuple, set, frozenset)) else [given]
     links = []
-    for text in given if isinstance(given, (list, tuple, set, frozenset)) else [given]:
-        if not (isinstance(text, str) and (found := _LINK.fullmatch(text))):
+    for text in texts:
+        match = _LINK.fullmatch(text) if isinstance(text, str) else None
+        if not match:
             raise ValueError(
                 f'{option} has {text!r}; expected a link such as "api -> db", or a list of links'
             )
-        links.append((found[1], found[2]))
+        caller, server = match.groups()
+        links.append((caller, server))
     return links
 
 

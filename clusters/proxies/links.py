@@ -82,7 +82,8 @@ class Link:
         self.has_carried = False  # whether a byte has ever passed
         self._quiet_since_s = time.monotonic()
         self._rng = rng
-        self._free_s = 0.0
+        # With a rate limit, this is when the link will have sent all bytes that it has got so far.
+        self._busy_until_s = 0.0
 
     @property
     def delay_s(self) -> float:
@@ -98,8 +99,8 @@ class Link:
         if self.jitter_s:
             delay_s += self._rng.uniform(0, self.jitter_s)
         if self.rate_bytes_s:
-            self._free_s = max(now_s, self._free_s) + size_bytes / self.rate_bytes_s
-            return self._free_s + delay_s
+            self._busy_until_s = max(now_s, self._busy_until_s) + size_bytes / self.rate_bytes_s
+            return self._busy_until_s + delay_s
         return now_s + delay_s
 
     def draw_request_delay(self) -> float:
@@ -117,15 +118,16 @@ class Link:
 
     def bytes_in(self, period_s: float, at_most: int) -> int:
         """Return how many bytes the link can carry in `period_s`, but at most `at_most` and at least 1 KiB."""
-        return (
-            at_most
-            if self.rate_bytes_s is None
-            else min(at_most, max(1024, int(self.rate_bytes_s * period_s)))
-        )
+        if self.rate_bytes_s is None:
+            return at_most
+        return min(at_most, max(1024, int(self.rate_bytes_s * period_s)))
 
     def mark(self) -> None:
         """Reset the counters."""
-        self.passed_bytes = self.passed_messages = self.held_bytes = self.held_connections = 0
+        self.passed_bytes = 0
+        self.passed_messages = 0
+        self.held_bytes = 0
+        self.held_connections = 0
         self._quiet_since_s = time.monotonic()
 
     def count_messages(self, messages: int) -> None:
@@ -136,13 +138,13 @@ class Link:
 
     def harms(self) -> list[str]:
         """Return the names of the link's active faults. Connections may still be recovering when the list is empty."""
-        harms = {
+        faults = {
             "cut": self.cut is not None,
             "slow": bool(self.extra_s or self.jitter_s),
             "delays requests": bool(self.request_delays),
             "throttled": self.rate_bytes_s is not None,
         }
-        return [harm for harm, lasts in harms.items() if lasts]
+        return [name for name, is_active in faults.items() if is_active]
 
     def facts(self) -> dict[str, Any]:
         """Return the counters since the last call of `mark`.
@@ -196,27 +198,34 @@ class Flow:
         self._on_end = on_end
         self._frames = Frames(client=client, opaque=not link.http2)
         self._loop = asyncio.get_running_loop()
-        # (when due, bytes, or how the flow ends; messages begun in them)
+
+        # The bytes in flight, as (when they are due, the bytes or how the flow ends, how many messages begin in them).
         self._queue: deque[tuple[float, bytes | End, int]] = deque()
         self._queued_bytes = 0
         self._last_due_s = 0.0
+        # How many messages begin in the bytes that `take` is passing on. `_admit` counts them.
         self._messages = 0
+
+        # What a cut of messages holds back.
         self._held: list[bytes] = []
         self._held_bytes = 0
         self._held_messages = 0
+
         self._ended = False
         self._paused = False
         self._reading = False
         self._writing = False
         self._timer: asyncio.TimerHandle | None = None
         link.flows[self] = None
-        self._read_on()
+        self._start_reading()
 
     def connect(self, sink: socket.socket, opposite: Flow, not_before_s: float) -> None:
         """Set the receiver. Nothing arrives there before `not_before_s`."""
         self._sink = sink
         self._opposite = opposite
-        self._queue = deque((max(due_s, not_before_s), what, count) for due_s, what, count in self._queue)
+        self._queue = deque(
+            (max(due_s, not_before_s), payload, messages) for due_s, payload, messages in self._queue
+        )
         self._last_due_s = max(self._last_due_s, not_before_s)
         self._pump()
 
@@ -225,8 +234,8 @@ class Flow:
         self.link.held_bytes += self.held_bytes()
         self.link.flows.pop(self, None)
         self._ended = True
-        self._read_no_more()
-        self._write_no_more()
+        self._stop_reading()
+        self._stop_writing()
         self._queue.clear()
 
     @property
@@ -237,26 +246,26 @@ class Flow:
     def fall_silent(self) -> None:
         """Stop forwarding permanently. Even a close or reset by the sender no longer reaches the receiver."""
         self._ended = True
-        self._read_no_more()
+        self._stop_reading()
 
     def pause(self) -> None:
         """Stop reading from the sender until `resume`. A close or reset is not noticed meanwhile either."""
         self._paused = True
-        self._read_no_more()
+        self._stop_reading()
 
     def resume(self) -> None:
         self._paused = False
-        self._read_on()
+        self._start_reading()
 
     # Cuts.
 
     def keep_back(self, kind: CutKind) -> None:
         self.hold = kind
         if kind == "packets":
-            self._write_no_more()
+            self._stop_writing()
             if self._queue:
-                self._stall()
-        self._read_on()  # to notice traffic that is held back
+                self._note_stall()
+        self._start_reading()  # to notice traffic that is held back
 
     def release(self) -> None:
         """Release the held bytes, in order."""
@@ -268,7 +277,7 @@ class Flow:
             self._held = []
             self._held_bytes = 0
             self._held_messages = 0
-        self._read_on()
+        self._start_reading()
         self._pump()
 
     def held_bytes(self) -> int:
@@ -287,26 +296,26 @@ class Flow:
             return 0
         return int(struct.unpack("i", waiting)[0])
 
-    def _stall(self) -> None:
+    def _note_stall(self) -> None:
         if self.stalled_s is None:
             self.stalled_s = self._loop.time()
 
     # Reading.
 
-    def _read_on(self) -> None:
+    def _start_reading(self) -> None:
         if not (self._reading or self._ended or self._paused) and self._source.fileno() >= 0:
             self._reading = True
             self._loop.add_reader(self._source, self._on_readable)
 
-    def _read_no_more(self) -> None:
+    def _stop_reading(self) -> None:
         if self._reading:
             self._reading = False
             self._loop.remove_reader(self._source)
 
     def _on_readable(self) -> None:
         if self.hold == "packets":  # not read: the sender must not notice that the bytes arrived
-            self._stall()
-            self._read_no_more()
+            self._note_stall()
+            self._stop_reading()
             return
         try:
             data = self._source.recv(self.link.bytes_in(0.02, READ_BYTES))
@@ -322,19 +331,21 @@ class Flow:
             self.end(End.FIN)
 
     def take(self, data: bytes) -> None:
+        """Queue the sender's bytes for the receiver, except for the frames that a cut of messages holds back."""
         self._messages = 0
         passed, held = self._frames.split(data, self._admit)
         if held:
-            self._stall()
+            self._note_stall()
             self._held.append(held)
             self._held_bytes += len(held)
         if passed:
             self._enqueue(passed, self._messages)
             self._pump()
         if self._queued_bytes >= self.link.bytes_in(0.2, QUEUE_BYTES) or self._held_bytes >= HELD_BYTES:
-            self._read_no_more()
+            self._stop_reading()
 
     def _admit(self, frame: Frame) -> bool:
+        """Tell whether a frame passes, and count it if it is a message."""
         passes = self.hold != "messages" or self._frames.says_of_itself(frame)
         if frame.kind in (DATA, OPAQUE):
             if passes:
@@ -353,9 +364,13 @@ class Flow:
                 self._reset_instead()
             return
         self._ended = True
-        self._read_no_more()
-        if self._sink is None and (self.kept_out or end is not End.FIN):
-            self._on_end(End.RESET if self.kept_out else end)
+        self._stop_reading()
+        is_connecting = self._sink is None
+        if is_connecting and self.kept_out:
+            self._on_end(End.RESET)
+            return
+        if is_connecting and end is not End.FIN:
+            self._on_end(end)
             return
         self._enqueue(self._frames.rest(), 0)
         self._enqueue(End.RESET if self._held else end, 0)
@@ -363,28 +378,30 @@ class Flow:
 
     def _reset_instead(self) -> None:
         """Turn the sender's orderly close into a reset, since the sender has reset the connection afterwards."""
-        if self._queue and self._queue[-1][1] is End.FIN:
-            self._queue[-1] = (self._last_due_s, End.RESET, 0)
-        else:
-            self._on_end(End.RESET)
+        if self._queue:
+            _, last_payload, _ = self._queue[-1]
+            if last_payload is End.FIN:
+                self._queue[-1] = (self._last_due_s, End.RESET, 0)
+                return
+        self._on_end(End.RESET)
 
     # Writing.
 
-    def _enqueue(self, what: bytes | End, messages: int) -> None:
-        if what == b"":
+    def _enqueue(self, payload: bytes | End, messages: int) -> None:
+        if payload == b"":
             return
-        size_bytes = len(what) if isinstance(what, bytes) else 0
-        late_s = self.link.draw_request_delay() if self._carries_requests and size_bytes else 0.0
-        due_s = max(self._last_due_s, self.link.due_s(self._loop.time(), size_bytes) + late_s)
+        size_bytes = len(payload) if isinstance(payload, bytes) else 0
+        request_delay_s = self.link.draw_request_delay() if self._carries_requests and size_bytes else 0.0
+        due_s = max(self._last_due_s, self.link.due_s(self._loop.time(), size_bytes) + request_delay_s)
         self._last_due_s = due_s
-        self._queue.append((due_s, what, messages))
+        self._queue.append((due_s, payload, messages))
         self._queued_bytes += size_bytes
         if self.counted and self.link.extra_s:
             self.link.delayed_bytes += size_bytes
         if self.hold == "packets":
-            self._stall()
+            self._note_stall()
 
-    def _write_no_more(self) -> None:
+    def _stop_writing(self) -> None:
         if self._timer:
             self._timer.cancel()
             self._timer = None
@@ -400,26 +417,26 @@ class Flow:
             self._timer.cancel()
             self._timer = None
         while self._queue:
-            due_s, what, messages = self._queue[0]
+            due_s, payload, messages = self._queue[0]
             if due_s > self._loop.time():
                 self._timer = self._loop.call_at(due_s, self._pump)
                 break
-            if isinstance(what, End):
+            if isinstance(payload, End):
                 self._queue.popleft()
-                self._on_end(what)
+                self._on_end(payload)
                 return
-            if not self._write(due_s, what, messages):
+            if not self._write(due_s, payload, messages):
                 return
         if not self._ended and self._queued_bytes < self.link.bytes_in(0.1, QUEUE_BYTES // 2):
-            self._read_on()
+            self._start_reading()
 
     def _write(self, due_s: float, data: bytes, messages: int) -> bool:
         """Write the first piece in the queue; return whether all of it was written."""
         assert self._sink is not None
         try:
-            sent = self._sink.send(data)
+            sent_bytes = self._sink.send(data)
         except (BlockingIOError, InterruptedError):
-            sent = 0
+            sent_bytes = 0
         except OSError:  # the receiver has gone: pass its reset on to the sender
             self._queue.clear()
             self._queued_bytes = 0
@@ -427,18 +444,20 @@ class Flow:
                 self._opposite.end(End.RESET)
             return False
         if self.counted:
-            self.link.passed_bytes += sent
+            self.link.passed_bytes += sent_bytes
             self.link.has_carried = True
-        self._queued_bytes -= sent
-        if sent == len(data):
+        self._queued_bytes -= sent_bytes
+        if sent_bytes == len(data):
             self._queue.popleft()
             self.link.count_messages(messages if self.counted else 0)
             return True
-        self._queue[0] = (due_s, data[sent:], messages)
+
+        # The receiver's buffer is full. The rest waits until the socket is writable again.
+        self._queue[0] = (due_s, data[sent_bytes:], messages)
         self._writing = True
         self._loop.add_writer(self._sink, self._on_writable)
         return False
 
     def _on_writable(self) -> None:
-        self._write_no_more()
+        self._stop_writing()
         self._pump()

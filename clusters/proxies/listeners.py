@@ -71,12 +71,14 @@ class Routes(Network):
         self._proxies = self._routes  # type: ignore[assignment]
         self._unlinked = Route()
 
-    def carry(self, caller: socket.socket, source: str, node: str, server: Address, **how: Any) -> None:
-        """Connect a caller to a node's server, over their link if they have one. `how` is passed to Connection."""
-        if is_linked := (source, node) in self._links:
+    def carry(self, caller: socket.socket, source: str, node: str, server: Address, **options: Any) -> None:
+        """Connect a caller to a node's server, over their link if they have one. `options` is passed to Connection."""
+        is_linked = (source, node) in self._links
+        if is_linked:
             there = self._links[source, node]
             back = self._links[node, source]
         else:
+            # This link belongs to no pair, so no fault reaches it.
             there = back = Link(source, node, 0.0, Random(0), http2=False)
         route = self._routes.get((source, node), self._unlinked)
         connection = Connection(
@@ -86,7 +88,7 @@ class Routes(Network):
             back,
             lambda ended: route.connections.pop(ended, None),
             stall_limit_s=self._stall_limit_s,
-            **how,
+            **options,
         )
         route.connections[connection] = None
         if self._taps and is_linked:
@@ -94,8 +96,9 @@ class Routes(Network):
 
     def still_harmed(self) -> list[str]:
         losing = self._taps.losing if self._taps else {}
-        said = {"reset": "loses replies", "close": "closes connections"}
-        return [*super().still_harmed(), *(f"{a}->{b} still {said[fate]}" for a, b, fate in losing)]
+        effects = {"reset": "loses replies", "close": "closes connections"}
+        losing_links = [f"{caller}->{server} still {effects[fate]}" for caller, server, fate in losing]
+        return [*super().still_harmed(), *losing_links]
 
 
 class Doors(Routes):
@@ -129,35 +132,34 @@ class Doors(Routes):
         self._anonymous = anonymous
         external = dict(external or {})
         real_hosts = _hosts(block, 0, ports)
-        self._hosts = _hosts(block, PUBLIC, ports)
-        real, public = self.real, self.public = _book(real_hosts | external, ports), _book(self._hosts, ports)
-        self._node_at = {host: node for hosts in (real_hosts, self._hosts) for node, host in hosts.items()}
-        ends = [CLIENT, *real] if taps else list(real)
+        self._public_hosts = _hosts(block, PUBLIC, ports)
+        self.real = _book(real_hosts | external, ports)
+        self.public = _book(self._public_hosts, ports)
+        self._node_at = {host: node for node, host in (*real_hosts.items(), *self._public_hosts.items())}
+        ends = [CLIENT, *self.real] if taps else list(self.real)
         super().__init__(ends, delay_s=delay_s, stall_limit_s=stall_limit_s, seed=seed, taps=taps)
 
-        def of_nodes() -> dict[int, str]:
-            return {pid: name for pid, name in members().items() if name in real}
+        def node_processes() -> dict[int, str]:
+            return {pid: name for pid, name in members().items() if name in self.real}
 
-        self._owners = Owners(of_nodes)
-        known = set[Address]()
-        self.strangers = Strangers(of_nodes, harmless, known)
-        self._bypasses = Bypasses(
-            self._owners, harmless, {at: node for node in external for at in real[node].values()}
-        )
-        self._watching = asyncio.create_task(self._bypasses.watch(self._is_harmed)) if len(real) > 1 else None
-        self._refusing: set[Address] = set()  # servers that have refused a peer's address
+        self._owners = Owners(node_processes)
+        # `strangers` shares this set, which is filled when the listeners are open.
+        node_addresses: set[Address] = set()
+        self.strangers = Strangers(node_processes, harmless, node_addresses)
+        external_nodes = {address: node for node in external for address in self.real[node].values()}
+        self._bypasses = Bypasses(self._owners, harmless, external_nodes)
+        self._watching = None
+        if len(self.real) > 1:
+            self._watching = asyncio.create_task(self._bypasses.watch(self._has_fault))
+
+        self._refusing_servers: set[Address] = set()  # servers that have refused a peer's address
         self._loop = asyncio.get_running_loop()
         self._listeners: dict[socket.socket, None] = {}
         try:
-            for node, addresses in public.items():
-                for name, address in addresses.items():
-                    if node not in external:
-                        listen(real[node][name]).close()  # free?
-                    wanted = (address[0], 0) if node in binds_all else address
-                    listener = _in_front(address) if node in external else listen(wanted)
-                    addresses[name] = listener.getsockname()
-                    known |= {addresses[name], real[node][name]}
-                    self._open(listener, node, real[node][name])
+            for node, addresses in self.public.items():
+                for port_name in addresses:
+                    self._open(node, port_name, is_external=node in external, binds_all=node in binds_all)
+                    node_addresses.update((addresses[port_name], self.real[node][port_name]))
         except OSError:
             self.close()
             raise
@@ -170,18 +172,28 @@ class Doors(Routes):
     def doubts(self, pairs: Sequence[Pair]) -> dict[str, Any]:
         if all(CLIENT in pair for pair in pairs):  # a test may dial past the links on purpose
             return {}
-        if seen := self.bypasses():
-            return {"doubt": seen[0]}
-        if not any(self._links[pair].has_carried for a, b in pairs for pair in ((a, b), (b, a))):
+        if bypasses := self.bypasses():
+            return {"doubt": bypasses[0]}
+        both_directions = (pair for a, b in pairs for pair in ((a, b), (b, a)))
+        if not any(self._links[pair].has_carried for pair in both_directions):
             return {
                 "doubt": "no byte of the nodes has ever crossed these links; give other nodes node.address"
             }
         return {}
 
-    def _is_harmed(self) -> bool:
+    def _has_fault(self) -> bool:
         return any(link.harms() for link in self._links.values())
 
-    def _open(self, listener: socket.socket, node: str, real: Address) -> None:
+    def _open(self, node: str, port_name: str, *, is_external: bool, binds_all: bool) -> None:
+        """Open the listener in front of one port of a node, and put its final address into `public`."""
+        real = self.real[node][port_name]
+        public_host, public_port = self.public[node][port_name]
+        if is_external:
+            listener = _listen_for_external((public_host, public_port))
+        else:
+            listen(real).close()  # this raises OSError if the node's own address is in use
+            listener = listen((public_host, 0 if binds_all else public_port))
+        self.public[node][port_name] = listener.getsockname()
         self._listeners[listener] = None
         self._loop.add_reader(listener, self._accept, listener, node, real)
 
@@ -191,7 +203,10 @@ class Doors(Routes):
         With a separate search for each connection, the proxy would fall behind on a busy host.
         """
         ends: dict[socket.socket, tuple[Address, Address]] = {}
-        while len(ends) < BATCH and (caller := accept(listener)):
+        while len(ends) < BATCH:
+            caller = accept(listener)
+            if caller is None:
+                break
             try:
                 ends[caller] = caller.getpeername(), caller.getsockname()
             except OSError:  # it was reset
@@ -201,38 +216,43 @@ class Doors(Routes):
             self._carry(caller, source, node, real)
 
     def _carry(self, caller: socket.socket, source: str | None, node: str, real: Address) -> None:
-        host = None if (source, node) in self._anonymous else self._hosts.get(source or CLIENT)
+        host = None if (source, node) in self._anonymous else self._public_hosts.get(source or CLIENT)
         if source is None:
-            source = self._most_harmed(node)
+            source = self._peer_with_worst_faults(node)
         self.carry(
             caller,
             source,
             node,
             real,
-            source_host=None if real in self._refusing else host,
-            on_refused=lambda: self._refusing.add(real),
+            source_host=None if real in self._refusing_servers else host,
+            on_refused=lambda: self._refusing_servers.add(real),
         )
 
     def _callers(self, ends: Sequence[tuple[Address, Address]]) -> Iterator[str | None]:
         """Yield the node that opened each connection, or CLIENT; None if the caller has closed its socket already."""
         inodes = [inode_of(*pair) for pair in ends]
         owners = self._owners.find(inodes)
-        for (source, called), inode in zip(ends, inodes, strict=True):
-            node = owners.get(inode) or self._node_at.get(source[0])
-            yield node or (CLIENT if inode_of(source, called) else None)
+        for (source, target), inode in zip(ends, inodes, strict=True):
+            source_host, _ = source
+            if node := owners.get(inode) or self._node_at.get(source_host):
+                yield node
+            elif inode_of(source, target):  # the socket was open during the search, so no node has it
+                yield CLIENT
+            else:
+                yield None
 
-    def _most_harmed(self, node: str) -> str:
+    def _peer_with_worst_faults(self, node: str) -> str:
         """Return the peer whose links to a node have the worst faults.
 
         An unidentified caller is treated as that peer, so that it cannot bypass a fault.
         """
 
-        def harm(peer: str) -> tuple[bool, bool, float]:
+        def severity(peer: str) -> tuple[bool, bool, float]:
             there = self._links[peer, node]
             back = self._links[node, peer]
             return "packets" in (there.cut, back.cut), there.cut is not None, there.extra_s
 
-        return max((peer for peer in self._ends if peer != node), key=harm, default=CLIENT)
+        return max((peer for peer in self._ends if peer != node), key=severity, default=CLIENT)
 
     def close(self) -> None:
         self.strangers.close()
@@ -263,7 +283,7 @@ def lease(make: Callable[[int], Doors]) -> tuple[int, Doors]:
     raise ClusterError(f"no addresses are free for the nodes: {reason}")
 
 
-def _in_front(address: Address) -> socket.socket:
+def _listen_for_external(address: Address) -> socket.socket:
     """Open a proxy listener with the external server's port number, or with any free port if that one is in use.
 
     The port is in use if the server has bound it on all addresses.
@@ -279,9 +299,15 @@ def _hosts(block: int, first: int, ports: Ports) -> dict[str, str]:
 
 
 def _book(hosts: Mapping[str, str], ports: Ports) -> Book:
-    return {node: {name: (hosts[node], port) for name, port in of.items()} for node, of in ports.items()}
+    return {
+        node: {name: (hosts[node], port) for name, port in node_ports.items()}
+        for node, node_ports in ports.items()
+    }
 
 
 def texts(book: Book) -> dict[str, dict[str, str]]:
     """Return {node: {port's name: "ip:port"}}."""
-    return {node: {name: f"{host}:{port}" for name, (host, port) in of.items()} for node, of in book.items()}
+    return {
+        node: {name: f"{host}:{port}" for name, (host, port) in addresses.items()}
+        for node, addresses in book.items()
+    }

@@ -16,9 +16,14 @@ from crosswind.clusters.proxies.exchanges import Watcher
 from crosswind.clusters.proxies.exchanges.exchange import Exchange
 
 PROTOCOLS = ("postgres", "mysql", "redis")
-_ANSWER_S = 10.0
+_REPLY_TIMEOUT_S = 10.0
 _BLOCKS = re.compile(r"B([LR]POP|RPOPLPUSH|LMOVE|[LZ]MPOP|ZPOP(MIN|MAX))")
+# How the error of a deadlock shows in a reply: PostgreSQL's SQLSTATE, and MySQL's number 1213 with its SQLSTATE.
 _DEADLOCKS = {"postgres": b"\0C40P01\0", "mysql": b"\xff\xbd\x04#40001"}
+# A message of PostgreSQL starts with its kind (1 byte) and its size (4). ReadyForQuery then has one more byte.
+_POSTGRES_HEADER_BYTES = 5
+_READY_FOR_QUERY = b"Z\0\0\0\5"
+_BACKEND_KEY_DATA = ord("K")
 
 
 class CannotAsk(Exception):
@@ -35,8 +40,12 @@ def may_block(exchange: Exchange) -> bool:
 def blocked_client(clients: bytes, address: str) -> bytes:
     """Return the id of a blocked client in CLIENT LIST, or b"". Between containers, NAT changes the host."""
     host, _, port = address.encode().rpartition(b":")
-    ids = {at: it for it, at in re.findall(rb"\bid=(\d+) addr=(\S+):%b .* flags=\w*b" % port, clients)}
-    return bytes(ids.popitem()[1] if len(ids) == 1 else ids.get(host, b""))
+    blocked = re.findall(rb"\bid=(\d+) addr=(\S+):%b .* flags=\w*b" % port, clients)
+    ids_by_host: dict[bytes, bytes] = {client_host: client_id for client_id, client_host in blocked}
+    if len(ids_by_host) == 1:
+        (only_id,) = ids_by_host.values()
+        return only_id
+    return ids_by_host.get(host, b"")
 
 
 def is_deadlock(exchange: Exchange) -> bool:
@@ -79,7 +88,7 @@ class LockWaits:
         if self._is_refused:
             raise CannotAsk
         try:
-            async with asyncio.timeout(_ANSWER_S):
+            async with asyncio.timeout(_REPLY_TIMEOUT_S):
                 if exchange.protocol == "postgres":
                     return await self._in_postgres(opening, peers)
                 if exchange.protocol == "mysql":
@@ -92,24 +101,32 @@ class LockWaits:
     async def unblock(self, address: str, opening: Sequence[Exchange]) -> bool:
         """End the blocking read of the Redis client at this address, as its timeout would. Return False if refused."""
         try:
-            async with asyncio.timeout(_ANSWER_S):
+            async with asyncio.timeout(_REPLY_TIMEOUT_S):
                 await self._connect()
-                for login in (it for it in opening if it.name in ("AUTH", "HELLO")):
-                    await self._ask(login.request)
-                clients = await self._ask(b"*2\r\n$6\r\nCLIENT\r\n$4\r\nLIST\r\n")
-                number = blocked_client(clients, address)
-                if not number:
+                # Log in as the caller has.
+                for exchange in opening:
+                    if exchange.name in ("AUTH", "HELLO"):
+                        await self._request(exchange.request)
+                clients = await self._request(b"*2\r\n$6\r\nCLIENT\r\n$4\r\nLIST\r\n")
+                client_id = blocked_client(clients, address)
+                if not client_id:
                     return False
-                command = b"*3\r\n$6\r\nCLIENT\r\n$7\r\nUNBLOCK\r\n$%d\r\n%b\r\n" % (len(number), number)
-                return (await self._ask(command)).startswith(b":")
+                command = b"*3\r\n$6\r\nCLIENT\r\n$7\r\nUNBLOCK\r\n$%d\r\n%b\r\n" % (
+                    len(client_id),
+                    client_id,
+                )
+                reply = await self._request(command)
+                return reply.startswith(b":")  # an integer, and no error
         except (OSError, EOFError):
             self.close()
             return False
 
     def close(self) -> None:
         if self._streams:
-            self._streams[1].close()
-        self._streams, self._watcher = None, Watcher()
+            _, writer = self._streams
+            writer.close()
+        self._streams = None
+        self._watcher = Watcher()
 
     async def _in_redis(self) -> bool:
         """Make two round trips, and return True: a request that has no reply by then is blocked.
@@ -118,7 +135,7 @@ class LockWaits:
         """
         await self._connect()
         for _ in range(2):
-            await self._ask(b"*1\r\n$4\r\nPING\r\n")
+            await self._request(b"*1\r\n$4\r\nPING\r\n")
         return True
 
     async def _in_postgres(self, opening: Sequence[Exchange], peers: Sequence[Sequence[Exchange]]) -> bool:
@@ -126,43 +143,53 @@ class LockWaits:
 
         Other blockers do not count, since autovacuum takes locks too, and releases them by itself.
         """
-        pid = _backend(opening)
+        pid = _backend_pid(opening)
         if not pid:
             raise CannotAsk
-        if await self._connect():
-            # Not in the application's database, which a test may want to drop.
-            words = _named(opening, "startup").request[8:].split(b"\0")
-            user = dict(zip(words[::2], words[1::2], strict=False)).get(b"user", b"")
-            self._expect(await logins.postgres(self._ask, self._user or user, self._password))
+        is_new_connection = await self._connect()
+        if is_new_connection:
+            # This login is not to the application's database, which a test may want to drop.
+            user = self._user or _postgres_user(opening)
+            self._expect_access(await logins.postgres(self._request, user, self._password))
+
         query = b"SELECT 'pids' || (pg_blocking_pids(%d) || pg_safe_snapshot_blocking_pids(%d))::text\0" % (
             pid,
             pid,
         )
-        reply = await self._ask(b"Q" + (len(query) + 4).to_bytes(4) + query)
-        found = re.search(rb"pids\{([\d,]*)\}", reply)
-        if not found:
+        reply = await self._request(b"Q" + (len(query) + 4).to_bytes(4) + query)
+        pid_array = re.search(rb"pids\{([\d,]*)\}", reply)
+        if not pid_array:
             raise EOFError
-        return bool(set(map(_backend, peers)) & set(map(int, re.findall(rb"\d+", found[1]))))
+        blocking_pids = set(map(int, re.findall(rb"\d+", pid_array[1])))
+        proxied_pids = set(map(_backend_pid, peers))
+        return bool(proxied_pids & blocking_pids)
 
     async def _in_mysql(self, opening: Sequence[Exchange]) -> bool:
         """Return whether this connection waits for a lock, according to InnoDB's status and the process list.
 
         information_schema.innodb_trx is of no use: it is a cache that frequent reads keep stale.
         """
-        thread = int.from_bytes(_named(opening, "greeting").reply[5:].partition(b"\0")[2][:4], "little")
-        if await self._connect():
-            user = _named(opening, "login").request[36:].partition(b"\0")[0]
-            self._expect(await logins.mysql(self._ask, self._user or user, self._password))
-        status = await self._ask(logins.packet(0, b"\3SHOW ENGINE INNODB STATUS"))
-        self._expect(status[4:5] != b"\xff")
-        for transaction in status.partition(b"LIST OF TRANSACTIONS")[2].split(b"---TRANSACTION"):
+        thread = _mysql_thread(opening)
+        is_new_connection = await self._connect()
+        if is_new_connection:
+            user = self._user or _mysql_user(opening)
+            self._expect_access(await logins.mysql(self._request, user, self._password))
+
+        # The byte 3 is the command for a query.
+        status = await self._request(logins.packet(0, b"\3SHOW ENGINE INNODB STATUS"))
+        is_error = status[4:5] == b"\xff"  # the first byte after the packet's header
+        self._expect_access(not is_error)
+        _, _, transactions = status.partition(b"LIST OF TRANSACTIONS")
+        for transaction in transactions.split(b"---TRANSACTION"):
             if b" thread id %d," % thread in transaction and b"TRX HAS BEEN WAITING" in transaction:
                 return True
+
         query = b"\3SELECT CONCAT('is ', state) FROM information_schema.processlist WHERE id = %d" % thread
-        state = await self._ask(logins.packet(0, query))
+        state = await self._request(logins.packet(0, query))
         return re.search(rb"is (User lock|Waiting for [\w ]+ lock)", state) is not None
 
-    def _expect(self, is_admitted: bool) -> None:
+    def _expect_access(self, is_admitted: bool) -> None:
+        """Raise CannotAsk, now and for all later questions, unless the server has admitted us."""
         if not is_admitted:
             self._is_refused = True
             self.close()
@@ -170,45 +197,75 @@ class LockWaits:
 
     async def _connect(self) -> bool:
         """Connect to the server unless already connected; return whether the connection is new."""
-        if is_new := self._streams is None:
-            end = self._new_socket()
-            try:
-                end.setblocking(False)
-                await asyncio.get_running_loop().sock_connect(end, self._address)
-            except BaseException:
-                end.close()
-                raise
-            self._streams = await asyncio.open_connection(sock=end)
-        return is_new
+        if self._streams is not None:
+            return False
+        connection = self._new_socket()
+        try:
+            connection.setblocking(False)
+            await asyncio.get_running_loop().sock_connect(connection, self._address)
+        except BaseException:
+            connection.close()
+            raise
+        self._streams = await asyncio.open_connection(sock=connection)
+        return True
 
-    async def _ask(self, request: bytes, until: bytes = b"(?!)") -> bytes:
-        """Send a request, and return the reply as soon as it is complete or matches the regular expression `until`."""
+    async def _request(self, request: bytes, until: bytes = b"(?!)") -> bytes:
+        """Send a request, and return the reply as soon as it is complete or matches the regular expression `until`.
+
+        The default of `until` matches nothing.
+        """
         assert self._streams
         reader, writer = self._streams
         self._watcher.sent(request)
         writer.write(request)
+
         reply = b""
-        is_named = False
+        has_label = False
         while data := await reader.read(2**16):
             reply += data
             pieces = self._watcher.replied(data)
-            is_named |= any(piece.names for piece in pieces)
-            is_whole = pieces[-1].exchange.protocol != "postgres" or reply[-6:-1] == b"Z\0\0\0\5"
-            if (is_named and is_whole) or re.search(until, reply):
+            has_label |= any(piece.names for piece in pieces)
+            # A reply of PostgreSQL gets its label before its last message, which is a ReadyForQuery.
+            is_whole = pieces[-1].exchange.protocol != "postgres" or reply[-6:-1] == _READY_FOR_QUERY
+            if (has_label and is_whole) or re.search(until, reply):
                 return reply
         if reply:  # a refusal
             return reply
         raise EOFError
 
 
-def _named(opening: Sequence[Exchange], name: str) -> Exchange:
-    return next((it for it in opening if it.name == name), Exchange("unknown"))
+def _exchange_named(opening: Sequence[Exchange], name: str) -> Exchange:
+    return next((exchange for exchange in opening if exchange.name == name), Exchange("unknown"))
 
 
-def _backend(opening: Sequence[Exchange]) -> int:
+def _backend_pid(opening: Sequence[Exchange]) -> int:
     """Return the pid in PostgreSQL's BackendKeyData, or 0."""
-    reply = _named(opening, "startup").reply
-    at = 0
-    while at < len(reply) and reply[at] != ord("K"):
-        at += 1 + int.from_bytes(reply[at + 1 : at + 5])
-    return int.from_bytes(reply[at + 5 : at + 9])
+    reply = _exchange_named(opening, "startup").reply
+    position = 0
+    while position < len(reply) and reply[position] != _BACKEND_KEY_DATA:
+        size = int.from_bytes(reply[position + 1 : position + _POSTGRES_HEADER_BYTES])
+        position += 1 + size
+    body = reply[position + _POSTGRES_HEADER_BYTES :]
+    return int.from_bytes(body[:4])
+
+
+def _postgres_user(opening: Sequence[Exchange]) -> bytes:
+    """Return the user in the startup message. Names and values alternate after its size and version (8 bytes)."""
+    words = _exchange_named(opening, "startup").request[8:].split(b"\0")
+    parameters = dict(zip(words[::2], words[1::2], strict=False))
+    return parameters.get(b"user", b"")
+
+
+def _mysql_thread(opening: Sequence[Exchange]) -> int:
+    """Return the connection's id, which follows the server's version in the greeting."""
+    greeting = _exchange_named(opening, "greeting").reply[
+        5:
+    ]  # without the packet's header and the protocol's version
+    _, _, after_version = greeting.partition(b"\0")
+    return int.from_bytes(after_version[:4], "little")
+
+
+def _mysql_user(opening: Sequence[Exchange]) -> bytes:
+    """Return the user in the login, which follows the packet's header (4 bytes) and the fixed fields (32)."""
+    user, _, _ = _exchange_named(opening, "login").request[36:].partition(b"\0")
+    return user

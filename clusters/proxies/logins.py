@@ -17,10 +17,22 @@ _CLEARTEXT = 3
 _MD5 = 5
 _SASL = 10
 _SASL_CONTINUE = 11
+# An authentication request with one of these codes.
 _ASKS_FOR_MORE = rb"(?s)^R.{4}\0{3}[\3\5\12\13]"
+# A ReadyForQuery with the status "idle".
+_READY = b"Z\0\0\0\5I"
 # The capabilities LONG_PASSWORD, PROTOCOL_41, SECURE_CONNECTION and PLUGIN_AUTH; the largest packet; utf8.
 _MYSQL_LOGIN = (0x88201).to_bytes(4, "little") + (2**24).to_bytes(4, "little") + b"\x21" + bytes(23)
 _NATIVE = b"mysql_native_password"
+# A packet of MySQL has a header of four bytes. The server's payloads during a login start in these ways.
+_HEADER_BYTES = 4
+_OK = b"\0"
+_SWITCH_METHOD = b"\xfe"
+_HASH_IS_CACHED = b"\1\3"
+_NEEDS_PASSWORD = b"\1\4"
+# The client's request for the server's RSA key.
+_SEND_PUBLIC_KEY = b"\2"
+_SHA1_BYTES = 20
 # The server's turn is over unless it has only said that it knows the password's hash, since OK follows that.
 _MYSQL_TURN = rb"(?s)^.{4}(\xfe|\x01\x04|\x01-.*END PUBLIC KEY-+\n)"
 
@@ -31,13 +43,16 @@ async def postgres(ask: Ask, user: bytes, password: bytes) -> bool:
     async def send(kind: bytes, body: bytes) -> bytes:
         return await ask(kind + (len(body) + 4).to_bytes(4) + body, _ASKS_FOR_MORE)
 
+    # The startup message has no kind. It starts with the protocol's version, 3.0.
     reply = await send(b"", b"\0\3\0\0user\0%b\0database\0postgres\0\0" % user)
     nonce = os.urandom(18)
-    while (
-        password and reply.startswith(b"R") and (answer := postgres_answer(reply[5:], user, password, nonce))
-    ):
+    while password and reply.startswith(b"R"):  # an authentication request
+        body = reply[5:]
+        answer = postgres_answer(body, user, password, nonce)
+        if not answer:
+            break
         reply = await send(b"p", answer)
-    return reply.endswith(b"Z\0\0\0\5I")
+    return reply.endswith(_READY)
 
 
 def postgres_answer(request: bytes, user: bytes, password: bytes, nonce: bytes) -> bytes | None:
@@ -48,44 +63,61 @@ def postgres_answer(request: bytes, user: bytes, password: bytes, nonce: bytes) 
     """
     method = int.from_bytes(request[:4])
     data = request[4:]
-    first = b"n=,r=" + base64.b64encode(nonce)
+    first_message = b"n=,r=" + base64.b64encode(nonce)
     if method == _CLEARTEXT:
         return password + b"\0"
     if method == _MD5:
-        stored = hashlib.md5(password + user).hexdigest().encode()
-        return b"md5%b\0" % hashlib.md5(stored + data).hexdigest().encode()
+        stored_hash = hashlib.md5(password + user).hexdigest().encode()
+        return b"md5%b\0" % hashlib.md5(stored_hash + data).hexdigest().encode()
     if method == _SASL:
-        return b"SCRAM-SHA-256\0" + (len(first) + 3).to_bytes(4) + b"n,," + first
-    return _scram_proof(password, first, data) if method == _SASL_CONTINUE else None
+        initial_response = b"n,," + first_message  # "n" says that the client does not bind to a TLS channel
+        return b"SCRAM-SHA-256\0" + len(initial_response).to_bytes(4) + initial_response
+    return _scram_proof(password, first_message, data) if method == _SASL_CONTINUE else None
 
 
-def _scram_proof(password: bytes, first: bytes, challenge: bytes) -> bytes:
+def _scram_proof(password: bytes, first_message: bytes, challenge: bytes) -> bytes:
     """Return the client's final message (RFC 5802)."""
-    said = {it[:1]: it[2:] for it in challenge.split(b",")}
-    salted = hashlib.pbkdf2_hmac("sha256", password, base64.b64decode(said[b"s"]), int(said[b"i"]))
-    key = hmac.digest(salted, b"Client Key", "sha256")
-    final = b"c=biws,r=" + said[b"r"]
-    signature = hmac.digest(hashlib.sha256(key).digest(), b",".join([first, challenge, final]), "sha256")
-    return final + b",p=" + base64.b64encode(_xor(key, signature))
+    # The challenge has the form "r=nonce,s=salt,i=iterations".
+    attributes = {attribute[:1]: attribute[2:] for attribute in challenge.split(b",")}
+    salt = base64.b64decode(attributes[b"s"])
+    salted_password = hashlib.pbkdf2_hmac("sha256", password, salt, int(attributes[b"i"]))
+    client_key = hmac.digest(salted_password, b"Client Key", "sha256")
+    stored_key = hashlib.sha256(client_key).digest()
+
+    final_without_proof = b"c=biws,r=" + attributes[b"r"]  # "biws" is "n,," in base64
+    signature = hmac.digest(stored_key, b",".join([first_message, challenge, final_without_proof]), "sha256")
+    return final_without_proof + b",p=" + base64.b64encode(_xor(client_key, signature))
 
 
 async def mysql(ask: Ask, user: bytes, password: bytes) -> bool:
     """Return whether the server admits the user, by mysql_native_password or caching_sha2_password."""
-    greeting = (await ask(b"", _MYSQL_TURN))[5:].partition(b"\0")[2]
-    nonce = greeting[4:12] + greeting[31:43]
+
+    async def send(data: bytes) -> bytes:
+        """Send a packet, and return the reply without the header of its first packet."""
+        reply = await ask(data, _MYSQL_TURN)
+        return reply[_HEADER_BYTES:]
+
+    # The server speaks first. Its nonce is in two parts, among the fields that follow its version.
+    greeting = await send(b"")
+    _, _, fields = greeting[1:].partition(b"\0")
+    nonce = fields[4:12] + fields[31:43]
+
     proof = _scramble(_NATIVE, password, nonce)
     login = _MYSQL_LOGIN + user + b"\0" + bytes([len(proof)]) + proof + _NATIVE + b"\0"
-    reply = await ask(packet(1, login), _MYSQL_TURN)
-    if reply[4:5] == b"\xfe":  # the user has another method
-        method, _, nonce = reply[5:].partition(b"\0")
+    reply = await send(packet(1, login))
+    if reply.startswith(_SWITCH_METHOD):  # the user has another method
+        method, _, nonce = reply[1:].partition(b"\0")
         nonce = nonce[:20]
-        reply = await ask(packet(3, _scramble(method, password, nonce)), _MYSQL_TURN)
-    if reply[4:6] == b"\1\4":  # the user's first login since the server has started
-        key = (await ask(packet(5, b"\2"), _MYSQL_TURN))[5:]
-        if b"PUBLIC KEY" not in key:
+        reply = await send(packet(3, _scramble(method, password, nonce)))
+    if reply.startswith(_NEEDS_PASSWORD):  # the user's first login since the server has started
+        key_reply = await send(packet(5, _SEND_PUBLIC_KEY))
+        public_key = key_reply[1:]
+        if b"PUBLIC KEY" not in public_key:
             return False
-        reply = await ask(packet(7, _encrypt(_xor(password + b"\0", nonce), key)), _MYSQL_TURN)
-    return reply[4:5] == b"\0" or (reply[4:6] == b"\1\3" and reply[10:11] == b"\0")
+        reply = await send(packet(7, _encrypt(_xor(password + b"\0", nonce), public_key)))
+    if reply.startswith(_HASH_IS_CACHED):  # the verdict is in the next packet
+        reply = reply[len(_HASH_IS_CACHED) + _HEADER_BYTES :]
+    return reply.startswith(_OK)
 
 
 def packet(sequence: int, payload: bytes) -> bytes:
@@ -105,11 +137,17 @@ def _encrypt(message: bytes, pem: bytes) -> bytes:
     """Encrypt a message with RSA-OAEP (RFC 8017). The key must have at least 2,048 bits and the exponent 65537."""
 
     def masked(data: bytes, seed: bytes) -> bytes:
-        return _xor(data, b"".join(hashlib.sha1(seed + it.to_bytes(4)).digest() for it in range(len(data))))
+        """Return the data, XORed with the mask that MGF1 derives from the seed."""
+        mask = b"".join(hashlib.sha1(seed + counter.to_bytes(4)).digest() for counter in range(len(data)))
+        return _xor(data, mask)
 
-    modulus = base64.b64decode(pem.split(b"-----")[2])[33:-5]
-    seed = os.urandom(20)
-    block = masked(hashlib.sha1().digest() + (b"\1" + message).rjust(len(modulus) - 41, b"\0"), seed)
+    # In the DER of such a key, 33 bytes come before the modulus, and the five bytes of the exponent after it.
+    der = base64.b64decode(pem.split(b"-----")[2])
+    modulus = der[33:-5]
+    seed = os.urandom(_SHA1_BYTES)
+    # The encoded message is as long as the modulus. It has a zero, the seed, the hash of an empty label, and this.
+    padded_message = (b"\1" + message).rjust(len(modulus) - 1 - 2 * _SHA1_BYTES, b"\0")
+    block = masked(hashlib.sha1().digest() + padded_message, seed)
     padded = int.from_bytes(masked(seed, block) + block)
     return pow(padded, 65537, int.from_bytes(modulus)).to_bytes(len(modulus))
 

@@ -53,15 +53,16 @@ class Network:
     async def cut(self, pairs: Sequence[Pair], kind: CutKind) -> dict[str, Any]:
         """Cut links, and wait up to 2 s until they have held back traffic. Return the result that CanCut defines."""
         links = [self._link(pair) for pair in pairs]
-        for pair in pairs:
-            both = (self._links[pair], self._links[pair[1], pair[0]])
-            if all(link.cut is None for link in both):
-                for link in both:
+        for source, destination in pairs:
+            both_directions = (self._links[source, destination], self._links[destination, source])
+            # The counters start again with the first cut between two sites.
+            if all(link.cut is None for link in both_directions):
+                for link in both_directions:
                     link.mark()
         for link in links:
             link.cut = kind
-        self._obey(pairs)
-        await self._until_seen(links)
+        self._apply_cuts(pairs)
+        await self._until_traffic_is_held(links)
         return self.facts(pairs)
 
     async def mend(self, pairs: Sequence[Pair]) -> dict[str, Any]:
@@ -69,27 +70,28 @@ class Network:
         facts = self.facts(pairs)
         for link in links:
             link.cut = None
-        self._obey(pairs)
+        self._apply_cuts(pairs)
         return facts
 
-    async def _until_seen(self, links: Sequence[Link]) -> None:
+    async def _until_traffic_is_held(self, links: Sequence[Link]) -> None:
+        """Wait until all links have held traffic back, but only briefly after the first of them has."""
         loop = asyncio.get_running_loop()
         deadline_s = loop.time() + self.seen_within_s
-        seen = 0
+        holding_before = 0
         while loop.time() < deadline_s:
-            now_seen = sum(_has_held(link) for link in links)
-            if now_seen == len(links):
+            holding_count = sum(_has_held(link) for link in links)
+            if holding_count == len(links):
                 return
-            if now_seen and not seen:
+            if holding_count and not holding_before:
                 deadline_s = min(deadline_s, loop.time() + CUT_SEEN_BY_ALL_S)
-            seen = now_seen
+            holding_before = holding_count
             await asyncio.sleep(0.01)
 
     def facts(self, pairs: Iterable[Pair]) -> dict[str, Any]:
         """Return {"a->b": facts} of these links and their reverses."""
-        both = dict.fromkeys(p for a, b in pairs for p in ((a, b), (b, a)))
-        links = [self._link(pair) for pair in both]
-        doubts = self.doubts(list(both))
+        both_directions = _with_reverses(pairs)
+        links = [self._link(pair) for pair in both_directions]
+        doubts = self.doubts(both_directions)
         return {link.name: link.facts() | doubts for link in links}
 
     def bypasses(self) -> list[str]:
@@ -165,14 +167,18 @@ class Network:
         return list(await asyncio.gather(*(self._round_trip_ms(pair, address) for pair in pairs)))
 
     async def _round_trip_ms(self, pair: Pair, echo: Address) -> float | None:
+        """Return the shortest of a few round trips of an HTTP/2 PING over a pair's links, or None if none ends."""
+        source, destination = pair
         there = self._link(pair)
-        back = self._link((pair[1], pair[0]))
-        connections = (self._proxies.get(pair) or self._proxies[pair[1], pair[0]]).connections
-        near, far = socket.socketpair()
-        far.setblocking(False)
-        reader, writer = await asyncio.open_connection(sock=near)
+        back = self._link((destination, source))
+        # The connection is listed among a proxy's own, so that cuts apply to it.
+        proxy = self._proxies.get(pair) or self._proxies[destination, source]
+        connections = proxy.connections
+        our_end, proxy_end = socket.socketpair()
+        proxy_end.setblocking(False)
+        reader, writer = await asyncio.open_connection(sock=our_end)
         connection = Connection(
-            far,
+            proxy_end,
             echo,
             there,
             back,
@@ -181,14 +187,17 @@ class Network:
             counted=False,
         )
         connections[connection] = None
+
         trips_ms: list[float] = []
-        own_s = there.delay_s + back.delay_s
-        slowed_s = sum(link.extra_s + link.jitter_s for link in (there, back))
+        base_delay_s = there.delay_s + back.delay_s
+        fault_delay_s = sum(link.extra_s + link.jitter_s for link in (there, back))
+        timeout_s = self._round_trip_timeout_s + (1 + ROUND_TRIPS) * base_delay_s + fault_delay_s
+        trip_count = 1 if fault_delay_s else ROUND_TRIPS
         try:
-            async with asyncio.timeout(self._round_trip_timeout_s + (1 + ROUND_TRIPS) * own_s + slowed_s):
+            async with asyncio.timeout(timeout_s):
                 writer.write(CLIENT_PREFACE)
-                await asyncio.sleep(own_s)  # connecting takes a round trip
-                while len(trips_ms) < (1 if slowed_s else ROUND_TRIPS):
+                await asyncio.sleep(base_delay_s)  # connecting takes a round trip
+                while len(trips_ms) < trip_count:
                     ping = build(PING, len(trips_ms).to_bytes(8, "big"))
                     began_s = time.monotonic()
                     writer.write(ping)
@@ -213,7 +222,7 @@ class Network:
             self._link(pair)
         facts = {}
         for a, b in pairs:
-            connections = [each for each in self._between([(a, b)]) if each.counted]
+            connections = [connection for connection in self._between([(a, b)]) if connection.counted]
             for connection in connections:
                 connection.reset()
             facts[f"{a}->{b}"] = {"reset_connections": len(connections)}
@@ -229,8 +238,12 @@ class Network:
         return any(flow.is_carrying for link in self._links.values() for flow in link.flows)
 
     def still_harmed(self) -> list[str]:
-        left = {link.name: link.harms() for link in self._links.values()}
-        return [f"{link} is still harmed: {', '.join(harms)}" for link, harms in left.items() if harms]
+        faults_by_link = {link.name: link.harms() for link in self._links.values()}
+        return [
+            f"{link} is still harmed: {', '.join(faults)}"
+            for link, faults in faults_by_link.items()
+            if faults
+        ]
 
     def close(self) -> None:
         for proxy in self._proxies.values():
@@ -238,14 +251,17 @@ class Network:
         if self._echo is not None:
             self._echo.close()
 
-    def _obey(self, pairs: Sequence[Pair]) -> None:
+    def _apply_cuts(self, pairs: Sequence[Pair]) -> None:
         for connection in self._between(pairs):
             connection.obey()
 
     def _between(self, pairs: Iterable[Pair]) -> list[Connection]:
         """Return every connection over these links, whichever side opened it."""
-        both = dict.fromkeys(p for a, b in pairs for p in ((a, b), (b, a)))
-        return [c for pair in both if pair in self._proxies for c in list(self._proxies[pair].connections)]
+        connections: list[Connection] = []
+        for pair in _with_reverses(pairs):
+            if pair in self._proxies:
+                connections += self._proxies[pair].connections
+        return connections
 
     def _link(self, pair: Pair) -> Link:
         link = self._links.get(pair)
@@ -257,6 +273,11 @@ class Network:
 
     def _sites(self) -> list[str]:
         return sorted({site for pair in self._links for site in pair})
+
+
+def _with_reverses(pairs: Iterable[Pair]) -> list[Pair]:
+    """Return each pair followed by its reverse, without duplicates."""
+    return list(dict.fromkeys(pair for a, b in pairs for pair in ((a, b), (b, a))))
 
 
 async def _echo(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:

@@ -28,26 +28,28 @@ class Polls:
     """
 
     def __init__(self) -> None:
-        self._asked: dict[int, int] = {}
+        # {the number of an exchange that has no reply yet: the `content` of its request's entry}
+        self._request_contents: dict[int, int] = {}
+        # {caller: {the `content` of a poll's request or reply: how often it has come since the caller's last change}}
         self._seen: dict[str, Counter[int]] = defaultdict(Counter)
 
     def is_repeat(self, entry: Mapping[str, Any]) -> bool:
         """Process the next log entry, and return whether it is a repeated poll."""
-        seen = self._seen[entry["source"]]
+        poll_counts = self._seen[entry["source"]]
         content = entry["content"]
-        is_repeat = seen[content] > 1
+        is_repeat = poll_counts[content] > 1
         if entry["side"] != "reply" and entry.get("one_way"):
             if not entry["routine"]:
-                seen.clear()
+                poll_counts.clear()
             return False
         if entry["side"] == "request":
-            self._asked[entry["number"]] = content
+            self._request_contents[entry["number"]] = content
             return is_repeat
-        asked = self._asked.pop(entry["number"], content)
+        request_content = self._request_contents.pop(entry["number"], content)
         if entry["harmless"]:
-            seen.update({asked, content})
+            poll_counts.update({request_content, content})
         elif not entry["routine"]:
-            seen.clear()
+            poll_counts.clear()
         return is_repeat and entry["harmless"]
 
 
@@ -63,24 +65,36 @@ class Changes(Polls):
         # {caller: {request: its last answer, and how many more requests count}}
         self._answers: dict[str, dict[int, tuple[int, int]]] = defaultdict(dict)
         # {(caller, request, label of the reply): the last two answers} for the calls that may write
-        self._last: dict[tuple[str, int, str], list[int]] = defaultdict(list)
+        self._write_answers: dict[tuple[str, int, str], list[int]] = defaultdict(list)
 
     def is_repeat(self, entry: Mapping[str, Any]) -> bool:
         answers = self._answers[entry["source"]]
         content = entry["content"]
         if entry["side"] == "request" and not entry.get("one_way"):
-            self._asked[entry["number"]] = content
-            return answers.get(content, (0, 0))[1] <= 0
-        asked = self._asked.pop(entry["number"], content)
+            self._request_contents[entry["number"]] = content
+            _, counting_requests = answers.get(content, (0, 0))
+            return counting_requests <= 0
+
+        request_content = self._request_contents.pop(entry["number"], content)
         if not entry["harmless"]:
             if entry["routine"]:
                 return True
             answers.clear()
-            earlier = self._last[entry["source"], asked, entry["label"]]
-            answer = entry["answer"]
-            is_new = len(earlier) == 2 and earlier[0] == earlier[1] != answer and not entry["one_way"]
-            earlier[:] = *earlier[-1:], answer
-            return not is_new
-        last, left = answers.get(asked, (content, 0))
-        answers[asked] = content, left - 1 if content == last else 2
-        return bool(content == last) and left <= 0
+            return not self._is_new_write_answer(entry, request_content)
+
+        last_content, counting_requests = answers.get(request_content, (content, 0))
+        if content != last_content:
+            answers[request_content] = (content, 2)
+            return False
+        answers[request_content] = (content, counting_requests - 1)
+        return counting_requests <= 0
+
+    def _is_new_write_answer(self, entry: Mapping[str, Any], request_content: int) -> bool:
+        """Record the answer to a call that may write. Tell whether it differs from two equal answers before it."""
+        last_two = self._write_answers[entry["source"], request_content, entry["label"]]
+        answer = entry["answer"]
+        was_steady = len(last_two) == 2 and last_two[0] == last_two[1]
+        is_new = was_steady and answer != last_two[1] and not entry["one_way"]
+        last_two.append(answer)
+        del last_two[:-2]
+        return is_new

@@ -25,7 +25,7 @@ ACKS_MISSED_S = 0.1
 # proxy must reset the connection itself.
 KEEPALIVE_LIMIT_S = 0.5
 # How often to check whether the sender of a recovering flow has sent more.
-_LOOK_AGAIN_S = 0.005
+_POLL_INTERVAL_S = 0.005
 # How long a server has to act on a killed caller's last message, before it hears of the end.
 PARTING_S = 0.2
 SOCKET_BUFFER_BYTES = 256 * 1024
@@ -78,18 +78,22 @@ class Connection:
         self._closed = False
         self._timers: list[asyncio.TimerHandle] = []
         self._dialling: asyncio.Task[None] | None = None
-        self._forward = self._flow(there, client, "request")
+
+        # The flow from the client to the server. The one back exists once the server has accepted.
+        self._forward = self._new_flow(there, client, "request")
         self._forward.hold = messages_only(there.cut)
         self._backward: Flow | None = None
         self._tap: Tap | None = None
-        self._early = b""  # what the tap has answered before the server accepted
+        self._early_reply = b""  # what the tap has answered before the server accepted
         self._opening = Opening(source_host) if source_host else None
         self._on_refused = on_refused
-        self._passed_on: list[Flow] = []
-        if self._silenced():
+        self._finished_flows: list[Flow] = []  # those whose FIN has been forwarded
+
+        if self._are_packets_cut():
             self._forward.kept_out = True
             for link in (there, back):
-                link.held_connections += counted and link.cut is not None
+                if counted and link.cut is not None:
+                    link.held_connections += 1
         else:
             self._dial()
 
@@ -100,15 +104,16 @@ class Connection:
 
     @tap.setter
     def tap(self, tap: Tap) -> None:
-        self._tap, tap.caller_port = tap, lambda: int(self._client.getpeername()[1])
+        self._tap = tap
+        tap.caller_port = lambda: int(self._client.getpeername()[1])
         tap.own_address = lambda: "{}:{}".format(*self._server.getsockname()) if self._server else ""
 
-    def _flow(self, link: Link, source: socket.socket, side: Side) -> Flow:
+    def _new_flow(self, link: Link, source: socket.socket, side: Side) -> Flow:
         flow: Flow = Flow(
             link,
             source,
             client=side == "request",
-            on_end=lambda end: self._ended(flow, end),
+            on_end=lambda end: self._on_flow_end(flow, end),
             counted=self.counted,
         )
         flow.on_data = partial(self._sift, side, flow)
@@ -117,6 +122,7 @@ class Connection:
         return flow
 
     def _sift(self, side: Side, flow: Flow, data: bytes) -> None:
+        """Pass the bytes that a flow has read through the tap. Dial again if they refuse our source address."""
         if self._opening and side == "reply" and self._opening.is_refused(data):
             self._redial(bytes(self._opening.sent))
             return
@@ -125,9 +131,10 @@ class Connection:
             self._opening = None
         elif self._opening and side == "request":
             self._opening.note(passed)
-        self._go_on(flow, passed, fate)
+        self._pass_on(flow, passed, fate)
 
-    def _go_on(self, flow: Flow, data: bytes, fate: Fate | None) -> None:
+    def _pass_on(self, flow: Flow, data: bytes, fate: Fate | None) -> None:
+        """Forward bytes, and then do to the connection what the tap has decided."""
         if fate == "close" and data and flow is self._backward:
             # The FIN shares a segment with these bytes. Otherwise chance would decide whether a quick caller sees it.
             self._client.setsockopt(socket.IPPROTO_TCP, socket.TCP_CORK, 1)
@@ -146,21 +153,22 @@ class Connection:
 
     def send(self, side: Side, data: bytes) -> None:
         """Insert bytes that the tap has produced into one direction of the connection."""
-        if flow := self._forward if side == "request" else self._backward:
+        flow = self._forward if side == "request" else self._backward
+        if flow:
             flow.take(data)
         else:
-            self._early += data
+            self._early_reply += data
 
     def resume(self, side: Side, data: bytes, fate: Fate | None) -> None:
         """Resume a direction that the tap has held, and forward these bytes first."""
         flow = self._forward if side == "request" else self._backward
         if flow and not self._closed:
             flow.resume()
-            self._go_on(flow, data, fate)
+            self._pass_on(flow, data, fate)
 
     # Opening.
 
-    def _silenced(self) -> bool:
+    def _are_packets_cut(self) -> bool:
         """Return whether packets are cut in either direction, which would block a TCP handshake."""
         return "packets" in (self._there.cut, self._back.cut)
 
@@ -173,12 +181,15 @@ class Connection:
         assert self._backward
         assert self._server
         self._on_refused()
-        self._forget_timers()
+        self._cancel_timers()
         for part in (self._forward, self._backward, self._server):
             part.close()
-        self._source_host = self._opening = self._backward = self._server = None
-        self._passed_on.clear()
-        self._forward = self._flow(self._there, self._client, "request")
+        self._source_host = None
+        self._opening = None
+        self._backward = None
+        self._server = None
+        self._finished_flows.clear()
+        self._forward = self._new_flow(self._there, self._client, "request")
         self._forward.hold = self._there.cut
         self._forward.take(sent)
         self._dial()
@@ -198,44 +209,48 @@ class Connection:
         except asyncio.CancelledError:
             server.close()
             raise
+
         self._dialling = None
         self._server = server
-        backward = self._backward = self._flow(self._back, server, "reply")
-        self._forward.connect(server, backward, self._opened_s + self._round_trip_s + self._there.delay_s)
-        backward.connect(
-            self._client, self._forward, self._opened_s + self._round_trip_s + self._back.delay_s
-        )
-        if self._early:
-            backward.take(self._early)
+        backward = self._new_flow(self._back, server, "reply")
+        self._backward = backward
+        # On a real network the handshake takes a round trip, and only then can bytes start on their way.
+        handshake_end_s = self._opened_s + self._round_trip_s
+        self._forward.connect(server, backward, not_before_s=handshake_end_s + self._there.delay_s)
+        backward.connect(self._client, self._forward, not_before_s=handshake_end_s + self._back.delay_s)
+        if self._early_reply:
+            backward.take(self._early_reply)
         self.obey()
 
     # Cuts.
 
     def obey(self) -> None:
         """Apply the cuts that are now active."""
-        self._forget_timers()
-        if self._backward is None:
+        self._cancel_timers()
+        if self._backward is None:  # the server has not accepted yet
             self._forward.hold = messages_only(self._there.cut)
-            if self._dialling is None and not self._silenced():
-                again_s = next_attempt_s(self._opened_s, SYN_RETRANSMIT_S, self._loop.time())
-                self._later(again_s, self._dial)
+            if self._dialling is None and not self._are_packets_cut():
+                next_syn_s = next_attempt_s(self._opened_s, SYN_RETRANSMIT_S, self._loop.time())
+                self._call_at(next_syn_s, self._dial)
             return
-        released = []
+
+        recovering_flows = []
         for flow, opposite in ((self._forward, self._backward), (self._backward, self._forward)):
-            wanted = flow.link.cut
-            if opposite.link.cut == "packets" and wanted != "packets":
-                self._later(self._loop.time() + ACKS_MISSED_S, partial(flow.keep_back, "packets"))
-            if wanted is not None and wanted != flow.hold:
-                flow.keep_back(wanted)
-            if flow.hold and wanted is None and opposite.link.cut != "packets":
+            cut = flow.link.cut
+            loses_acks = opposite.link.cut == "packets"
+            if loses_acks and cut != "packets":
+                self._call_at(self._loop.time() + ACKS_MISSED_S, partial(flow.keep_back, "packets"))
+            if cut is not None and cut != flow.hold:
+                flow.keep_back(cut)
+            if flow.hold and cut is None and not loses_acks:
                 if flow.hold == "messages":
                     flow.release()  # the connection itself was never harmed
                 else:
-                    released.append(flow)
-        if self._silenced():
+                    recovering_flows.append(flow)
+        if self._are_packets_cut():
             self._give_up_in_time()
-        if released:
-            self._recover(released)
+        if recovering_flows:
+            self._recover(recovering_flows)
 
     def _stalled_s(self) -> float | None:
         """Return the time at which bytes were first held back, or None if none are."""
@@ -250,7 +265,7 @@ class Connection:
         if due_s <= now_s:
             self.reset()
         else:
-            self._later(due_s, self._give_up_in_time)
+            self._call_at(due_s, self._give_up_in_time)
 
     def _recover(self, flows: list[Flow]) -> None:
         """Release held flows after a cut, at the time when the sender's kernel would have retransmitted.
@@ -266,49 +281,52 @@ class Connection:
         elif now_s - stalled_s > self._stall_limit_s:
             self.reset()
         else:
-            again_s = next_attempt_s(stalled_s, RETRANSMIT_S + self._round_trip_s, now_s)
-            self._later(again_s, lambda: self._release(flows))
-            self._when_heard(flows, [flow.waiting_bytes() for flow in flows])
+            retransmission_s = next_attempt_s(stalled_s, RETRANSMIT_S + self._round_trip_s, now_s)
+            self._call_at(retransmission_s, lambda: self._release(flows))
+            self._release_when_sender_continues(flows, [flow.waiting_bytes() for flow in flows])
 
-    def _when_heard(self, flows: list[Flow], waiting_bytes: list[int]) -> None:
+    def _release_when_sender_continues(self, flows: list[Flow], waiting_bytes: list[int]) -> None:
         """Wait until the sender of any flow sends more bytes, and release all the flows one round trip later."""
         now_s = self._loop.time()
         if any(flow.waiting_bytes() > before for flow, before in zip(flows, waiting_bytes, strict=True)):
-            self._later(now_s + self._round_trip_s, lambda: self._release(flows))
+            self._call_at(now_s + self._round_trip_s, lambda: self._release(flows))
         else:
-            self._later(now_s + _LOOK_AGAIN_S, lambda: self._when_heard(flows, waiting_bytes))
+            self._call_at(
+                now_s + _POLL_INTERVAL_S, lambda: self._release_when_sender_continues(flows, waiting_bytes)
+            )
 
     def _release(self, flows: list[Flow]) -> None:
-        self._forget_timers()
+        self._cancel_timers()
         for flow in flows:
             flow.release()
 
-    def _later(self, at_s: float, action: Callable[[], None]) -> None:
+    def _call_at(self, at_s: float, action: Callable[[], None]) -> None:
         self._timers.append(self._loop.call_at(at_s, action))
 
-    def _forget_timers(self) -> None:
+    def _cancel_timers(self) -> None:
         for timer in self._timers:
             timer.cancel()
         self._timers.clear()
 
     # Ending.
 
-    def _ended(self, flow: Flow, end: End) -> None:
+    def _on_flow_end(self, flow: Flow, end: End) -> None:
+        """Pass the end of one direction on to its receiver. Close the connection when both directions have ended."""
         if self.tap and flow is self._forward:
             self.tap.end()
-        other = self._server if flow is self._forward else self._client
+        receiver = self._server if flow is self._forward else self._client
         if end is End.CLOSE:
             self.close()
             return
-        if end is End.RESET or other is None:
+        if end is End.RESET or receiver is None:
             self.reset()
             return
-        self._passed_on.append(flow)
-        if len(self._passed_on) == 2:
+        self._finished_flows.append(flow)
+        if len(self._finished_flows) == 2:
             self._close()
             return
         try:
-            other.shutdown(socket.SHUT_WR)
+            receiver.shutdown(socket.SHUT_WR)
         except OSError:
             self.reset()
 
@@ -334,7 +352,7 @@ class Connection:
         self._closed = True
         if self.tap:
             self.tap.end()
-        self._forget_timers()
+        self._cancel_timers()
         if self._dialling and self._dialling is not asyncio.current_task(self._loop):
             self._dialling.cancel()
         self._forward.close()

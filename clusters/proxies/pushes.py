@@ -15,27 +15,31 @@ from crosswind.clusters.proxies.exchanges.exchange import TEXT_BYTES, Exchange, 
 from crosswind.clusters.proxies.lock_waits import LockWaits, may_block
 from crosswind.clusters.proxies.taps import Tap
 
-_ANSWER_S = 3.0
-_LOOK_S = 0.001
+_REPLY_TIMEOUT_S = 3.0
+_POLL_INTERVAL_S = 0.001
 
 
 class Pushes:
     """The pushes during one call of `together`.
 
-    catches: whether to hold those that arrive. held: {connection: its first held push, or its withdrawn read}
+    catches: whether to hold the pushes that arrive
+    held:    {connection: its first held push, or its withdrawn read}
     """
 
     def __init__(self) -> None:
         self.catches = False
         self.held = dict[Tap, Exchange]()
-        self._pushed = self._jobs = 0
+        self._push_count = 0
+        self._job_count = 0
 
     def arrive(self, tap: Tap, exchange: Exchange, chunk: Sequence[Piece]) -> bool:
         """Count a push, and tell whether it is held. One that comes in a chunk with a reply is a part of that."""
-        if tap in self.held or any(it.exchange.request and it.exchange is not exchange for it in chunk):
+        comes_with_reply = any(piece.exchange.request and piece.exchange is not exchange for piece in chunk)
+        if tap in self.held or comes_with_reply:
             return False
-        self._pushed += 1
-        self._jobs += _takes_a_job(exchange)
+        self._push_count += 1
+        if _takes_a_job(exchange):
+            self._job_count += 1
         if self.catches:
             self.held[tap] = exchange
         return self.catches
@@ -49,17 +53,20 @@ class Pushes:
             return
         tap.is_withdrawing = True
         if await server.unblock(tap.own_address(), tap.opening):
-            until_s = time.monotonic() + _ANSWER_S
-            while tap.is_withdrawing and time.monotonic() < until_s:
-                await asyncio.sleep(_LOOK_S)
+            deadline_s = time.monotonic() + _REPLY_TIMEOUT_S
+            while tap.is_withdrawing and time.monotonic() < deadline_s:
+                await asyncio.sleep(_POLL_INTERVAL_S)
         tap.is_withdrawing = False
         if tap.is_withdrawn:
             self.held[tap] = exchange
 
     def report(self) -> Facts:
         """Return {node: what is held for it}, the number of pushes so far, and that of the jobs among them."""
-        labels = ((tap.link[0], f"{it.label('reply') or it.title} arrives") for tap, it in self.held.items())
-        return {"held": dict(sorted(labels)), "pushed": self._pushed, "jobs": self._jobs}
+        labels = (
+            (tap.caller, f"{exchange.label('reply') or exchange.title} arrives")
+            for tap, exchange in self.held.items()
+        )
+        return {"held": dict(sorted(labels)), "pushed": self._push_count, "jobs": self._job_count}
 
 
 def _takes_a_job(exchange: Exchange) -> bool:

@@ -17,26 +17,23 @@ class Opening:
 
     def __init__(self, host: str) -> None:
         self._host = host.encode()
-        self._lasts = True
+        self._can_retry = True
         self.sent = bytearray()
 
     def note(self, request: bytes) -> None:
-        self._lasts &= len(self.sent) < KEPT_BYTES
-        if self._lasts:
+        self._can_retry &= len(self.sent) < KEPT_BYTES
+        if self._can_retry:
             self.sent += request
 
     def is_refused(self, answer: bytes) -> bool:
-        if (
-            self._lasts
-            and (
-                answer.startswith(b"-DENIED ")  # Redis in protected mode
-                or (
-                    answer.startswith(b"E") and b"\0C28000\0" in answer and self._host in answer
-                )  # pg_hba.conf
-                or answer[4:7] == _MYSQL_HOST_NOT_PRIVILEGED
-            )
-        ):
+        """Tell whether the server's next bytes refuse our address. Any other answer normally ends the opening."""
+        by_redis = answer.startswith(b"-DENIED ")  # in protected mode
+        by_postgres = (
+            answer.startswith(b"E") and b"\0C28000\0" in answer and self._host in answer
+        )  # pg_hba.conf
+        by_mysql = answer[4:7] == _MYSQL_HOST_NOT_PRIVILEGED  # after the packet's header
+        if self._can_retry and (by_redis or by_postgres or by_mysql):
             return True
-        self._lasts &= answer == _PLAIN_TEXT
+        self._can_retry &= answer == _PLAIN_TEXT
         self.sent.clear()
         return False

@@ -19,7 +19,8 @@ class Tapping:
     """A base class of the supervisor that handles the requests for taps and traps. A link is [caller, server]."""
 
     def _open_taps(self, kill: Callable[[str], None], seed: int, *, naming: bool) -> Taps:
-        self._taps, self._draws = Taps(kill, naming=naming), Random(f"{seed}/replies")
+        self._taps = Taps(kill, naming=naming)
+        self._rng = Random(f"{seed}/replies")
         self._traps: list[Trap] = []
         return self._taps
 
@@ -28,18 +29,22 @@ class Tapping:
 
         The result is defined by CanLoseReplies if `fate` is "reset", and by CanClose if `fate` is "close".
         """
-        losing = [self._taps.losing.setdefault((a, b, fate), Losing(share, self._draws)) for a, b in links]
-        for link in losing:
-            link.faults += 1
+        losses = []
+        for caller, server in links:
+            # Several faults on one link share one entry.
+            loss = self._taps.losing.setdefault((caller, server, fate), Losing(share, self._rng))
+            loss.faults += 1
+            losses.append(loss)
+
         deadline_s = time.monotonic() + CUT_SEEN_WITHIN_S
         while wait and time.monotonic() < deadline_s:
-            if any(link.lost for link in losing):
+            if any(loss.lost for loss in losses):
                 break
             await asyncio.sleep(0.01)
-        return self._lost(links, fate)
+        return self._loss_counts(links, fate)
 
     async def keep_messages(self, links: list[list[str]], fate: Fate) -> Facts:
-        facts = self._lost(links, fate)
+        facts = self._loss_counts(links, fate)
         losing = self._taps.losing
         for link in losing.keys() & {(a, b, fate) for a, b in links}:
             losing[link].faults -= 1
@@ -53,10 +58,14 @@ class Tapping:
     async def keep_replies(self, links: list[list[str]]) -> Facts:
         return await self.keep_messages(links, "reset")
 
-    def _lost(self, links: list[list[str]], fate: Fate) -> Facts:
+    def _loss_counts(self, links: list[list[str]], fate: Fate) -> Facts:
         losing = self._taps.losing
-        what = "lost_replies" if fate == "reset" else "closed_connections"
-        return {f"{a}->{b}": {what: losing[a, b, fate].lost} for a, b in links if (a, b, fate) in losing}
+        counter_name = "lost_replies" if fate == "reset" else "closed_connections"
+        return {
+            f"{caller}->{server}": {counter_name: losing[caller, server, fate].lost}
+            for caller, server in links
+            if (caller, server, fate) in losing
+        }
 
     async def use_parsers(self, packed: dict[str, str]) -> None:
         """Install the user's parsers, given as {server: the packed parser for its connections}."""
@@ -99,7 +108,10 @@ class Tapping:
         """
         number = len(self._traps)
         trap = Trap(kind, {(a, b) for a, b in links}, at, exact, nth, before=before, late_s=late_s)
-        trap.polls = Changes() if distinct == "changed" else Polls() if distinct else None
+        if distinct == "changed":
+            trap.polls = Changes()
+        elif distinct:
+            trap.polls = Polls()
         trap.after = None if after is None else self._traps[after]
         self._traps.append(trap)
         self._taps.armed[number] = trap

@@ -62,7 +62,7 @@ PAGE = 1_000
 # A page ends early after so much text, since it must fit into one line of the supervisor's pipe.
 _PAGE_CHARACTERS = 200_000
 # What the faults of a run can do in place of a message: `close` hits both sides, and `lose-reply` gives a reset.
-_IN_PLACE_OF: dict[Side, tuple[Fate, ...]] = {"request": ("close",), "reply": ("reset", "close")}
+_FATES_OF_LOST_MESSAGE: dict[Side, tuple[Fate, ...]] = {"request": ("close",), "reply": ("reset", "close")}
 # These protocols have a passing error for replies too. A loose `at` fits both sides, and means the reply.
 _ERRORS_AT_REPLIES = ("http", "http2", "grpc")
 # What Redis answers when a blocking read ends without data.
@@ -138,28 +138,29 @@ class Trap:
         return piece.turn if piece.turn and self.at in ("turn", "turn -> reply") else piece
 
     def strikes(self, link: Pair, piece: Piece) -> bool:
+        """Count a piece if it matches, and tell whether the trap fires at it."""
         piece = self.sees(piece)
         message = piece.exchange.number, piece.side
         if link not in self.links or not self.is_due or message in self._repeats:
             return False
         if self.after and message == self.after.struck:
             return False
-        if not (self._is_at(piece) and piece.matches(self.at, exact=self.exact)):
+        if not (self._is_at_side(piece) and piece.matches(self.at, exact=self.exact)):
             return False
         # An exact name counts its exchanges in the same way for every fault.
-        is_able = self._is_able(piece)
-        if is_able or self.exact:
+        can_strike = self._can_strike(piece)
+        if can_strike or self.exact:
             self._matched.add(piece.exchange.number)
-        return is_able and len(self._matched) == self.nth
+        return can_strike and len(self._matched) == self.nth
 
-    def _is_at(self, piece: Piece) -> bool:
+    def _is_at_side(self, piece: Piece) -> bool:
         if self.before:
             return piece.side == "request"
         if self.kind == "error-reply" and piece.side == "request":
             return self.exact or piece.exchange.protocol not in _ERRORS_AT_REPLIES
         return piece.side == SIDES[self.kind]
 
-    def _is_able(self, piece: Piece) -> bool:
+    def _can_strike(self, piece: Piece) -> bool:
         if piece.side == "reply" and piece.exchange.one_way:
             return self.kind == "crash"
         if self.kind == "late-reply":  # no caller waits for a pushed message
@@ -186,7 +187,8 @@ class Losing:
 
     def loses(self) -> bool:
         loses = not self.lost or self.rng.random() < self.share
-        self.lost += loses
+        if loses:
+            self.lost += 1
         return loses
 
 
@@ -216,7 +218,7 @@ class Taps:
         self.gate: Holder | None = None
         self.take_stack: Callable[[Tap, Exchange], None] | None = None
         self.logged = 0
-        self._plain: set[tuple[Pair, str | None]] = set()  # the labels so far that have no operation
+        self._plain_labels: set[tuple[Pair, str | None]] = set()  # the labels so far that have no operation
         self._log: deque[Facts] = deque(maxlen=KEPT)
 
     @cached_property
@@ -238,13 +240,14 @@ class Taps:
 
     def page(self, since: int) -> list[Facts]:
         """Return one page of the log's entries, from this index on."""
-        first = max(0, since - (self.logged - len(self._log)))
+        oldest_index = self.logged - len(self._log)
+        first = max(0, since - oldest_index)
         page = []
-        size = 0
+        characters = 0
         for entry in islice(self._log, first, first + PAGE):
             page.append(entry)
-            size += sum(len(entry.get(it, "")) for it in ("statement", "stack", "mail"))
-            if size > _PAGE_CHARACTERS:
+            characters += sum(len(entry.get(key, "")) for key in ("statement", "stack", "mail"))
+            if characters > _PAGE_CHARACTERS:
                 break
         return page
 
@@ -262,15 +265,15 @@ class Taps:
                 armed.follow(self._log[-1])
             for listener in list(self.listeners):
                 listener(link, piece)
-        if trap := self._spring(link, piece):
+        if trap := self._fire_trap(link, piece):
             self.amend(piece.exchange, piece.side, fault=trap.kind)
         return trap
 
-    def amend(self, exchange: Exchange, side: Side, **facts: object) -> None:
+    def amend(self, exchange: Exchange, side: Side, **changes: object) -> None:
         """Change the log's entry of a message."""
         for entry in reversed(self._log):
             if (entry["number"], entry["side"]) == (exchange.number, side):
-                entry.update(facts)
+                entry.update(changes)
                 break
 
     def see_sent(self, link: Pair, piece: Piece) -> Trap | None:
@@ -279,42 +282,47 @@ class Taps:
         The "sent" event is logged only if a trap fires.
         """
         sent = replace(piece, data=b"", side="reply", label=f"{piece.label}{SENT}", error=None, turn=None)
-        if trap := self._spring(link, sent):
+        if trap := self._fire_trap(link, sent):
             self.note(link, sent, "sent")
             self._log[-1]["fault"] = trap.kind
         return trap
 
-    def _spring(self, link: Pair, piece: Piece) -> Trap | None:
-        # An exact aim without an operation fits all operations, unless some exchanges have just that label.
-        able = (
-            (number, trap)
-            for number, trap in self.armed.items()
-            if not (trap.exact and piece.exchange.operation and (link, trap.at) in self._plain)
-        )
-        number = next((number for number, trap in able if trap.strikes(link, piece)), None)
-        if number is None:
-            return None
-        trap = self.armed.pop(number)
+    def _fire_trap(self, link: Pair, piece: Piece) -> Trap | None:
+        """Fire the first armed trap that strikes this piece, and return it. A trap that kills a node does so here."""
+        for number, trap in self.armed.items():
+            # An exact aim without an operation fits all operations, unless some exchanges have just that label.
+            aims_at_plain_label = (
+                trap.exact and piece.exchange.operation and (link, trap.at) in self._plain_labels
+            )
+            if not aims_at_plain_label and trap.strikes(link, piece):
+                del self.armed[number]
+                self._fire(trap, link, piece)
+                return trap
+        return None
+
+    def _fire(self, trap: Trap, link: Pair, piece: Piece) -> None:
+        caller, server = link
         trap.struck = piece.exchange.number, piece.side
         if trap.kind in KILLS:
             self._kill(link[KILLS[trap.kind]])
         error = piece.error.name if piece.error and trap.kind == "error-reply" else ""
         label = trap.sees(piece).label
-        trap.hit.set_result({"label": label, "source": link[0], "target": link[1], "error": error})
-        return trap
+        trap.hit.set_result({"label": label, "source": caller, "target": server, "error": error})
 
     def note(self, link: Pair, piece: Piece, side: str) -> None:
         """Log a piece."""
+        caller, server = link
         exchange = piece.exchange
-        if not exchange.operation and len(self._plain) < KEPT:
-            self._plain.add((link, piece.label))
-        has_passed = not piece.error and (exchange.refusal if side == "request" else exchange.failure)
+        if not exchange.operation and len(self._plain_labels) < KEPT:
+            self._plain_labels.add((link, piece.label))
+        # The protocol has a transient error for this message, but it is too late to inject it.
+        missed_error = not piece.error and (exchange.refusal if side == "request" else exchange.failure)
         self._log.append(
             {
                 "index": self.logged,
                 "time_s": time.monotonic(),
-                "source": link[0],
-                "target": link[1],
+                "source": caller,
+                "target": server,
                 "side": side,
                 "label": piece.label,
                 "number": exchange.number,
@@ -322,11 +330,11 @@ class Taps:
                 "routine": exchange.routine,
                 "fault": None,
                 "harmless": exchange.harmless,
-                "content": hash((link[1], exchange.request, exchange.reply if exchange.harmless else None)),
+                "content": hash((server, exchange.request, exchange.reply if exchange.harmless else None)),
                 "answer": hash_answer(exchange.protocol, exchange.reply),
                 "one_way": exchange.one_way or not exchange.request,
                 "error": piece.error.name if piece.error else "",
-                "problem": _IN_PARTS if has_passed else exchange.problem,
+                "problem": _IN_PARTS if missed_error else exchange.problem,
                 "note": exchange.note,
                 "statement": exchange.statement,
                 "server_error": exchange.server_error,
@@ -354,16 +362,20 @@ class Tap:
         self._link = link
         self._reset = reset
         self._wire = wire
-        self._asked = self._is_hit = self._has_ended = False
+        self._last_was_request = False
+        self._is_hit = False
+        self._has_ended = False
+
         self._waiting: dict[Side, deque[Piece]] = {"request": deque(), "reply": deque()}
         # The bytes at the head of each direction that is held.
         self._held: dict[Side, bytes] = {}
         # The start of a request that waits for its name.
         self._buffered: Piece | None = None
-        self._silencer: Trap | None = None
-        self._late: _LateReply | None = None
-        self._after_reply: Fate | None = None
+        self._hang_trap: Trap | None = None
+        self._late_reply: _LateReply | None = None
+        self._fate_after_reply: Fate | None = None
         self._watcher = None
+
         # These tell which socket has sent a request, and with which of its writes.
         self.caller_port: Callable[[], int] = int
         self.sent_bytes = 0
@@ -371,13 +383,14 @@ class Tap:
         self.own_address: Callable[[], str] = str
         self.listens = False
         # Whether the server is about to end the caller's blocking read, and whether it has (pushes.py).
-        self.is_withdrawing = self.is_withdrawn = False
+        self.is_withdrawing = False
+        self.is_withdrawn = False
         self.opening: list[Exchange] = []
         self.asked: Exchange | None = None
         if taps.naming:
             from crosswind.clusters.proxies.exchanges import Watcher
 
-            self._watcher = Watcher(taps.parsers.get(link[1]))
+            self._watcher = Watcher(taps.parsers.get(self.server))
             taps.open[self] = None
             if taps.gate:
                 taps.gate.arrive(self, [])
@@ -387,6 +400,14 @@ class Tap:
         return self._link
 
     @property
+    def caller(self) -> str:
+        return self._link[0]
+
+    @property
+    def server(self) -> str:
+        return self._link[1]
+
+    @property
     def is_hit(self) -> bool:
         return self._is_hit
 
@@ -394,49 +415,74 @@ class Tap:
         """Apply the faults to incoming bytes. Return the bytes to forward, and what to do with the connection then."""
         if self._is_hit:
             return b"", None
-        if side == "request":
+        is_request = side == "request"
+        if is_request:
             self.ask_again()
         elif self.is_withdrawing:
+            # This is the reply to a read that the proxy has ended. If it has no job, the caller must not see it.
             self.is_withdrawing = False
             self.is_withdrawn = data in _NO_JOB
             if self.is_withdrawn:
                 return b"", None
-        begins = self._asked != (side == "request")
-        self._asked = side == "request"
-        for fate in _IN_PLACE_OF[side] if begins and self._taps.losing else ():
-            losing = self._taps.losing.get((*self._link, fate))
-            if losing and losing.loses():
+
+        # Faults that lose messages need no parser: for them, a message begins when the direction changes.
+        begins_message = is_request != self._last_was_request
+        self._last_was_request = is_request
+        if begins_message and self._taps.losing:
+            fate = self._draw_loss(side)
+            if fate:
                 self._is_hit = True
                 return b"", fate
         if self._watcher is None:
             return data, None
-        pieces = self._buffer(self._watcher.sent(data)) if side == "request" else self._watcher.replied(data)
+
+        pieces = self._buffer(self._watcher.sent(data)) if is_request else self._watcher.replied(data)
         self._waiting[side] += pieces
-        for piece in pieces if side == "request" else ():
-            self.sent_bytes += len(piece.data)
-            if piece.names and self._taps.take_stack:
-                self._taps.take_stack(self, piece.exchange)
-        for piece in (it for it in pieces if it.names):
-            exchange = piece.exchange
-            self._taps.unasked.see(self, piece, self._taps.open)
-            self.asked = exchange if side == "request" else self.asked
-            self.listens |= "SUBSCRIBE" in exchange.title or "LISTEN" in exchange.title
-            if len(self.opening) < 3 and exchange.routine and exchange not in self.opening:
-                self.opening.append(exchange)
+        self._note_pieces(side, pieces)
         if gate := self._gate:
             gate.arrive(self, pieces)
         return (b"", "hold") if side in self._held else self._drain(side)
+
+    def _draw_loss(self, side: Side) -> Fate | None:
+        """Draw whether a fault loses the message that begins. If so, return what happens to the connection."""
+        for fate in _FATES_OF_LOST_MESSAGE[side]:
+            losing = self._taps.losing.get((*self._link, fate))
+            if losing and losing.loses():
+                return fate
+        return None
+
+    def _note_pieces(self, side: Side, pieces: list[Piece]) -> None:
+        """Take the stacks of new requests, and update what is known of the connection."""
+        if side == "request":
+            for piece in pieces:
+                self.sent_bytes += len(piece.data)
+                if piece.names and self._taps.take_stack:
+                    self._taps.take_stack(self, piece.exchange)
+
+        for piece in pieces:
+            if not piece.names:
+                continue
+            exchange = piece.exchange
+            self._taps.unasked.see(self, piece, self._taps.open)
+            if side == "request":
+                self.asked = exchange
+            if "SUBSCRIBE" in exchange.title or "LISTEN" in exchange.title:
+                self.listens = True
+            if len(self.opening) < 3 and exchange.routine and exchange not in self.opening:
+                self.opening.append(exchange)
 
     def _buffer(self, pieces: list[Piece]) -> list[Piece]:
         """Return the pieces that are ready. If a request is buffered and has no name yet, hold back its first bytes.
 
         Those bytes are returned later, joined into one piece with the bytes that determine the request's name.
         """
-        if pieces and (start := self._buffered):
-            first = pieces[0]
+        start = self._buffered
+        if pieces and start:
             self._buffered = None
-            is_same = first.exchange is start.exchange
-            pieces[:1] = [replace(first, data=start.data + first.data)] if is_same else [start, first]
+            if pieces[0].exchange is start.exchange:
+                pieces[0] = replace(pieces[0], data=start.data + pieces[0].data)
+            else:
+                pieces.insert(0, start)
         if pieces and pieces[-1].exchange.is_buffered and not pieces[-1].label:
             self._buffered = pieces.pop()
         return pieces
@@ -445,7 +491,8 @@ class Tap:
         """Send a blocking read that was withdrawn to the server again."""
         if self.is_withdrawn and self._wire and self.asked:
             self._wire.send("request", self.asked.request)
-        self.is_withdrawing = self.is_withdrawn = False
+        self.is_withdrawing = False
+        self.is_withdrawn = False
 
     def let_go(self, side: Side) -> None:
         """End the hold on one direction."""
@@ -469,7 +516,7 @@ class Tap:
 
         If the caller has sent no request since the last reply, log that the connection did not stay open and idle.
         """
-        if self.asked and "reply" in self.asked.named and self._taps.asked.get(self._link[0]) is self.asked:
+        if self.asked and "reply" in self.asked.named and self._taps.asked.get(self.caller) is self.asked:
             self._taps.amend(self.asked, "reply", then_idle=False)
 
     def end(self) -> None:
@@ -480,22 +527,35 @@ class Tap:
         if gate:
             gate.leave(self)
             self.go_on()
-        if self._silencer:
-            self._silencer.is_silent = False
-        if self._late:
-            self._late.deliver(gave_up=True)
+        if self._hang_trap:
+            self._hang_trap.is_silent = False
+        if self._late_reply:
+            self._late_reply.deliver(gave_up=True)
 
     def _drain(self, side: Side) -> tuple[bytes, Fate | None]:
+        """Pass the waiting pieces of one side until one is held or a fault hits. The result is that of `sift`."""
         waiting = self._waiting[side]
         passed = []
         fate = None
         gate = self._gate
-        while waiting and not fate and not self._is_hit and not (gate and gate.holds(waiting[0])):
+        while waiting and not fate and not self._is_hit:
+            if gate and gate.holds(waiting[0]):
+                break
             data, fate = self._pass(waiting.popleft())
             passed.append(data)
-        if self._after_reply and self._watcher and side == "reply" and not (fate or waiting):
-            fate = None if self._watcher.is_within_reply else self._after_reply
-        self._is_hit |= fate not in (None, "hold")
+
+        # A fault on the idle connection strikes when the whole reply has passed.
+        has_passed_replies = side == "reply" and not fate and not waiting
+        if (
+            has_passed_replies
+            and self._fate_after_reply
+            and self._watcher
+            and not self._watcher.is_within_reply
+        ):
+            fate = self._fate_after_reply
+        if fate not in (None, "hold"):
+            self._is_hit = True
+
         if gate and self._is_hit:
             gate.leave(self)
         elif waiting and side == "reply":  # the server's end of the stream must not overtake a held reply
@@ -504,46 +564,50 @@ class Tap:
 
     def _pass(self, piece: Piece) -> tuple[bytes, Fate | None]:
         is_request = piece.side == "request" and piece.names
-        if is_request and self._late and not piece.exchange.one_way:
-            self._late.deliver(gave_up=True)
+        if is_request and self._late_reply and not piece.exchange.one_way:
+            self._late_reply.deliver(gave_up=True)
         then_idle = piece.side == "reply" and piece.exchange is self.asked
         if trap := self._taps.see(self._link, piece, then_idle=then_idle):
             return self._strike(trap, piece)
         if is_request and piece.exchange.one_way:
-            return self._forward(piece), "part" if self._taps.see_sent(self._link, piece) else None
+            data = self._forward(piece)
+            trap_after_sending = self._taps.see_sent(self._link, piece)
+            return data, "part" if trap_after_sending else None
         return self._forward(piece), None
 
     def _strike(self, trap: Trap, piece: Piece) -> tuple[bytes, Fate | None]:
+        """Carry out a trap's fault on a piece. Return the bytes to forward, and what happens to the connection."""
         assert self._watcher
         if trap.kind == "error-reply":
             self._watcher.give_error(piece)
         if trap.kind in ("error-reply", *WHEN_IDLE):
-            self._after_reply = WHEN_IDLE.get(trap.kind, self._after_reply)
+            self._fate_after_reply = WHEN_IDLE.get(trap.kind, self._fate_after_reply)
             return self._forward(piece), None
         if trap.kind == "late-reply":
             if self._has_ended:
                 trap.decide(gave_up=True)
                 return self._forward(piece), None
             self._held["reply"] = self._forward(piece)
-            self._late = _LateReply(self._taps, trap, self._link, piece, lambda: self.let_go("reply"))
+            self._late_reply = _LateReply(self._taps, trap, self._link, piece, lambda: self.let_go("reply"))
             return b"", "hold"
         trap.release = self._reset
         if trap.kind == "hang":
-            self._silencer = trap
+            self._hang_trap = trap
             trap.is_silent = not self._has_ended
             return b"", "hang"
         if trap.kind in ("close", *KILLS):  # the kernel closes the sockets of a killed process
             return b"", "close"
-        rest = [piece, *self._waiting[piece.side]] if trap.kind == "reset" else []
-        return b"".join(map(self._forward, rest)), "reset"
+        # With the fault "reset", the server still gets all that the caller has sent. The others lose the message.
+        delivered = [piece, *self._waiting[piece.side]] if trap.kind == "reset" else []
+        return b"".join(map(self._forward, delivered)), "reset"
 
     def _forward(self, piece: Piece) -> bytes:
         """Return the bytes to send to the receiver. A transient error may replace them, and may reply to the sender."""
         assert self._watcher
-        onward, back = self._watcher.forward(piece)
-        if back and self._wire:
-            self._wire.send("reply" if piece.side == "request" else "request", back)
-        return onward
+        to_receiver, to_sender = self._watcher.forward(piece)
+        if to_sender and self._wire:
+            self._wire.send("reply" if piece.side == "request" else "request", to_sender)
+        return to_receiver
 
 
 class _LateReply:
@@ -563,7 +627,7 @@ class _LateReply:
         self._timer = asyncio.get_running_loop().call_later(trap.late_s, self.deliver)
         trap.is_silent = True
         trap.release = self.deliver
-        taps.listeners.append(self._hear)
+        taps.listeners.append(self._on_message)
 
     def deliver(self, *, gave_up: bool = False) -> None:
         """Forward the reply if it is still held."""
@@ -571,13 +635,15 @@ class _LateReply:
             self._trap.is_silent = False
             self._trap.decide(gave_up=gave_up)
             self._timer.cancel()
-            self._taps.listeners.remove(self._hear)
+            self._taps.listeners.remove(self._on_message)
             self._let_go()
 
-    def _hear(self, link: Pair, piece: Piece) -> None:
-        asked = piece.label if link == self._link and piece.side == "request" else None
-        answers = link[1] == self._link[0] and piece.side == "reply" and not piece.exchange.routine
-        if asked == "cancel":
+    def _on_message(self, link: Pair, piece: Piece) -> None:
+        request_label = piece.label if link == self._link and piece.side == "request" else None
+        caller, _ = self._link
+        _, server = link
+        caller_has_answered = server == caller and piece.side == "reply" and not piece.exchange.routine
+        if request_label == "cancel":
             self.deliver(gave_up=True)
-        elif answers or asked == self._name:
+        elif caller_has_answered or request_label == self._name:
             self._trap.decide(gave_up=True)

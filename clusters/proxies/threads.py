@@ -6,7 +6,7 @@ import os
 from collections.abc import Collection
 
 # Opening a file of /proc costs several times as much as reading it again, and a gate looks some thirty times.
-_MOST_OPEN = 240
+_MAX_OPEN_FILES = 240
 _GONE = (FileNotFoundError, ProcessLookupError, PermissionError)
 
 
@@ -15,7 +15,7 @@ class Threads:
 
     def __init__(self, *roots: int) -> None:
         self._roots = roots
-        self._open: dict[str, int] = {}
+        self._descriptors: dict[str, int] = {}
 
     def activity(self, skipped: Collection[int]) -> dict[str, bytes] | None:
         """Return {thread: its scheduler statistics}, or None if a thread is running now.
@@ -24,34 +24,45 @@ class Threads:
         skipped: the processes to leave out, together with their descendants
         """
         activity = {}
-        queue = [it for it in self._roots if it not in skipped]
-        caller = os.getpid()
-        for pid in queue:
+        own_pid = os.getpid()
+        # The loop appends the children that it finds to this list.
+        pids = [pid for pid in self._roots if pid not in skipped]
+        for pid in pids:
             try:
                 threads = os.listdir(f"/proc/{pid}/task")  # noqa: PTH208
             except _GONE:
                 continue
-            for task in (f"/proc/{pid}/task/{it}" for it in threads):
-                if pid != caller:
-                    if self._read(f"{task}/stat").rpartition(b") ")[2][:1] in (b"R", b"D"):
+            for thread in threads:
+                task = f"/proc/{pid}/task/{thread}"
+                if pid != own_pid:
+                    # The state follows the program's name, which is in brackets.
+                    _, _, fields = self._read(f"{task}/stat").rpartition(b") ")
+                    if fields.startswith((b"R", b"D")):  # it runs, or waits for a disk
                         return None
                     activity[task] = self._read(f"{task}/schedstat")
-                queue += [it for it in map(int, self._read(f"{task}/children").split()) if it not in skipped]
+                children = map(int, self._read(f"{task}/children").split())
+                pids += [child for child in children if child not in skipped]
         return activity
 
     def close(self) -> None:
-        while self._open:
-            os.close(self._open.popitem()[1])
+        while self._descriptors:
+            self._close_newest()
+
+    def _close_newest(self) -> None:
+        _, descriptor = self._descriptors.popitem()
+        os.close(descriptor)
 
     def _read(self, path: str) -> bytes:
         try:
-            if path not in self._open:
-                if len(self._open) >= _MOST_OPEN:
-                    os.close(self._open.popitem()[1])
-                self._open[path] = os.open(path, os.O_RDONLY)
-            data = more = os.pread(self._open[path], 4096, 0)
-            while len(more) > 4000:  # the kernel gives a long list of children a page at a time
-                data += (more := os.pread(self._open[path], 4096, len(data)))
+            if path not in self._descriptors:
+                if len(self._descriptors) >= _MAX_OPEN_FILES:
+                    self._close_newest()
+                self._descriptors[path] = os.open(path, os.O_RDONLY)
+            page = os.pread(self._descriptors[path], 4096, 0)
+            data = page
+            while len(page) > 4000:  # the kernel gives a long list of children a page at a time
+                page = os.pread(self._descriptors[path], 4096, len(data))
+                data += page
         except _GONE:
             return b""
         return data

@@ -24,9 +24,8 @@ class Tunnel:
 
     def open(self, number: int) -> asyncio.Protocol:
         """Return the asyncio protocol for the local socket of connection `number`. Both sides use the same number."""
-        end = self._ends[number] = _End(
-            lambda event, data: self._send(number, event, data), lambda: self._ends.pop(number, None)
-        )
+        end = _End(lambda event, data: self._send(number, event, data), lambda: self._ends.pop(number, None))
+        self._ends[number] = end
         return end
 
     def hear(self, number: int, event: Event, data: str) -> None:
@@ -45,13 +44,13 @@ class _End(asyncio.Protocol):
         self._send = send
         self._forget = forget
         self._transport: asyncio.Transport | None = None
-        self._early: list[tuple[Event, str]] = []
+        self._early_events: list[tuple[Event, str]] = []
         self._open_directions = 2
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast("asyncio.Transport", transport)
-        while self._early:
-            self.hear(*self._early.pop(0))
+        while self._early_events:
+            self.hear(*self._early_events.pop(0))
 
     def data_received(self, data: bytes) -> None:
         self._send("data", base64.b64encode(data).decode())
@@ -73,9 +72,10 @@ class _End(asyncio.Protocol):
         self._send("drained", "")
 
     def hear(self, event: Event, data: str) -> None:
+        """Repeat on this socket what has happened to the other side's socket."""
         transport = self._transport
         if transport is None:
-            self._early.append((event, data))
+            self._early_events.append((event, data))
         elif transport.is_closing():
             return
         elif event == "data":

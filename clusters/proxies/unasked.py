@@ -11,23 +11,23 @@ from crosswind.clusters.proxies.exchanges.exchange import Exchange, Piece
 from crosswind.clusters.proxies.lock_waits import may_block
 
 # How many requests of a node are kept, and how many bytes tell two apart. In Redis these include the key.
-_KEPT = 30
+_MAX_KEPT = 30
 _HEAD_BYTES = 48
 # A pushed message has no end, as a job has. After this time, it no longer explains a request that came before it too.
 _PUSH_S = 0.5
 
 
-class Connection(Protocol):
+class TappedConnection(Protocol):
     asked: Exchange | None
 
     @property
     def link(self) -> tuple[str, str]: ...
 
 
-T = TypeVar("T", bound=Connection)
+T = TypeVar("T", bound=TappedConnection)
 
 
-class Sent(NamedTuple, Generic[T]):
+class LatestRequest(NamedTuple, Generic[T]):
     """The latest of some similar requests, with the times of the first and the latest."""
 
     tap: T
@@ -43,23 +43,26 @@ class Unasked(Generic[T]):
     """
 
     def __init__(self) -> None:
-        self._sent: dict[str, dict[object, Sent[T]]] = defaultdict(dict)
+        self._sent: dict[str, dict[object, LatestRequest[T]]] = defaultdict(dict)
         self._has_job: set[str] = set()
         self.pushed_s: dict[str, float] = {}
 
-    def __iter__(self) -> Iterator[Sent[T]]:
-        return (it for sent in self._sent.values() for it in sent.values())
+    def __iter__(self) -> Iterator[LatestRequest[T]]:
+        return (request for requests in self._sent.values() for request in requests.values())
 
     def see(self, tap: T, piece: Piece, taps: Iterable[T]) -> None:
-        """Note a request or a reply. taps: all open connections"""
+        """Note a request or a reply.
+
+        taps: all open connections
+        """
         exchange = piece.exchange
-        (node, server) = tap.link
+        node, _ = tap.link
         if exchange.routine:
             return
         if exchange.outcome == "pushed":
             self.pushed_s[node] = time.monotonic()
             return
-        if may_block(exchange):
+        if may_block(exchange):  # a worker waits for a job, or has got one
             self.pushed_s.pop(node, None)
             if exchange.outcome == "ok":
                 self._has_job.add(node)
@@ -69,15 +72,27 @@ class Unasked(Generic[T]):
             return
         if piece.side == "reply" or node in self._has_job:
             return
-        if any(it.link[1] == node and it.asked and not it.asked.outcome for it in taps):
-            return
+        is_serving_a_call = any(
+            other.link[1] == node and other.asked and not other.asked.outcome for other in taps
+        )
+        if not is_serving_a_call:
+            self._remember(tap, exchange)
+
+    def _remember(self, tap: T, exchange: Exchange) -> None:
+        """Keep a request as the latest of its kind, unless a pushed message may explain it."""
+        node, server = tap.link
         head = exchange.request[:_HEAD_BYTES] if exchange.protocol == "redis" else b""
-        sent = self._sent[node]
         key = (server, exchange.title, exchange.statement, head)
+        requests = self._sent[node]
         now_s = time.monotonic()
-        if node in self.pushed_s and (key not in sent or now_s < self.pushed_s[node] + _PUSH_S):
-            return
-        earlier = sent.pop(key, None)
-        sent[key] = Sent(tap, exchange, earlier.first_s if earlier else now_s, now_s)
-        if len(sent) > _KEPT:
-            del sent[next(iter(sent))]
+        if node in self.pushed_s:
+            is_push_recent = now_s < self.pushed_s[node] + _PUSH_S
+            if is_push_recent or key not in requests:
+                return
+
+        # The entry is removed and added again, so that the oldest entry is always the first.
+        earlier = requests.pop(key, None)
+        first_s = earlier.first_s if earlier else now_s
+        requests[key] = LatestRequest(tap, exchange, first_s, now_s)
+        if len(requests) > _MAX_KEPT:
+            del requests[next(iter(requests))]

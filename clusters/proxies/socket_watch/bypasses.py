@@ -19,6 +19,7 @@ from crosswind.clusters.proxies.socket_watch import sockets
 from crosswind.clusters.proxies.socket_watch.harmless import Harmless
 from crosswind.clusters.proxies.socket_watch.owners import Owners
 
+# The time between two surveys.
 SURVEY_S = 0.25
 # While a link is harmed, and otherwise: the shortest pause between samples, and their largest share of a core.
 CLOSELY = (0.001, 0.2)
@@ -41,30 +42,34 @@ class Bypasses:
         self._external = external or {}
         self._owners = owners
         self._harmless = harmless
-        self._seen: dict[str, str] = {}  # {the entry of `harmless` that would allow it: sentence}
+        # {the entry of `harmless` that would allow a bypass: its message}. The key "" is for failures of the watch.
+        self._messages: dict[str, str] = {}
         self._listeners: dict[Address, str] = {}
-        self._named: dict[str, str] = {}  # {Unix socket's name: node}
-        self._holders: dict[int, str | None] = {}  # {inode: node}, since the last survey
-        self._hidden: dict[tuple[int, str], float] = {}  # {(pid, node): since when}
+        self._unix_owners: dict[str, str] = {}  # {Unix socket's name: node}
+        self._socket_owners: dict[int, str | None] = {}  # {inode: node}, since the last survey
+        self._hidden_since_s: dict[tuple[int, str], float] = {}  # {(pid, node): since when}
         # For listeners on ports that the class does not name: the ended connections from before they listened,
         # and those listeners that a client or the node itself was seen to call.
-        self._earlier: dict[Address, set[sockets.Inet]] = {}
+        self._ended_earlier: dict[Address, set[sockets.Inet]] = {}
         self._explained: set[Address] = set()
 
     def seen(self) -> list[str]:
         """Return a message for each kind of bypass seen so far. Each message includes a remedy."""
-        return list(self._seen.values())
+        return list(self._messages.values())
 
     async def watch(self, harmed: Callable[[], bool]) -> None:
         """Look at the sockets until cancelled. harmed: returns whether a network fault is active"""
-        survey_s = 0.0
+        next_survey_s = 0.0
         while True:
             began_s = time.process_time()
-            if survey := time.monotonic() >= survey_s:
-                survey_s = time.monotonic() + SURVEY_S
-            self.look(survey=survey)
-            pause_s, share = CLOSELY if harmed() and not self._seen else LOOSELY
-            await asyncio.sleep(min(0.5, max(pause_s, (time.process_time() - began_s) / share)))
+            is_survey_due = time.monotonic() >= next_survey_s
+            if is_survey_due:
+                next_survey_s = time.monotonic() + SURVEY_S
+            self.look(survey=is_survey_due)
+
+            min_pause_s, cpu_share = CLOSELY if harmed() and not self._messages else LOOSELY
+            cpu_s = time.process_time() - began_s
+            await asyncio.sleep(min(0.5, max(min_pause_s, cpu_s / cpu_share)))
 
     def look(self, *, survey: bool = True, ended: bool = False) -> None:
         """Sample the nodes' sockets once, and record the traffic that bypasses the links.
@@ -75,108 +80,135 @@ class Bypasses:
             if survey:
                 self._survey()
             # Listing connections takes longer than a short one lasts, so the owners are noted first.
-            held = self._owners.glance()
-            if survey or not held.items() <= self._holders.items():
-                self._holders |= held
+            owners = self._owners.glance()
+            has_new_sockets = not owners.items() <= self._socket_owners.items()
+            if survey or has_new_sockets:
+                self._socket_owners |= owners
                 self._sample_unix()
                 self._sample_tcp()
             if ended:
-                self._trace()
+                self._check_ended_connections()
         except OSError as error:
-            self._seen[""] = (
+            self._messages[""] = (
                 f"the nodes' sockets cannot be watched ({error});"
                 " load the kernel modules tcp_diag, udp_diag and unix_diag"
             )
 
     def _note_hidden(self) -> None:
         now_s = time.monotonic()
-        self._hidden = {process: self._hidden.get(process, now_s) for process in self._owners.hidden()}
-        for (pid, node), since_s in self._hidden.items():
+        self._hidden_since_s = {
+            process: self._hidden_since_s.get(process, now_s) for process in self._owners.hidden()
+        }
+        for (pid, node), since_s in self._hidden_since_s.items():
             if now_s - since_s > HIDDEN_S:
-                self._seen[""] = (
+                self._messages[""] = (
                     f"only root may see the sockets of process {pid} of {node}, so its connections pass all faults;"
                     " run Crosswind as root, or the program without setuid and file capabilities"
                 )
 
     def _survey(self) -> None:
+        """List the sockets at which nodes listen. Those for datagrams count as bypasses at once."""
         self._note_hidden()
-        listeners = sockets.tcp(sockets.LISTENING)
-        udp = list(sockets.udp())
-        unix = list(sockets.unix())
-        self._holders = {}
-        holders = self._find([each.inode for each in listeners + udp] + [each.inode for each in unix])
-        self._listeners = {each.local: node for each in listeners if (node := holders[each.inode])}
+        tcp_listeners = sockets.tcp(sockets.LISTENING)
+        udp_sockets = list(sockets.udp())
+        unix_sockets = list(sockets.unix())
+        self._socket_owners = {}
+        inodes = [end.inode for end in tcp_listeners + udp_sockets] + [end.inode for end in unix_sockets]
+        owners = self._find_owners(inodes)
+        self._survey_tcp(tcp_listeners, owners)
+        self._survey_udp(udp_sockets, owners)
+        self._survey_unix(unix_sockets, owners)
+
+    def _survey_tcp(self, listeners: list[sockets.Inet], owners: dict[int, str | None]) -> None:
+        self._listeners = {}
+        for listener in listeners:
+            if node := owners[listener.inode]:
+                self._listeners[listener.local] = node
         self._listeners |= self._external
-        for address, listener in self._listeners.items():
-            if address not in self._earlier and not self._harmless.names(listener, address[1]):
-                self._earlier[address] = self._ended_at(address)
-        bound = {each.local: holders[each.inode] for each in udp}
-        for inode, local, remote in udp:
-            node = holders[inode]
+        for address, node in self._listeners.items():
+            _, port = address
+            if address not in self._ended_earlier and not self._harmless.names(node, port):
+                self._ended_earlier[address] = self._ended_at(address)
+
+    def _survey_udp(self, udp_sockets: list[sockets.Inet], owners: dict[int, str | None]) -> None:
+        node_at = {end.local: owners[end.inode] for end in udp_sockets}
+        for inode, local, remote in udp_sockets:
+            node = owners[inode]
+            _, port = local
+            _, remote_port = remote
             # A connected socket hears only its peer, which may be a name server or the node itself.
-            hears_nodes = not remote[1] or bound.get(remote) not in (None, node)
-            if node and hears_nodes and not self._harmless.udp(node, local[1]):
-                said = f"{node} listens for UDP at {address_text(local)}, which links do not carry; let nodes use TCP"
-                self._note(f"udp:{local[1]}", said)
-        self._named = {}
-        for each in unix:
-            node = holders[each.inode]
-            if node and not self._harmless.unix(each.name):
-                self._named[each.name] = node
-                if each.datagrams and not each.callers and not AUTOBOUND.fullmatch(each.name):
-                    self._note_unix(each.name, node, f"{node} listens for datagrams")
+            hears_nodes = not remote_port or node_at.get(remote) not in (None, node)
+            if node and hears_nodes and not self._harmless.udp(node, port):
+                address = address_text(local)
+                message = f"{node} listens for UDP at {address}, which links do not carry; let nodes use TCP"
+                self._note(f"udp:{port}", message)
+
+    def _survey_unix(self, unix_sockets: list[sockets.Unix], owners: dict[int, str | None]) -> None:
+        self._unix_owners = {}
+        for end in unix_sockets:
+            node = owners[end.inode]
+            if node and not self._harmless.unix(end.name):
+                self._unix_owners[end.name] = node
+                if end.datagrams and not end.callers and not AUTOBOUND.fullmatch(end.name):
+                    self._note_unix(end.name, node, f"{node} listens for datagrams")
 
     def _sample_tcp(self) -> None:
-        calls = [
-            (each, listener)
-            for each in sockets.tcp(sockets.CONNECTED)
-            if each.inode and (listener := self._listener(each.remote, each.local))
-        ]
-        holders = self._find([each.inode for each, _ in calls])
-        for each, listener in calls:
-            caller = holders[each.inode]
+        """Record each open TCP connection from one node straight to the listener of another."""
+        calls = []
+        for connection in sockets.tcp(sockets.CONNECTED):
+            listener = self._listener(connection.remote, connection.local) if connection.inode else None
+            if listener:
+                calls.append((connection, listener))
+
+        owners = self._find_owners([connection.inode for connection, _ in calls])
+        for connection, listener in calls:
+            caller = owners[connection.inode]
             node = self._listeners[listener]
             if caller not in (None, node):
-                said = f"{caller} dials {node} directly at {address_text(each.remote)}"
-                self._note_tcp(node, listener, f"{said}; {self._remedy(node, listener)}")
-            elif listener in self._earlier and listener not in self._explained:
+                message = f"{caller} dials {node} directly at {address_text(connection.remote)}"
+                self._note_tcp(node, listener, f"{message}; {self._remedy(node, listener)}")
+            elif listener in self._ended_earlier and listener not in self._explained:
                 # A caller that was not found is a client only if it has not closed meanwhile.
-                is_open = each in sockets.tcp(sockets.CONNECTED, local_port=each.local[1])
+                _, caller_port = connection.local
+                is_open = connection in sockets.tcp(sockets.CONNECTED, local_port=caller_port)
                 if caller or is_open:
                     self._explained.add(listener)
 
     def _sample_unix(self) -> None:
-        if not self._named:
+        """Record each connection from one node to a Unix socket of another."""
+        if not self._unix_owners:
             return
-        called = [each for each in sockets.unix() if each.callers and each.name in self._named]
-        holders = self._find([inode for each in called for inode in (each.inode, *each.callers)])
-        for each in called:
-            # If the socket has closed, its name tells the node, unless that is a relative path.
-            node = holders[each.inode] or (
-                self._named[each.name] if each.name.startswith(("/", "@")) else None
-            )
-            for caller in map(holders.get, each.callers):
+        server_ends = [end for end in sockets.unix() if end.callers and end.name in self._unix_owners]
+        owners = self._find_owners([inode for end in server_ends for inode in (end.inode, *end.callers)])
+        for end in server_ends:
+            node = owners[end.inode]
+            if not node and end.name.startswith(("/", "@")):
+                # The socket has closed. Its name still tells the node, unless that is a relative path.
+                node = self._unix_owners[end.name]
+            for caller in map(owners.get, end.callers):
                 if node and caller not in (None, node):
-                    self._note_unix(each.name, node, f"{caller} is connected to {node}")
+                    self._note_unix(end.name, node, f"{caller} is connected to {node}")
 
-    def _trace(self) -> None:
+    def _check_ended_connections(self) -> None:
         """Record a bypass for each closed connection to a port that the system's class does not declare.
 
         Clients do not know these ports, so such a connection cannot come from a client.
         """
-        for address in self._earlier.keys() & self._listeners.keys() - self._explained:
-            if self._ended_at(address) - self._earlier[address]:
+        unexplained = self._listeners.keys() - self._explained
+        for address in self._ended_earlier.keys() & unexplained:
+            if self._ended_at(address) - self._ended_earlier[address]:
                 node = self._listeners[address]
-                said = f"{node} gets short connections at {address_text(address)}, where no link leads"
-                self._note_tcp(node, address, f"{said}; {self._remedy(node, address)}")
+                message = f"{node} gets short connections at {address_text(address)}, where no link leads"
+                self._note_tcp(node, address, f"{message}; {self._remedy(node, address)}")
 
     def _ended_at(self, listener: Address) -> set[sockets.Inet]:
         """Return a listener's closed connections. The kernel lists only the side that closed first, so check both."""
-        near = sockets.tcp(sockets.ENDED, local_port=listener[1])
-        far = sockets.tcp(sockets.ENDED, remote_port=listener[1])
-        return {each for each in near if self._listener(each.local, each.remote) == listener} | {
-            each for each in far if self._listener(each.remote, each.local) == listener
-        }
+        _, port = listener
+        server_ends = sockets.tcp(sockets.ENDED, local_port=port)
+        caller_ends = sockets.tcp(sockets.ENDED, remote_port=port)
+        ended = {end for end in server_ends if self._listener(end.local, end.remote) == listener}
+        ended |= {end for end in caller_ends if self._listener(end.remote, end.local) == listener}
+        return ended
 
     def _listener(self, called: Address, caller: Address) -> Address | None:
         """Return the address of the node's listening socket that accepts connections to `called`, or None."""
@@ -187,29 +219,32 @@ class Bypasses:
                 return bound, port
         return None
 
-    def _find(self, inodes: list[int]) -> dict[int, str | None]:
+    def _find_owners(self, inodes: list[int]) -> dict[int, str | None]:
         """Return {inode: the node that owns the socket, or None}. The result may include other inodes too."""
-        new = [inode for inode in inodes if inode not in self._holders]
-        self._holders |= dict.fromkeys(new) | self._owners.find(new)
-        return self._holders
+        new_inodes = [inode for inode in inodes if inode not in self._socket_owners]
+        self._socket_owners |= dict.fromkeys(new_inodes) | self._owners.find(new_inodes)
+        return self._socket_owners
 
     def _remedy(self, node: str, address: Address) -> str:
         if names := self._harmless.names(node, address[1]):
             return f'give other nodes node.address["{names[0]}"] (a Program advertises {{address}})'
         return "add this port to `ports` and give other nodes its node.address"
 
-    def _note_tcp(self, node: str, address: Address, said: str) -> None:
-        port = address[1]
+    def _note_tcp(self, node: str, address: Address, message: str) -> None:
+        _, port = address
         if not self._harmless.tcp(node, port):
-            self._note(next(iter(self._harmless.names(node, port)), f"tcp:{port}"), said)
+            port_names = self._harmless.names(node, port)
+            self._note(port_names[0] if port_names else f"tcp:{port}", message)
 
-    def _note_unix(self, name: str, node: str, said: str) -> None:
+    def _note_unix(self, name: str, node: str, message: str) -> None:
         pattern = "*" + glob.escape(PurePath(name).name).replace(node, "*").lstrip("*")
-        self._note(f"unix:{pattern}", f"{said} at the Unix socket {name}; let nodes use TCP and node.address")
+        self._note(
+            f"unix:{pattern}", f"{message} at the Unix socket {name}; let nodes use TCP and node.address"
+        )
 
-    def _note(self, entry: str, said: str) -> None:
-        if len(self._seen) < MOST_SENTENCES:
-            self._seen.setdefault(entry, f'{said}, or declare harmless = ("{entry}",)')
+    def _note(self, entry: str, message: str) -> None:
+        if len(self._messages) < MOST_SENTENCES:
+            self._messages.setdefault(entry, f'{message}, or declare harmless = ("{entry}",)')
 
 
 def address_text(address: Address) -> str:

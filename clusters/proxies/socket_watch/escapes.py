@@ -66,26 +66,30 @@ class Escapes:
             self.said[UNWATCHED.format(node)] = None
 
     def _note(self, node: str, flow: flows.Flow, has_links: bool) -> None:
+        """Record a node's new flow if it leaves the stack, or if it reaches another container past the relays."""
         server = self._owners.get(flow.target)
         if server == node or ip_address(flow.target).is_loopback or (flow.port == _DNS_PORT and not server):
             return
+
         address = address_text((flow.target, flow.port))
-        entries = {(flow.target, None), (flow.target, flow.port)}
-        if not server and self._refused and entries.isdisjoint(self._exits[node]):
+        allowing_exits = {(flow.target, None), (flow.target, flow.port)}
+        if not server and self._refused and allowing_exits.isdisjoint(self._exits[node]):
             self._refused(node, address)
-        elif not has_links or len(self.said) >= MOST_SEEN:
             return
-        elif flow.protocol == socket.IPPROTO_UDP:
+        if not has_links or len(self.said) >= MOST_SEEN:
+            return
+
+        if flow.protocol == socket.IPPROTO_UDP:
             if not self._harmless.udp(node, flow.port):
-                self._say(
+                self._report(
                     f"{node} sends UDP to port {flow.port} of {server or flow.target}", f"udp:{flow.port}"
                 )
         elif self._harmless.tcp(node, flow.port, by_name=False):
             return
         elif not server and len(self.strangers) < MOST_SEEN:
             self.strangers[node, address] = None
-        elif server and ":" in flow.target:
-            self._say(f"{node} calls port {flow.port} of {server} over IPv6", f"tcp:{flow.port}")
+        elif server and ":" in flow.target:  # an IPv6 address
+            self._report(f"{node} calls port {flow.port} of {server} over IPv6", f"tcp:{flow.port}")
 
     def look_at_unix_sockets(self, node: str, pid: int, shared: Sequence[str]) -> None:
         """Record the Unix sockets that a node has in directories shared with other services.
@@ -94,21 +98,26 @@ class Escapes:
         """
         with contextlib.suppress(OSError):  # the node has ended
             for path in _unix_paths(pid):
-                is_shared = any(_real(path).is_relative_to(_real(it)) for it in shared)
+                is_shared = any(
+                    _normalised(path).is_relative_to(_normalised(directory)) for directory in shared
+                )
                 if is_shared and not self._harmless.unix(path):
-                    self._say(f"{node} shares the Unix socket {path} with another service", f"unix:{path}")
+                    self._report(f"{node} shares the Unix socket {path} with another service", f"unix:{path}")
 
-    def _say(self, what: str, entry: str) -> None:
-        self.said[f"{what}, which no fault reaches; use TCP over IPv4, or add {entry!r} to `harmless`"] = None
+    def _report(self, traffic: str, entry: str) -> None:
+        self.said[f"{traffic}, which no fault reaches; use TCP over IPv4, or add {entry!r} to `harmless`"] = (
+            None
+        )
 
 
 def _unix_paths(pid: int) -> Iterator[str]:
     for line in os.fsdecode(Path(f"/proc/{pid}/net/unix").read_bytes()).splitlines()[1:]:
+        # The eighth column is the path. A socket without a name lacks it, and an abstract name starts with @.
         fields = line.split(maxsplit=7)
         if len(fields) == 8 and not fields[7].startswith("@"):
             yield str(Path(f"/proc/{pid}/cwd").readlink() / fields[7])
 
 
-def _real(path: str) -> PurePosixPath:
+def _normalised(path: str) -> PurePosixPath:
     """Replace /var/run by /run in a path, since nearly all images have that symbolic link."""
     return PurePosixPath(path.removeprefix("/var") if f"{path}/".startswith("/var/run/") else path)

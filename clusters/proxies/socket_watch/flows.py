@@ -45,8 +45,11 @@ def read(events: socket.socket) -> Iterator[Flow]:
         except BlockingIOError:
             return
         family = event[_FAMILY_AT]
-        size = 4 if family == socket.AF_INET else 16
-        source, target, protocol = struct.unpack_from(f"!{size}s4x{size}s8xB", event, _SOURCE_AT)
+        address_bytes = 4 if family == socket.AF_INET else 16
+        # Each value has the header of its attribute (4 bytes) before it, and the protocol also that of a nested one.
+        layout = f"!{address_bytes}s4x{address_bytes}s8xB"
+        source, target, protocol = struct.unpack_from(layout, event, _SOURCE_AT)
         if protocol in (socket.IPPROTO_TCP, socket.IPPROTO_UDP):
-            (port,) = struct.unpack_from("!H", event, _SOURCE_AT + 2 * size + 28)
+            # The protocol is followed by padding (3 bytes), the attribute of the source port (8), and a header (4).
+            (port,) = struct.unpack_from("!15xH", event, _SOURCE_AT + struct.calcsize(layout))
             yield Flow(protocol, socket.inet_ntop(family, source), socket.inet_ntop(family, target), port)

@@ -20,7 +20,7 @@ class Harmless:
     def __init__(self, entries: Sequence[str], ports: Mapping[str, Mapping[str, int]]) -> None:
         if not isinstance(entries, list | tuple):
             raise ClusterError(f'harmless is {entries!r}; expected a tuple, such as harmless = ("udp",)')
-        names = sorted({name for of in ports.values() for name in of})
+        names = sorted({name for node_ports in ports.values() for name in node_ports})
         for entry in entries:
             if entry not in (*names, *(f"udp:{node}" for node in ports)) and not _well_formed(entry):
                 raise ClusterError(
@@ -34,7 +34,11 @@ class Harmless:
         return [name for name, number in self._ports[node].items() if number == port]
 
     def tcp(self, node: str, port: int, *, by_name: bool = True) -> bool:
-        return not self._entries.isdisjoint([f"tcp:{port}", *self.names(node, port) * by_name])
+        allowing_entries = [f"tcp:{port}"]
+        port_names = self.names(node, port)
+        if by_name:
+            allowing_entries += port_names
+        return not self._entries.isdisjoint(allowing_entries)
 
     def udp(self, node: str, port: int) -> bool:
         return not self._entries.isdisjoint(["udp", f"udp:{port}", f"udp:{node}", *self.names(node, port)])
@@ -44,5 +48,10 @@ class Harmless:
 
 
 def _well_formed(entry: object) -> bool:
-    form = isinstance(entry, str) and re.fullmatch(r"udp|unix:.+|(?:tcp|udp):([1-9][0-9]{0,4})", entry)
-    return int(form[1] or 0) < 2**16 if form else False
+    if not isinstance(entry, str):
+        return False
+    match = re.fullmatch(r"udp|unix:.+|(?:tcp|udp):([1-9][0-9]{0,4})", entry)
+    if not match:
+        return False
+    port = match[1]
+    return port is None or int(port) < 2**16

@@ -42,11 +42,11 @@ class Strangers:
         self._members = members
         self._owners = Owners(members)
         self._harmless = harmless
-        self._known = known
+        self._node_addresses = known
         self._seen: dict[Pair, None] = {}
-        self._judged: set[int] = set()  # the inodes of the last sample
+        self._sampled_inodes: set[int] = set()  # the inodes of the last sample
         # {(node, a listener that its settings name): the ended connections that were there before}
-        self._named: dict[tuple[str, Address], set[sockets.Inet]] = {}
+        self._ended_earlier: dict[tuple[str, Address], set[sockets.Inet]] = {}
         self._pace = LOOSELY
         self._watching: asyncio.Task[None] | None = None
 
@@ -61,7 +61,7 @@ class Strangers:
         with contextlib.suppress(OSError):  # bypasses.py reports that sockets cannot be listed
             self._owners.hidden()  # lists the processes anew
             self._sample(self._owners.glance())
-            self._trace()
+            self._check_ended_connections()
         return list(self._seen)
 
     def close(self) -> None:
@@ -69,83 +69,111 @@ class Strangers:
             self._watching.cancel()
 
     async def _watch(self) -> None:
+        min_listing_pause_s, _ = LOOSELY
         listed_s = 0.0
         while True:
             began_s = time.process_time()
-            if time.monotonic() > listed_s + LOOSELY[0]:
+            if time.monotonic() > listed_s + min_listing_pause_s:
                 listed_s = time.monotonic()
-                self._owners.hidden()
-            held = self._owners.glance()
-            if not held.keys() <= self._judged:
+                self._owners.hidden()  # lists the processes anew
+            owners = self._owners.glance()
+            has_new_sockets = not owners.keys() <= self._sampled_inodes
+            if has_new_sockets:
                 with contextlib.suppress(OSError):
-                    self._sample(held)
-            pause_s, share = self._pace
-            await asyncio.sleep(min(0.5, max(pause_s, (time.process_time() - began_s) / share)))
+                    self._sample(owners)
 
-    def _sample(self, held: Mapping[int, str]) -> None:
-        """Record the connections to outside servers among the sockets in `held`, which maps inodes to nodes."""
-        self._judged = set(held)
-        every = sockets.tcp(sockets.CONNECTED | sockets.LISTENING)
-        listeners = {each.local: each.inode for each in every if not each.remote[1]}
-        for each in every:
-            if each.inode not in held or not each.remote[1] or each.remote in self._known:
+            min_pause_s, cpu_share = self._pace
+            cpu_s = time.process_time() - began_s
+            await asyncio.sleep(min(0.5, max(min_pause_s, cpu_s / cpu_share)))
+
+    def _sample(self, owners: Mapping[int, str]) -> None:
+        """Record the connections to outside servers among the nodes' sockets, which are given as {inode: node}."""
+        self._sampled_inodes = set(owners)
+        self._sample_tcp(owners)
+        self._sample_unix(owners)
+
+    def _sample_tcp(self, owners: Mapping[int, str]) -> None:
+        tcp_sockets = sockets.tcp(sockets.CONNECTED | sockets.LISTENING)
+        # A listener has the remote port 0.
+        listeners = {end.local: end.inode for end in tcp_sockets if not end.remote[1]}
+        for inode, local, remote in tcp_sockets:
+            local_host, _ = local
+            remote_host, remote_port = remote
+            if inode not in owners or not remote_port or remote in self._node_addresses:
                 continue
-            # The node has accepted it. While a server is being killed, its listener may be gone already.
-            if each.local in self._known or _listener(listeners, each.local, each.local) is not None:
-                continue
-            # A node's pipe to itself, as Java makes, has no listener any more.
-            server = _listener(listeners, each.remote, each.local) or next(
-                (it.inode for it in every if (it.local, it.remote) == (each.remote, each.local)), None
+            # While a server is being killed, its listener may be gone already. So its address counts too.
+            was_accepted = (
+                local in self._node_addresses or _listener_inode(listeners, local, local) is not None
             )
-            is_here = each.remote[0].startswith("127.") or each.remote[0] == each.local[0]
-            if self._is_strangers(server) if server else not is_here:
-                self._note(held[each.inode], each.remote)
+            if was_accepted:
+                continue
+
+            server_inode = _listener_inode(listeners, remote, local)
+            if not server_inode:
+                # A node's pipe to itself, as Java makes, has no listener any more. So look for the other end.
+                other_ends = (end.inode for end in tcp_sockets if (end.local, end.remote) == (remote, local))
+                server_inode = next(other_ends, None)
+            if server_inode:
+                is_outside = self._is_outside_tcp(server_inode)
+            else:
+                is_on_this_machine = remote_host.startswith("127.") or remote_host == local_host
+                is_outside = not is_on_this_machine
+            if is_outside:
+                self._note(owners[inode], remote)
+
+    def _sample_unix(self, owners: Mapping[int, str]) -> None:
         for end in sockets.unix():
-            nodes = {held[inode] for inode in end.callers if inode in held}
-            is_excused = _OF_THE_MACHINE.search(end.name) or self._harmless.unix(end.name)
-            if nodes and not is_excused and not end.datagrams and self._is_foreign(end):
-                self._seen |= dict.fromkeys((node, end.name) for node in nodes)
+            calling_nodes = {owners[inode] for inode in end.callers if inode in owners}
+            is_tolerated = _OF_THE_MACHINE.search(end.name) or self._harmless.unix(end.name)
+            if calling_nodes and not is_tolerated and not end.datagrams and self._is_outside_unix(end):
+                self._seen |= dict.fromkeys((node, end.name) for node in calling_nodes)
 
-    def _is_strangers(self, inode: int) -> bool:
+    def _is_outside_tcp(self, inode: int) -> bool:
         """Return whether a TCP socket is still open and belongs to a process that is not a node."""
-        if inode in self._judged or self._owners.find([inode]):
+        if inode in self._sampled_inodes or self._owners.find([inode]):
             return False
-        return any(each.inode == inode for each in sockets.tcp(sockets.CONNECTED | sockets.LISTENING))
+        return any(end.inode == inode for end in sockets.tcp(sockets.CONNECTED | sockets.LISTENING))
 
-    def _is_foreign(self, end: sockets.Unix) -> bool:
+    def _is_outside_unix(self, end: sockets.Unix) -> bool:
         """Return whether a Unix socket is still open and belongs to a process that is not a node."""
         return (
             end.name.startswith(("/", "@"))
-            and end.inode not in self._judged
+            and end.inode not in self._sampled_inodes
             and not self._owners.find([end.inode])
             and end in sockets.unix()
         )
 
-    def _trace(self) -> None:
+    def _check_ended_connections(self) -> None:
         """Detect short calls to the outside servers that appear in a node's command line or environment.
 
         A call is recorded if such a server has newly closed connections.
         """
         listeners = sockets.tcp(sockets.LISTENING)
-        ours = self._owners.find([each.inode for each in listeners])
-        known = {(host, port) for at, port in self._known for host in (at, *WILDCARDS)}
-        others = [it.local for it in listeners if it.inode not in ours and it.local not in known]
+        node_inodes = self._owners.find([end.inode for end in listeners])
+        node_addresses = {
+            (host, port) for node_host, port in self._node_addresses for host in (node_host, *WILDCARDS)
+        }
+        outside_listeners = [
+            end.local for end in listeners if end.inode not in node_inodes and end.local not in node_addresses
+        ]
         for pid, node in self._members().items():
             settings = _settings(pid)
-            for listener in others:
-                if _names(settings, listener):
-                    self._named.setdefault((node, listener), _ended_at(listener))
-        for (node, (host, port)), earlier in self._named.items():
+            for listener in outside_listeners:
+                if _mentions(settings, listener):
+                    # Only the first listing is kept. Later ones are compared with it.
+                    self._ended_earlier.setdefault((node, listener), _ended_at(listener))
+
+        for (node, (host, port)), earlier in self._ended_earlier.items():
             if _ended_at((host, port)) - earlier:
                 self._note(node, ("127.0.0.1" if host in WILDCARDS else host, port))
 
     def _note(self, node: str, server: Address) -> None:
-        is_excused = server[1] == _DNS_PORT or self._harmless.tcp(node, server[1], by_name=False)
-        if not is_excused and len(self._seen) < MOST_SEEN:
+        is_tolerated = server[1] == _DNS_PORT or self._harmless.tcp(node, server[1], by_name=False)
+        if not is_tolerated and len(self._seen) < MOST_SEEN:
             self._seen[node, address_text(server)] = None
 
 
-def _listener(listeners: Mapping[Address, int], called: Address, caller: Address) -> int | None:
+def _listener_inode(listeners: Mapping[Address, int], called: Address, caller: Address) -> int | None:
     """Return the inode of the local listening socket that accepts connections to `called`, or None."""
     host, port = called
     hosts = (host, *WILDCARDS) if host.startswith("127.") or host == caller[0] else (host,)
@@ -153,6 +181,7 @@ def _listener(listeners: Mapping[Address, int], called: Address, caller: Address
 
 
 def _settings(pid: int) -> str:
+    """Return the command line and the environment of a process, separated by NUL, without installers' variables."""
     try:
         texts = [
             Path(f"/proc/{pid}/{file}").read_bytes().decode("latin-1") for file in ("cmdline", "environ")
@@ -162,20 +191,22 @@ def _settings(pid: int) -> str:
     return "\0".join(word for word in "\0".join(texts).split("\0") if not _OF_INSTALLERS.match(word))
 
 
-def _names(settings: str, listener: Address) -> bool:
+def _mentions(settings: str, listener: Address) -> bool:
+    """Tell whether a process's settings mention the address of a listener, or only its port if that is unusual."""
     host, port = listener
     hosts = ("localhost", "127.0.0.1", "[::1]") if host in (*WILDCARDS, "127.0.0.1", "::1") else (host,)
-    before = [f"{re.escape(it)}:" for it in hosts]
+    prefixes = [f"{re.escape(spelling)}:" for spelling in hosts]
     # A cluster that runs beside this one has the same ports, so there a number alone says nothing.
     if port >= _UNUSUAL_PORT and not host.startswith(f"{NETWORK}."):
-        before.append("[\0= ]")
-    return str(port) in settings and bool(re.search(rf"(?:{'|'.join(before)}){port}(?![\w.-])", settings))
+        prefixes.append("[\0= ]")
+    return str(port) in settings and bool(re.search(rf"(?:{'|'.join(prefixes)}){port}(?![\w.-])", settings))
 
 
 def _ended_at(listener: Address) -> set[sockets.Inet]:
     """Return a listener's closed connections. The kernel lists only the side that closed first, so check both."""
     host, port = listener
-    near = {it for it in sockets.tcp(sockets.ENDED, local_port=port) if host in (it.local[0], *WILDCARDS)}
-    return near | {
-        it for it in sockets.tcp(sockets.ENDED, remote_port=port) if host in (it.remote[0], *WILDCARDS)
+    ended = {end for end in sockets.tcp(sockets.ENDED, local_port=port) if host in (end.local[0], *WILDCARDS)}
+    ended |= {
+        end for end in sockets.tcp(sockets.ENDED, remote_port=port) if host in (end.remote[0], *WILDCARDS)
     }
+    return ended

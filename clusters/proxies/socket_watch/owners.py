@@ -16,43 +16,47 @@ class Owners:
 
     def __init__(self, members: Callable[[], Mapping[int, str]]) -> None:
         self._members = members
-        self._known: Mapping[int, str] = {}
+        self._known_processes: Mapping[int, str] = {}
 
     def find(self, inodes: Collection[int]) -> dict[int, str]:
         """Return {inode: node} for each given socket that belongs to a node."""
-        wanted = {f"socket:[{inode}]": inode for inode in inodes if inode}
-        found: dict[int, str] = {}
-        for pid, node in self._processes() if wanted else ():
+        # {how /proc shows a socket: its inode}
+        missing = {f"socket:[{inode}]": inode for inode in inodes if inode}
+        owners: dict[int, str] = {}
+        if not missing:
+            return owners
+        for pid, node in self._processes():
             for file in _files(pid):
-                if file in wanted:
-                    found[wanted.pop(file)] = node
-                    if not wanted:
-                        return found
-        return found
+                if file in missing:
+                    inode = missing.pop(file)
+                    owners[inode] = node
+                    if not missing:
+                        return owners
+        return owners
 
     def glance(self) -> dict[int, str]:
         """Return {inode: node} for all sockets of the known processes, without searching for new processes."""
         return {
             int(file[len("socket:[") : -1]): node
-            for pid, node in self._known.items()
+            for pid, node in self._known_processes.items()
             for file in _files(pid)
             if file.startswith("socket:[")
         }
 
     def hidden(self) -> set[tuple[int, str]]:
         """Return (pid, node) of the running processes whose sockets only root may see."""
-        self._known = self._members()
-        return {(pid, node) for pid, node in self._known.items() if _is_hidden(pid)}
+        self._known_processes = self._members()
+        return {(pid, node) for pid, node in self._known_processes.items() if _is_hidden(pid)}
 
     def _processes(self) -> Iterator[tuple[int, str]]:
         """Yield (pid, node) for the nodes' processes, the already known ones first.
 
         Listing the new processes takes time, during which a short connection may end.
         """
-        known = self._known
-        yield from known.items()
-        self._known = self._members()
-        yield from self._known.items() - known.items()
+        earlier_processes = self._known_processes
+        yield from earlier_processes.items()
+        self._known_processes = self._members()
+        yield from self._known_processes.items() - earlier_processes.items()
 
 
 def _is_hidden(pid: int) -> bool:

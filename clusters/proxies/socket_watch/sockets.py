@@ -24,8 +24,16 @@ _REQUEST = 1
 _DUMP = 0x300
 _ERROR = 2
 _DONE = 3
+# struct nlmsghdr: size, type, flags, sequence number and port.
 _HEADER = struct.Struct("=IHHII")
+# The start of a struct unix_diag_msg, which has 16 bytes: the socket's type, its state and its inode.
+_UNIX_MESSAGE = struct.Struct("=xBBxI8x")
+# struct nlattr: the attribute's size with this header, and its type.
+_ATTRIBUTE_HEADER = struct.Struct("=HH")
+# The offset of the inode in a struct inet_diag_msg.
+_INET_INODE_AT = 68
 _SHOW_NAME_FILE_PEER_ICONS = 0x1 | 0x2 | 0x4 | 0x8
+# The attributes of a Unix socket. ICONS lists the connections that wait to be accepted.
 _NAME = 0
 _FILE = 1
 _PEER = 2
@@ -58,9 +66,9 @@ class Unix(NamedTuple):
 
 def inode_of(local: Address, remote: Address) -> int:
     """Return the inode of the TCP socket with these IPv4 addresses, or 0 if it is closed."""
-    request = struct.pack("=BBxxI", socket.AF_INET, socket.IPPROTO_TCP, ANY) + _ends(local, remote)
+    request = struct.pack("=BBxxI", socket.AF_INET, socket.IPPROTO_TCP, ANY) + _socket_id(local, remote)
     try:
-        return _inet(next(_ask(_SOCK_DIAG_BY_FAMILY, 0, request))).inode
+        return _parse_inet(next(_query(_SOCK_DIAG_BY_FAMILY, 0, request))).inode
     except FileNotFoundError:
         return 0
 
@@ -68,46 +76,60 @@ def inode_of(local: Address, remote: Address) -> int:
 def tcp(states: int, *, local_port: int = 0, remote_port: int = 0) -> list[Inet]:
     """Return the TCP sockets in these states. Port 0 matches all ports."""
     # This older request lists IPv4 and IPv6 in one walk of the kernel's table.
-    ends = _ends((_NOWHERE[0], local_port), (_NOWHERE[0], remote_port))
+    ends = _socket_id((_NOWHERE[0], local_port), (_NOWHERE[0], remote_port))
     request = bytes(4) + ends + struct.pack("=II", states, 0)
-    return [_inet(answer) for answer in _ask(_TCPDIAG_GETSOCK, _DUMP, request)]
+    return [_parse_inet(answer) for answer in _query(_TCPDIAG_GETSOCK, _DUMP, request)]
 
 
 def udp() -> Iterator[Inet]:
     """Yield the UDP sockets that have a port."""
     for family in (socket.AF_INET, socket.AF_INET6):
-        request = struct.pack("=BBxxI", family, socket.IPPROTO_UDP, ANY) + _ends(_NOWHERE, _NOWHERE)
-        yield from map(_inet, _ask(_SOCK_DIAG_BY_FAMILY, _DUMP, request))
+        request = struct.pack("=BBxxI", family, socket.IPPROTO_UDP, ANY) + _socket_id(_NOWHERE, _NOWHERE)
+        yield from map(_parse_inet, _query(_SOCK_DIAG_BY_FAMILY, _DUMP, request))
 
 
 def unix() -> Iterator[Unix]:
     """Yield the Unix sockets that have a name."""
+    # struct unix_diag_req: the family, the states, an inode (none), what to show, and a cookie (none).
     request = struct.pack("=BxxxIIIII", socket.AF_UNIX, ANY, 0, _SHOW_NAME_FILE_PEER_ICONS, ANY, ANY)
-    for answer in _ask(_SOCK_DIAG_BY_FAMILY, _DUMP, request):
-        kind, state, inode = struct.unpack_from("=xBBxI", answer)
-        attributes = {}
-        at = 16
-        while at < len(answer):
-            size, key = struct.unpack_from("=HH", answer, at)
-            attributes[key] = answer[at + 4 : at + size]
-            at += _aligned(size)
-        if name := attributes.get(_NAME):
-            callers = memoryview(attributes.get(_PEER, b"") + attributes.get(_ICONS, b"")).cast("I")
-            text = name.rstrip(b"\0").replace(b"\0", b"@").decode(errors="replace")
-            (file,) = struct.unpack_from("=I", attributes.get(_FILE, bytes(4)))
-            yield Unix(inode, text, kind == socket.SOCK_DGRAM, tuple(callers), file, 1 << state == LISTENING)
+    for answer in _query(_SOCK_DIAG_BY_FAMILY, _DUMP, request):
+        socket_type, state, inode = _UNIX_MESSAGE.unpack_from(answer)
+        attributes = _attributes(answer, _UNIX_MESSAGE.size)
+        name = attributes.get(_NAME)
+        if not name:
+            continue
+        callers = memoryview(attributes.get(_PEER, b"") + attributes.get(_ICONS, b"")).cast("I")
+        (file_inode,) = struct.unpack_from("=I", attributes.get(_FILE, bytes(4)))
+        yield Unix(
+            inode,
+            name=name.rstrip(b"\0").replace(b"\0", b"@").decode(errors="replace"),
+            datagrams=socket_type == socket.SOCK_DGRAM,
+            callers=tuple(callers),
+            file=file_inode,
+            listens=(1 << state) == LISTENING,
+        )
 
 
-def _ends(local: Address, remote: Address) -> bytes:
+def _attributes(answer: bytes, position: int) -> dict[int, bytes]:
+    """Return {type: value} for the attributes of an answer, which start at `position`."""
+    attributes = {}
+    while position < len(answer):
+        size, attribute_type = _ATTRIBUTE_HEADER.unpack_from(answer, position)
+        attributes[attribute_type] = answer[position + _ATTRIBUTE_HEADER.size : position + size]
+        position += _aligned(size)
+    return attributes
+
+
+def _socket_id(local: Address, remote: Address) -> bytes:
     """Return a struct inet_diag_sockid."""
     hosts = (socket.inet_aton(host) for host, _ in (local, remote))
     return struct.pack("!HH16s16sIII", local[1], remote[1], *hosts, 0, ANY, ANY)
 
 
-def _inet(answer: bytes) -> Inet:
+def _parse_inet(answer: bytes) -> Inet:
     """Read a struct inet_diag_msg."""
     family, local_port, remote_port, local, remote = struct.unpack_from("!BxxxHH16s16s", answer)
-    (inode,) = struct.unpack_from("=I", answer, 68)
+    (inode,) = struct.unpack_from("=I", answer, _INET_INODE_AT)
     return Inet(inode, (_host(family, local), local_port), (_host(family, remote), remote_port))
 
 
@@ -118,22 +140,24 @@ def _host(family: int, packed: bytes) -> str:
     return socket.inet_ntop(socket.AF_INET6, packed).removeprefix("::ffff:")
 
 
-def _ask(kind: int, flags: int, request: bytes) -> Iterator[bytes]:
+def _query(kind: int, flags: int, request: bytes) -> Iterator[bytes]:
     """Yield the kernel's answers. Raises OSError if it refuses."""
     with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, _NETLINK_SOCK_DIAG) as kernel:
         kernel.send(_HEADER.pack(_HEADER.size + len(request), kind, _REQUEST | flags, 0, 0) + request)
         while True:
             answers = kernel.recv(65536)
-            at = 0
-            while at < len(answers):
-                size, said, *_ = _HEADER.unpack_from(answers, at)
-                answer = answers[at + _HEADER.size : at + size]
-                if said in (_ERROR, _DONE):
-                    if code := -struct.unpack_from("=i", answer)[0]:
-                        raise OSError(code, f"sock_diag: {os.strerror(code)}")
+            position = 0
+            while position < len(answers):
+                size, answer_type, *_ = _HEADER.unpack_from(answers, position)
+                answer = answers[position + _HEADER.size : position + size]
+                if answer_type in (_ERROR, _DONE):
+                    # Both start with a negative errno, or with 0.
+                    (status,) = struct.unpack_from("=i", answer)
+                    if status:
+                        raise OSError(-status, f"sock_diag: {os.strerror(-status)}")
                     return
                 yield answer
-                at += _aligned(size)
+                position += _aligned(size)
 
 
 def _aligned(size: int) -> int:

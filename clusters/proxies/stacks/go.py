@@ -15,8 +15,15 @@ from functools import lru_cache
 
 from crosswind.clusters.proxies.stacks.process import NoStack, Process, Stack
 
+# The first field of pcHeader, from Go 1.20 on.
 _MAGIC = 0xFFFFFFF1
-_MOST_FRAMES = 200
+# The size of the struct _func, which is followed by offsets of 4 bytes: those of its pcdata, and then of its funcdata.
+_FUNC_BYTES = 44
+# The indices of the pcdata that gives an instruction's inlined call, and of the funcdata that lists those calls.
+_PCDATA_INLINED_CALL = 2
+_FUNCDATA_INLINE_TREE = 3
+_INLINED_CALL_BYTES = 16
+_MAX_FRAMES = 200
 _UNKNOWN = "lines are known for Python, Node, Ruby, PHP, the JVM, and Go 1.20 to 1.26"
 
 
@@ -24,90 +31,136 @@ def stack(process: Process, descriptor: int) -> Stack:
     """Return the stack, which is empty if no goroutine waits for the socket. Raises NoStack."""
     tables = _tables(process)
     frames = Stack()
-    low, high, pointer = _goroutine(process, descriptor)
-    while low < pointer < high and len(frames) < _MOST_FRAMES:
-        pointer, returns_to = process.read("2Q", pointer)
-        frames += tables.frames(returns_to - 1)
-    root = frames[0][0].rpartition("runtime/")[0] if frames else ""
-    return [(file.replace(root, "GOROOT/", 1) if root else file, line, name) for file, line, name in frames]
+    low, high, frame_pointer = _goroutine(process, descriptor)
+    while low < frame_pointer < high and len(frames) < _MAX_FRAMES:
+        frame_pointer, return_address = process.read("2Q", frame_pointer)
+        frames += tables.frames(return_address - 1)  # this address is within the call itself
+    if not frames:
+        return frames
+
+    # The innermost frame is in the package `runtime`, so its file shows where Go's own sources are.
+    innermost_file, _, _ = frames[0]
+    root, _, _ = innermost_file.rpartition("runtime/")
+    if not root:
+        return frames
+    return [(file.replace(root, "GOROOT/", 1), line, name) for file, line, name in frames]
 
 
 def _goroutine(process: Process, descriptor: int) -> tuple[int, int, int]:
     """Return the bounds of the waiting goroutine's stack and its frame pointer, or zeros."""
-    polls = (process.path / f"fdinfo/{number}" for number, it in process.files().items() if "eventpoll" in it)
-    entries = re.findall(rf"tfd: +{descriptor} .*data: +(\w+)", "".join(it.read_text() for it in polls))
-    tagged = int(entries[0], 16) if entries else 0
+    epoll_descriptors = [number for number, target in process.files().items() if "eventpoll" in target]
+    registrations = "".join((process.path / f"fdinfo/{number}").read_text() for number in epoll_descriptors)
+    epoll_data = re.findall(rf"tfd: +{descriptor} .*data: +(\w+)", registrations)
+    tagged_pointer = int(epoll_data[0], 16) if epoll_data else 0
+
     # Releases differ in how they pack a counter into the pointer, and in the fields before the reader.
-    for poll, offset in ((tagged >> 24 << 9, 32), (tagged >> 19 << 3, 32), (tagged, 24)):
+    # So try each (address of the pollDesc, offset of its reading goroutine) until the data are consistent.
+    layouts = ((tagged_pointer >> 24 << 9, 32), (tagged_pointer >> 19 << 3, 32), (tagged_pointer, 24))
+    for poll_desc, reader_offset in layouts:
         with contextlib.suppress(OSError):
-            (goroutine,) = process.read("Q", poll + offset)
-            low, high, itself, *last = process.read("2Q56xQ16x2Q", goroutine)
-            if itself == goroutine and process.read("8xQ", poll) == (descriptor,):
-                return low, high, next((it for it in last if low < it < high), 0)
+            (goroutine,) = process.read("Q", poll_desc + reader_offset)
+            # The struct g starts with the bounds of its stack. Its saved registers point back to it, and one of two
+            # later words is the frame pointer.
+            low, high, back_pointer, *candidates = process.read("2Q56xQ16x2Q", goroutine)
+            if back_pointer != goroutine:
+                continue
+            (polled_descriptor,) = process.read("8xQ", poll_desc)
+            if polled_descriptor == descriptor:
+                frame_pointer = next((address for address in candidates if low < address < high), 0)
+                return low, high, frame_pointer
     return 0, 0, 0
 
 
 @lru_cache(maxsize=8)
 def _tables(process: Process) -> _Tables:
     """Find moduledata, which begins with pointers to the tables' header and to the names just after that."""
-    for start, data in process.variables(re.escape(str((process.path / "exe").readlink()))):
-        for at, (header, names) in enumerate(itertools.pairwise(memoryview(data).cast("Q"))):
-            if 64 <= names - header <= 256:
-                with contextlib.suppress(OSError):
-                    if process.read("I28xQ", header) == (_MAGIC, names - header):
-                        return _Tables(process, process.read("41Q", start + 8 * at))
+    program = (process.path / "exe").readlink()
+    for start, data in process.variables(re.escape(str(program))):
+        words = memoryview(data).cast("Q")
+        for index, (header, names) in enumerate(itertools.pairwise(words)):
+            if not 64 <= names - header <= 256:
+                continue
+            with contextlib.suppress(OSError):
+                magic, names_offset = process.read("I28xQ", header)
+                if magic == _MAGIC and names_offset == names - header:
+                    return _Tables(process, module=process.read("41Q", start + 8 * index))
     raise NoStack(_UNKNOWN)
 
 
 class _Tables:
+    """The tables that map an instruction to its function, file and line.
+
+    module: the first 41 words of the struct moduledata. A slice takes three: its address, length and capacity
+    """
+
     def __init__(self, process: Process, module: tuple[int, ...]) -> None:
         self._process = process
-        self._names, self._units, self._files, self._values, self._functions = module[1:14:3]
-        self._code = module[22]
-        self._function_data = module[40]
-        (self._instruction_size,) = process.read("6xB", module[0])
-        index = process.read(f"{2 * module[17]}I", module[16])
-        self._entries = index[::2]
-        self._offsets = index[1::2]
+        header = module[0]  # pcHeader
+        self._names = module[1]  # funcnametab
+        self._units = module[4]  # cutab
+        self._files = module[7]  # filetab
+        self._values = module[10]  # pctab
+        self._functions = module[13]  # pclntable
+        function_index, function_count = module[16:18]  # ftab
+        self._code = module[22]  # text
+        self._function_data = module[40]  # gofunc
+        (self._instruction_size,) = process.read("6xB", header)
+
+        # The index has two offsets for each function: that of its code, and that of its struct _func.
+        pairs = process.read(f"{2 * function_count}I", function_index)
+        self._code_offsets = pairs[::2]
+        self._func_offsets = pairs[1::2]
 
     def frames(self, address: int) -> Iterator[tuple[str, int, str]]:
         """Yield the frames of an instruction: those of inlined calls, and then that of its function."""
         read = self._process.read
-        function = self._functions + self._offsets[bisect_right(self._entries, address - self._code) - 1]
-        entry, name, files, lines, count, unit, inlined = read("2I12x4I16xI", function)
-        offset = address - self._code - entry
+        function_number = bisect_right(self._code_offsets, address - self._code) - 1
+        function = self._functions + self._func_offsets[function_number]
+        # These are fields of the struct _func, and one pcdata after it. A table is an offset for `_value`.
+        entry, function_name, file_table, line_table, pcdata_count, unit, inline_table = read(
+            "2I12x4I16xI", function
+        )
 
-        def frame(name: int) -> tuple[str, int, str]:
-            (file,) = read("I", self._units + 4 * (unit + self._value(files, offset)))
-            title = self._text(self._names + name).rpartition("/")[2]
-            return self._text(self._files + file), self._value(lines, offset), title
+        def frame(name_offset: int, instruction: int) -> tuple[str, int, str]:
+            (file_offset,) = read("I", self._units + 4 * (unit + self._value(file_table, instruction)))
+            _, _, short_name = self._text(self._names + name_offset).rpartition("/")
+            return self._text(self._files + file_offset), self._value(line_table, instruction), short_name
 
-        call = self._value(inlined, offset) if count > 2 and inlined else -1
-        while call >= 0:
-            (tree,) = read("I", function + 44 + 4 * (count + 3))
-            kind, callee, caller = read("3I", self._function_data + tree + 16 * call)
-            if kind > 255 or not callee or read("B", self._names + callee - 1) != (0,):
+        instruction = address - self._code - entry  # counted from the start of the function
+        has_inlined_calls = pcdata_count > _PCDATA_INLINED_CALL and inline_table
+        call_index = self._value(inline_table, instruction) if has_inlined_calls else -1
+        while call_index >= 0:
+            (tree,) = read("I", function + _FUNC_BYTES + 4 * (pcdata_count + _FUNCDATA_INLINE_TREE))
+            call = self._function_data + tree + _INLINED_CALL_BYTES * call_index
+            function_id, callee_name, call_site = read("3I", call)
+            # In a known layout, the id has one byte, and the name starts after the NUL of another.
+            if function_id > 255 or not callee_name or read("B", self._names + callee_name - 1) != (0,):
                 raise NoStack(_UNKNOWN)
-            yield frame(callee)
-            offset = caller
-            call = min(call - 1, self._value(inlined, caller))
-        yield frame(name)
+            yield frame(callee_name, instruction)
+            instruction = call_site
+            call_index = min(call_index - 1, self._value(inline_table, call_site))
+        yield frame(function_name, instruction)
 
-    def _value(self, table: int, offset: int) -> int:
+    def _value(self, table: int, instruction: int) -> int:
         """Look an instruction up in a table of pairs: the change of the value, and for how long it then holds."""
-        data = self._process.bytes_at(self._values + table, 2**16)
-        varints = re.finditer(rb"[\x80-\xff]*[\0-\x7f]", data)
-        numbers = (sum((byte & 127) << 7 * at for at, byte in enumerate(varint[0])) for varint in varints)
+        numbers = _varints(self._process.bytes_at(self._values + table, 2**16))
         value = -1
         end = 0
-        for change, length in zip(numbers, numbers, strict=False):
-            if end and not change:
+        for zigzag, length in zip(numbers, numbers, strict=False):  # this takes two numbers at a time
+            if end and not zigzag:  # a change of 0 ends the table, except at its start
                 break
-            value = value + (-(change & 1) ^ change >> 1)
-            end = end + length * self._instruction_size
-            if offset < end:
+            is_negative = zigzag & 1
+            value += ~(zigzag >> 1) if is_negative else zigzag >> 1
+            end += length * self._instruction_size
+            if instruction < end:
                 return value
         raise NoStack(_UNKNOWN)
 
     def _text(self, address: int) -> str:
         return self._process.bytes_at(address, 1024).partition(b"\0")[0].decode(errors="replace")
+
+
+def _varints(data: bytes) -> Iterator[int]:
+    """Yield numbers that have seven bits in each byte, the lowest first. The eighth bit says that more follow."""
+    for varint in re.finditer(rb"[\x80-\xff]*[\0-\x7f]", data):
+        yield sum((byte & 0x7F) << (7 * index) for index, byte in enumerate(varint[0]))

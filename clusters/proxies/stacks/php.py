@@ -15,7 +15,7 @@ from crosswind.clusters.proxies.stacks.process import NoStack, Process, Stack
 _PAGE_SIZE = struct.pack("=Q", 256 * 1024)
 _USER_FUNCTION = 2
 _IS_STRING = 6
-_MOST_FRAMES = 200
+_MAX_FRAMES = 200
 _UNKNOWN = "this build of PHP is not known"
 
 
@@ -23,23 +23,30 @@ def stack(process: Process) -> Stack:
     """Return the stack of the script that the process runs. Raises NoStack."""
     frames = Stack()
     call = _current_call(process)
-    while call and len(frames) < _MOST_FRAMES:
+    while call and len(frames) < _MAX_FRAMES:
+        # These are the fields opline, func and prev_execute_data of a zend_execute_data.
         instruction, _, _, function, _, _, call = process.read("7Q", call)
-        kind, name, scope = process.read("B7x2Q", function) if function else (0, 0, 0)
-        if kind == _USER_FUNCTION:
-            (line,) = process.read("24xI", instruction)
-            names = (scope and process.read("8xQ", scope)[0], name)
-            title = "::".join(_text(process, it) for it in names if it)
-            frames.append((_file(process, function, line), line, title))
+        if not function:
+            continue
+        function_type, function_name, scope = process.read("B7x2Q", function)
+        if function_type != _USER_FUNCTION:
+            continue
+        (line,) = process.read("24xI", instruction)
+        class_name = 0
+        if scope:
+            (class_name,) = process.read("8xQ", scope)
+        title = "::".join(_text(process, name) for name in (class_name, function_name) if name)
+        frames.append((_file(process, function, line), line, title))
     return frames
 
 
 def _current_call(process: Process) -> int:
     """Return current_execute_data, which follows the bounds of the VM's stack and the size of its pages."""
     for start, data in process.variables(r"php[^/]*$"):
-        for found in re.finditer(_PAGE_SIZE, data):
+        for match in re.finditer(_PAGE_SIZE, data):
             with contextlib.suppress(OSError):
-                top, end, page, _, call = process.read("5Q", start + found.start() - 24)
+                # Three pointers come before the size. The page itself also records where it ends.
+                top, end, page, _, call = process.read("5Q", start + match.start() - 3 * 8)
                 if page < top <= end and process.read("8xQ", page) == (end,):
                     return call
     raise NoStack(_UNKNOWN)
@@ -48,14 +55,19 @@ def _current_call(process: Process) -> int:
 def _file(process: Process, function: int, line: int) -> str:
     """Return the name of a function's file, which comes before the numbers of its first and last lines."""
     for offset in range(120, 200, 8):
-        name, first, last = process.read("QII", function + offset)
+        name, first_line, last_line = process.read("QII", function + offset)
         with contextlib.suppress(OSError):
-            if 0 < first <= line <= last and (text := _text(process, name)):
-                return text
+            if 0 < first_line <= line <= last_line:
+                file_name = _text(process, name)
+                if file_name:
+                    return file_name
     raise NoStack(_UNKNOWN)
 
 
 def _text(process: Process, string: int) -> str:
-    kind, size = process.read("4xI8xQ", string)
-    data = process.bytes_at(string + 24, min(size, 1024)) if kind & 15 == _IS_STRING else b""
+    """Return the text of the zend_string at an address, or "" if there is none. Its bytes follow 24 bytes of header."""
+    type_info, size = process.read("4xI8xQ", string)
+    if type_info & 0xF != _IS_STRING:
+        return ""
+    data = process.bytes_at(string + 24, min(size, 1024))
     return data.partition(b"\0")[0].decode(errors="replace")

@@ -32,8 +32,8 @@ class Process:
     @cached_property
     def runtime(self) -> str:
         """Return "jvm", "php", "python", "ruby" or "node", or "" for any other program."""
-        found = _RUNTIME.search((self.path / "maps").read_text(errors="replace"))
-        return found[1] if found else ""
+        match = _RUNTIME.search((self.path / "maps").read_text(errors="replace"))
+        return match[1] if match else ""
 
     def status(self, key: str, thread: int = 0) -> str:
         """Return the last word of a line of the status. That of NSpid is the id within a container."""
@@ -42,30 +42,43 @@ class Process:
 
     def files(self) -> dict[int, str]:
         """Return {descriptor: what it refers to}, which is empty if the process cannot be read."""
-        found = {}
+        files = {}
         with contextlib.suppress(OSError):
             for link in (self.path / "fd").iterdir():
                 with contextlib.suppress(OSError):
-                    found[int(link.name)] = str(link.readlink())
-        return found
+                    files[int(link.name)] = str(link.readlink())
+        return files
 
     def tcp_ports(self) -> dict[str, int]:
         """Return {a socket as `files` names it: its local port} for the process's network namespace."""
-        rows = (line.split() for it in self.path.glob("net/tcp*") for line in it.read_text().splitlines()[1:])
-        return {f"socket:[{row[9]}]": int(row[1].partition(":")[2], 16) for row in rows}
+        ports = {}
+        for table in self.path.glob("net/tcp*"):
+            for row in table.read_text().splitlines()[1:]:
+                columns = row.split()
+                _, _, local_port = columns[1].partition(":")
+                inode = columns[9]
+                ports[f"socket:[{inode}]"] = int(local_port, 16)
+        return ports
 
     def reader_of(self, descriptors: list[int]) -> int:
         """Return the id, as the process knows it, of the thread that waits for just this socket, or else 0."""
         for task in (self.path / "task").iterdir():
             with contextlib.suppress(OSError, ValueError):  # it has ended, or it is running
-                call, first, count = (int(it, 0) for it in (task / "syscall").read_text().split()[:3])
-                # A runtime may add a descriptor by which it interrupts the wait.
-                is_poll = call in _POLLS and count in (1, 2)
-                if (call in _READS or is_poll) and (
-                    self.read("i", first)[0] if is_poll else first
-                ) in descriptors:
+                if self._awaited_descriptor(task) in descriptors:
                     return int(self.status("NSpid", int(task.name)))
         return 0
+
+    def _awaited_descriptor(self, task: Path) -> int | None:
+        """Return the descriptor that a thread waits for, or None if it is in another kind of system call."""
+        words = (task / "syscall").read_text().split()
+        call, first_argument, second_argument = (int(word, 0) for word in words[:3])
+        if call in _READS:
+            return first_argument
+        # `poll` takes an array, and its length. A runtime may add a descriptor by which it interrupts the wait.
+        if call in _POLLS and second_argument in (1, 2):
+            (descriptor,) = self.read("i", first_argument)
+            return descriptor
+        return None
 
     def bytes_at(self, address: int, size: int) -> bytes:
         with (self.path / "mem").open("rb", buffering=0) as memory:
@@ -78,12 +91,12 @@ class Process:
 
     def variables(self, pattern: str) -> Iterator[tuple[int, bytes]]:
         """Yield the address and the content of the global variables of the loaded files that match a pattern."""
-        before = ""
+        previous_name = ""
         for line in (self.path / "maps").read_text(errors="replace").splitlines():
-            span, mode, _, _, _, name = f"{line} $".split(maxsplit=5)
-            name = name[:-1].strip()
-            (start, end) = (int(it, 16) for it in span.split("-"))
+            span, mode, _offset, _device, _inode, *rest = line.split(maxsplit=5)
+            name = "".join(rest).strip()
+            start, end = (int(address, 16) for address in span.split("-"))
             # The variables that start as zero follow the file, without a name.
-            if mode.startswith("rw") and re.search(pattern, name or before):
+            if mode.startswith("rw") and re.search(pattern, name or previous_name):
                 yield start, self.bytes_at(start, min(end - start, 2**24))
-            before = name
+            previous_name = name

@@ -25,14 +25,15 @@ _PROTOCOLS = ("postgres", "mysql", "redis", "http", "mongodb")
 _WAITS_WITHIN_S = 0.4
 _ANSWERS_WITHIN_S = 3.0
 # After so many misses in a row a link is left alone, since each miss delays the trial.
-_MOST_MISSES = 4
+_MAX_MISSES = 4
 _NOBODY_WAITS = "no single thread or task was seen to wait for its reply"
 
 
 class Senders:
     """Takes the stacks of a cluster's requests. It blocks the proxies meanwhile, which is what holds the request.
 
-    roots: returns {a node's first process: the node}. test: the test's process, or 0 if its stacks are not wanted
+    roots: a function that returns {a node's first process: the node}
+    test:  the pid of the test's process, or 0 if its stacks are not wanted
     """
 
     def __init__(self, roots: Callable[[], Mapping[int, str]], test: int) -> None:
@@ -48,7 +49,7 @@ class Senders:
             for process in self._processes(node):
                 try:
                     if process.runtime in _HOOKED and _may_send(process):
-                        _ask_hook(process, 0, 0, 0, 0)
+                        _ask_hook(process, thread=0, descriptor=0, port=0, sent_bytes=0)
                 except NoStack:
                     unhooked.add(node)
                 except (OSError, ValueError):
@@ -56,21 +57,25 @@ class Senders:
         return sorted(unhooked)
 
     def note(self, tap: Tap, exchange: Exchange) -> None:
-        """Set the exchange's `stack`: a list of [file, line, function, code], or a text that says why it has none."""
-        if (exchange.routine and not exchange.statement) or (tap.link[0] == CLIENT and not self._test):
+        """Set the exchange's `stack`: a list of [file, line, function, code], or a text that says why it has none.
+
+        Two kinds of requests get neither: routine ones without a statement, such as handshakes, and the test's own
+        if their stacks are not wanted.
+        """
+        is_handshake = exchange.routine and not exchange.statement
+        is_unwanted = tap.caller == CLIENT and not self._test
+        if is_handshake or is_unwanted:
             return
         try:
-            if (
-                exchange.protocol not in _PROTOCOLS
-                or exchange.one_way
-                or self._misses[tap.link] >= _MOST_MISSES
-            ):
+            sender_waits = exchange.protocol in _PROTOCOLS and not exchange.one_way
+            if not sender_waits or self._misses[tap.link] >= _MAX_MISSES:
                 raise NoStack(_NOBODY_WAITS)
             if tap not in self._owners:
                 self._owners[tap] = self._owner(tap)
             process, descriptors = self._owners[tap]
             frames = self._await_stack(tap, process, descriptors)[:200]
-            exchange.stack = json.dumps([(*frame, _code(process, *frame[:2])) for frame in frames])
+            rows = [(file, line, function, _code(process, file, line)) for file, line, function in frames]
+            exchange.stack = json.dumps(rows)
         except NoStack as reason:
             exchange.stack = json.dumps(str(reason))
         except Exception as error:  # the request must pass all the same
@@ -85,27 +90,38 @@ class Senders:
 
     def _owner(self, tap: Tap) -> tuple[Process, list[int]]:
         """Return the process that has the caller's end of a connection, and its descriptors for that."""
-        files = {it: found for it in self._processes(tap.link[0]) if (found := it.files())}
-        ports = list(files)[-1].tcp_ports() if files else {}
-        port = tap.caller_port()
-        ends = {it: [fd for fd, name in files[it].items() if ports.get(name) == port] for it in files}
+        files_by_process = {}
+        for process in self._processes(tap.caller):
+            if files := process.files():
+                files_by_process[process] = files
+        ports = list(files_by_process)[-1].tcp_ports() if files_by_process else {}
+        caller_port = tap.caller_port()
+
+        owners = []
+        sockets_at_port: set[str] = set()
+        for process, files in files_by_process.items():
+            descriptors = [descriptor for descriptor, name in files.items() if ports.get(name) == caller_port]
+            if descriptors:
+                owners.append((process, descriptors))
+                sockets_at_port.update(files[descriptor] for descriptor in descriptors)
+        if len(owners) > 1:  # a forked worker has inherited the connection
+            owners = [
+                (process, descriptors) for process, descriptors in owners if process.reader_of(descriptors)
+            ]
+
         # Connections to different servers may share a port.
-        is_clear = len({files[it][fd] for it in ends for fd in ends[it]}) == 1
-        owners = [(it, fds) for it, fds in ends.items() if fds]
-        if owners[1:]:  # a forked worker has inherited the connection
-            owners = [(it, fds) for it, fds in owners if it.reader_of(fds)]
-        if not is_clear or len(owners) != 1:
+        if len(sockets_at_port) != 1 or len(owners) != 1:
             raise NoStack("the process that sent it was not found")
         return owners[0]
 
     def _await_stack(self, tap: Tap, process: Process, descriptors: list[int]) -> Stack:
-        until_s = time.monotonic() + _WAITS_WITHIN_S
+        deadline_s = time.monotonic() + _WAITS_WITHIN_S
         while True:
-            is_last = time.monotonic() > until_s
+            is_last_attempt = time.monotonic() > deadline_s
             if frames := _stack(tap, process, descriptors):
                 del self._misses[tap.link]
                 return frames
-            if is_last:
+            if is_last_attempt:
                 self._misses[tap.link] += 1
                 raise NoStack(_NOBODY_WAITS)
             time.sleep(0.003)
@@ -125,9 +141,9 @@ def _stack(tap: Tap, process: Process, descriptors: list[int]) -> Stack:
 
 def _may_send(process: Process) -> bool:
     """Tell a program from a launcher, which has children and no TCP socket."""
-    return not process_tree.descendants(process.pid) or bool(
-        process.tcp_ports().keys() & process.files().values()
-    )
+    if not process_tree.descendants(process.pid):
+        return True
+    return bool(process.tcp_ports().keys() & process.files().values())
 
 
 def _ask_hook(process: Process, thread: int, descriptor: int, port: int, sent_bytes: int) -> Stack:
@@ -145,13 +161,13 @@ def _ask_hook(process: Process, thread: int, descriptor: int, port: int, sent_by
 
 def _socket_beside(process: Process) -> socket.socket:
     """Return a Unix socket in the network namespace of a process."""
-    own = Path("/proc/self/ns/net")
-    other = process.path / "ns/net"
-    with contextlib.ExitStack() as back:
-        if not own.samefile(other):
-            home = back.enter_context(own.open("rb"))
-            namespaces.join(str(other))
-            back.callback(namespaces.join, f"/proc/self/fd/{home.fileno()}")
+    our_namespace = Path("/proc/self/ns/net")
+    their_namespace = process.path / "ns/net"
+    with contextlib.ExitStack() as cleanup:
+        if not our_namespace.samefile(their_namespace):
+            our_namespace_file = cleanup.enter_context(our_namespace.open("rb"))
+            namespaces.join(str(their_namespace))
+            cleanup.callback(namespaces.join, f"/proc/self/fd/{our_namespace_file.fileno()}")
         return socket.socket(socket.AF_UNIX)
 
 

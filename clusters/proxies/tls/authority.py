@@ -26,11 +26,13 @@ class Authority:
         self.certificate = self._ca.cert_pem.bytes().decode()
         self.context = lru_cache(256)(self._context)
 
-    def _context(self, names: tuple[str, ...], protocol: str | None, asks: bool) -> ssl.SSLContext:
-        """Return the context of a server with these names. asks: whether it asks for a client certificate"""
+    def _context(
+        self, names: tuple[str, ...], protocol: str | None, asks_for_certificate: bool
+    ) -> ssl.SSLContext:
+        """Return the context of a server with these names, which selects `protocol` through ALPN."""
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         context.num_tickets = 0
-        context.verify_mode = ssl.CERT_OPTIONAL if asks else ssl.CERT_NONE
+        context.verify_mode = ssl.CERT_OPTIONAL if asks_for_certificate else ssl.CERT_NONE
         if protocol:
             context.set_alpn_protocols([protocol])
         with os.fdopen(memfd_create("certificate"), "wb", buffering=0) as file:  # `ssl` takes only paths

@@ -56,5 +56,9 @@ class Decryptor:
         deadline_s = time.monotonic() + CLOSING_S
         while self.unused and time.monotonic() < deadline_s:
             await asyncio.sleep(0.01)
-        doubted = (it for it in self.doubted.items() if it[0] not in self.working)
-        return next(iter(self.failed.items()), None) or next(doubted, None)
+        if self.failed:
+            return next(iter(self.failed.items()))
+        for link, reason in self.doubted.items():
+            if link not in self.working:
+                return link, reason
+        return None

@@ -26,7 +26,9 @@ class End:
         self._outgoing = ssl.MemoryBIO()
         is_server = context.protocol == ssl.PROTOCOL_TLS_SERVER
         self.tls = context.wrap_bio(self._incoming, self._outgoing, is_server, server_name)
-        self.is_ready = self.has_closed = self._is_closing = False
+        self.is_ready = False
+        self.has_closed = False
+        self._is_closing = False
 
     @property
     def was_asked(self) -> bool:
@@ -81,6 +83,8 @@ def client_context(protocols: tuple[str, ...], *, verifies: bool) -> ssl.SSLCont
     return context
 
 
-def _note_request(tls: ssl.SSLObject, way: str, version: int, content: int, kind: int, data: bytes) -> None:
-    if (content, kind) == (_HANDSHAKE, _CERTIFICATE_REQUEST):
+def _note_request(
+    tls: ssl.SSLObject, direction: str, version: int, content_type: int, message_type: int, data: bytes
+) -> None:
+    if (content_type, message_type) == (_HANDSHAKE, _CERTIFICATE_REQUEST):
         _ASKED.add(tls)

@@ -7,8 +7,13 @@ from dataclasses import dataclass
 from io import BytesIO
 
 MOST_BYTES = 128 * 1024
+# A record starts with its type (1 byte), a version (2) and its length (2).
+_RECORD_HEADER_BYTES = 5
 _HANDSHAKE = 22
+# A handshake message starts with its type (1 byte) and its length (3).
+_MESSAGE_HEADER_BYTES = 4
 _CLIENT_HELLO = 1
+# The types of extensions.
 _SERVER_NAME = b"\x00\x00"
 _ALPN = b"\x00\x10"
 
@@ -27,36 +32,57 @@ class Hello:
 
 def read_hello(data: bytes) -> Hello | None:
     """Return the hello at the start of a connection, or None if more bytes are needed. Raises NoHello."""
-    message = bytearray()
-    at = 0
-    while len(message) < 4 + int.from_bytes(message[1:4]):
-        header = data[at : at + 5]
-        if not bytes([_HANDSHAKE, 3]).startswith(header[:2]) or header[2:3] > b"\x04" or at > MOST_BYTES:
-            raise NoHello
-        if not message and (header[2:3] == b"\0" or data[5:6] not in (b"", bytes([_CLIENT_HELLO]))):
-            raise NoHello
-        start = at + 5
-        at = at + 5 + int.from_bytes(header[3:])
-        if at > len(data):
-            return None
-        message += data[start:at]
-    body = BytesIO(message[4 + 2 + 32 :])  # after the type and length, the version, and the random bytes
-    for length_bytes in (1, 2, 1):  # the session, the cipher suites and the compression methods
-        _vector(body, length_bytes)
-    listed = BytesIO(_vector(body, 2))
+    message = _first_message(data)
+    if message is None:
+        return None
+
+    body = BytesIO(message[_MESSAGE_HEADER_BYTES + 2 + 32 :])  # after the version and the random bytes
+    for length_bytes in (1, 2, 1):  # skip the session, the cipher suites and the compression methods
+        _read_vector(body, length_bytes)
+    extension_list = BytesIO(_read_vector(body, 2))
     extensions = {}
-    while kind := listed.read(2):
-        extensions[kind] = _vector(listed, 2)
-    name = _vector(BytesIO(extensions.get(_SERVER_NAME, b"")[3:]), 2)
-    offer = _vectors(extensions.get(_ALPN, b"")[2:])
-    return Hello(name.decode() if name.isascii() else "", tuple(it.decode() for it in offer if it.isascii()))
+    while extension_type := extension_list.read(2):
+        extensions[extension_type] = _read_vector(extension_list, 2)
+
+    # Both extensions start with the length of a list (2 bytes). A server's name also has a type (1) before it.
+    name = _read_vector(BytesIO(extensions.get(_SERVER_NAME, b"")[3:]), 2)
+    protocols = _vectors(extensions.get(_ALPN, b"")[2:])
+    return Hello(
+        server_name=name.decode() if name.isascii() else "",
+        protocols=tuple(protocol.decode() for protocol in protocols if protocol.isascii()),
+    )
 
 
-def _vector(source: BytesIO, length_bytes: int) -> bytes:
+def _first_message(data: bytes) -> bytearray | None:
+    """Join the records of the first handshake message. Return None if more bytes are needed. Raises NoHello."""
+    message = bytearray()
+    position = 0
+    while len(message) < _MESSAGE_HEADER_BYTES + int.from_bytes(message[1:_MESSAGE_HEADER_BYTES]):
+        # The header may be incomplete. Versions range from 3.0, which is SSL, to 3.4, which is TLS 1.3.
+        header = data[position : position + _RECORD_HEADER_BYTES]
+        minor_version = header[2:3]
+        may_be_handshake = bytes([_HANDSHAKE, 3]).startswith(header[:2]) and minor_version <= b"\x04"
+        if not may_be_handshake or position > MOST_BYTES:
+            raise NoHello
+        if not message:
+            message_type = data[_RECORD_HEADER_BYTES : _RECORD_HEADER_BYTES + 1]
+            if minor_version == b"\0" or message_type not in (b"", bytes([_CLIENT_HELLO])):
+                raise NoHello
+
+        start = position + _RECORD_HEADER_BYTES
+        position = start + int.from_bytes(header[3:])
+        if position > len(data):
+            return None
+        message += data[start:position]
+    return message
+
+
+def _read_vector(source: BytesIO, length_bytes: int) -> bytes:
+    """Read a length of `length_bytes` bytes, and then that many bytes."""
     return source.read(int.from_bytes(source.read(length_bytes)))
 
 
 def _vectors(data: bytes) -> Iterator[bytes]:
     source = BytesIO(data)
-    while item := _vector(source, 1):
+    while item := _read_vector(source, 1):
         yield item

@@ -29,6 +29,8 @@ _MYSQL_REQUEST_BYTES = 36
 _BINDING = b"SCRAM-SHA-256-PLUS\0"
 # A server may answer so when a health check connects and closes.
 _ALERT = b"\x15\x03"
+# How much a caller may send before the proxy's handshake with the server is complete.
+_MAX_OPENING_BYTES = 2**20
 _OTHER: dict[Side, Side] = {"request": "reply", "reply": "request"}
 
 Sifted = tuple[bytes, Fate | None]
@@ -42,11 +44,13 @@ class DecryptingTap(Tap):
     ) -> None:
         super().__init__(taps, link, reset, self)
         self._decryptor = decryptor
-        self._outside = wire
+        self._encrypted_wire = wire
+        # The method that handles the next bytes. Each step of the connection sets the following one.
         self._step: Callable[[Side, bytes], Sifted] = self._open
         self._opening = b""  # the caller's bytes, until the server has shaken hands
         self._hello = Hello("", ())
-        self._has_greeted = self._awaits_byte = False
+        self._has_greeted = False  # whether the server has spoken first, as MySQL does
+        self._awaits_postgres_answer = False
         # {side: the end at which its bytes arrive}
         self._ends: dict[Side, End] = {}
 
@@ -61,10 +65,10 @@ class DecryptingTap(Tap):
     # The wire of the tap within.
 
     def send(self, side: Side, data: bytes) -> None:
-        self._outside.send(side, self._ends[_OTHER[side]].encrypt(data) if self._ends else data)
+        self._encrypted_wire.send(side, self._ends[_OTHER[side]].encrypt(data) if self._ends else data)
 
     def resume(self, side: Side, data: bytes, fate: Fate | None) -> None:
-        self._outside.resume(side, self._encrypt(side, data, fate) if self._ends else data, fate)
+        self._encrypted_wire.resume(side, self._encrypt(side, data, fate) if self._ends else data, fate)
 
     # The steps of a connection.
 
@@ -74,61 +78,67 @@ class DecryptingTap(Tap):
         The messages with which PostgreSQL and MySQL switch to TLS are forwarded, but the parsers do not see them.
         """
         if side == "reply":
-            if self._awaits_byte or data.startswith(_ALERT):
-                self._awaits_byte = False
+            if self._awaits_postgres_answer or data.startswith(_ALERT):
+                self._awaits_postgres_answer = False
                 return data, None
             self._has_greeted = True
             return super().sift(side, data)
+
         data = self._opening + data
         self._opening = b""
-        switch = b""
+        mysql_request = b""
         if data in _POSTGRES_REQUESTS:
-            self._awaits_byte = True
+            self._awaits_postgres_answer = True
             return data, None
         if self._has_greeted and data.startswith(_MYSQL_REQUEST):
-            switch = data[:_MYSQL_REQUEST_BYTES]
+            mysql_request = data[:_MYSQL_REQUEST_BYTES]
             data = data[_MYSQL_REQUEST_BYTES:]
         try:
             hello = read_hello(data)
-        except NoHello:
+        except NoHello:  # the caller does not use TLS
             self._step = super().sift
-            return self._step(side, switch + data)
+            return self._step(side, mysql_request + data)
         if hello is None:
-            self._opening = switch + data
+            self._opening = mysql_request + data
             return b"", None
+
+        # Keep the caller's hello for later, and send the server a hello of our own.
         self._step = self._greet_server
         self._opening = data
         self._hello = hello
-        server = self._ends["reply"] = self._decryptor.to_server(self._link[1], hello)
+        server = self._decryptor.to_server(self.server, hello)
+        self._ends["reply"] = server
         self._decryptor.unused[self] = None
-        server.receive(b"")
-        return switch + server.encrypt(), None
+        server.receive(b"")  # this starts the handshake
+        return mysql_request + server.encrypt(), None
 
     def _greet_server(self, side: Side, data: bytes) -> Sifted:
+        """Continue the handshake with the server. When it is complete, begin the one with the caller."""
         server = self._ends["reply"]
         if side == "request":
             self._opening += data
-            return (b"", None) if len(self._opening) < 2**20 else self._fail("")
+            return (b"", None) if len(self._opening) < _MAX_OPENING_BYTES else self._fail("")
         try:
             server.receive(data)
         except ssl.SSLError as error:
             return self._fail(problems.with_server(self._link, error, was_asked=server.was_asked))
         if not server.is_ready:
-            self._outside.send("request", server.encrypt())
+            self._encrypted_wire.send("request", server.encrypt())
             return b"", None
         # The proxy's last message to the server waits, so that the server cannot leave before the caller has answered.
-        self._ends["request"] = self._decryptor.to_caller(self._link[1], self._hello, server)
+        self._ends["request"] = self._decryptor.to_caller(self.server, self._hello, server)
         self._step = self._greet_caller
         self._decryptor.unused[self] = time.monotonic()
         return self._greet_caller("request", self._opening)
 
     def _greet_caller(self, side: Side, data: bytes) -> Sifted:
+        """Continue the handshake with the caller. When it is complete, relay what both sides have sent so far."""
         caller = self._ends["request"]
         try:
             self._ends[side].receive(data)
         except ssl.SSLError as error:
             return self._fail(problems.with_caller(self._link, error))
-        self._outside.send("reply", caller.encrypt())
+        self._encrypted_wire.send("reply", caller.encrypt())
         if not caller.is_ready:
             return b"", None
         self._step = self._relay
@@ -136,26 +146,34 @@ class DecryptingTap(Tap):
         if fate:
             return passed, fate
         # What the server has sent meanwhile follows. It may cause more bytes for the server.
-        self._outside.send("request", passed)
-        self._outside.resume("reply", *self._relay("reply", b""))
+        self._encrypted_wire.send("request", passed)
+        self._encrypted_wire.resume("reply", *self._relay("reply", b""))
         return b"", None
 
     def _relay(self, side: Side, data: bytes) -> Sifted:
+        """Decrypt the bytes of one side, apply the faults, and encrypt the result for the other side."""
         source = self._ends[side]
         try:
             source.receive(data)
             text = source.decrypt()
         except ssl.SSLError as error:
-            is_required = side == "reply" and "CERTIFICATE" in str(error.reason)
-            return self._fail(problems.CLIENT_CERTIFICATE * is_required)
+            needs_certificate = side == "reply" and "CERTIFICATE" in str(error.reason)
+            return self._fail(problems.CLIENT_CERTIFICATE if needs_certificate else "")
         if answer := source.encrypt():  # such as that to a KeyUpdate
-            self._outside.send(_OTHER[side], answer)
+            self._encrypted_wire.send(_OTHER[side], answer)
+
         if side == "request" and text:
-            if text.startswith(b"p\0\0") and text.startswith(_BINDING, 5):
+            binds_channel = text.startswith(b"p\0\0") and text.startswith(_BINDING, 5)
+            if binds_channel:
                 return self._fail(problems.CHANNEL_BINDING)
             self._decryptor.unused.pop(self, None)
             self._decryptor.working.add(self._link)
-        passed, fate = super().sift(side, text) if text else (b"", "hold" if side in self._held else None)
+
+        if text:
+            passed, fate = super().sift(side, text)
+        else:
+            passed = b""
+            fate = "hold" if side in self._held else None
         if side == "request" and source.has_closed:
             self.end()
         return self._encrypt(side, passed, fate), fate
@@ -168,6 +186,7 @@ class DecryptingTap(Tap):
     # Failures.
 
     def _fail(self, problem: str) -> Sifted:
+        """Reset the connection, and ignore its further bytes. Record `problem` for the link unless it is ""."""
         if problem:
             self._decryptor.failed.setdefault(self._link, problem)
         self._decryptor.unused.pop(self, None)
@@ -177,10 +196,10 @@ class DecryptingTap(Tap):
     def _note_doubt(self) -> None:
         """Record a warning if the way the connection ended suggests that a peer refused the proxy without an alert."""
         server = self._ends.get("reply")
-        shown_s = self._decryptor.unused.pop(self, None)
+        certificate_sent_s = self._decryptor.unused.pop(self, None)
         if server and server.was_asked and not server.is_ready:
             doubt = problems.CLIENT_CERTIFICATE
-        elif shown_s and time.monotonic() - shown_s < REFUSES_WITHIN_S:
+        elif certificate_sent_s and time.monotonic() - certificate_sent_s < REFUSES_WITHIN_S:
             doubt = problems.closed(self._link)
         else:
             return

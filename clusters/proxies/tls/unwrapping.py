@@ -22,20 +22,20 @@ async def unwrap(caller: socket.socket, plain: socket.socket, context: ssl.SSLCo
     """Pass the data both ways until either side ends. Return False if the caller refuses the handshake."""
     loop = asyncio.get_running_loop()
     requests = asyncio.StreamReader()
-    replies, inner = await asyncio.open_connection(sock=plain)
+    replies, plain_writer = await asyncio.open_connection(sock=plain)
     try:
-        outer, _ = await loop.connect_accepted_socket(
+        tls_transport, _ = await loop.connect_accepted_socket(
             lambda: asyncio.StreamReaderProtocol(requests), caller, ssl=context
         )
     except OSError as error:
-        inner.close()
+        plain_writer.close()
         return not isinstance(error, ssl.SSLError)
-    await asyncio.gather(_pass(requests, inner.transport), _pass(replies, outer))
-    inner.close()
+    await asyncio.gather(_copy(requests, plain_writer.transport), _copy(replies, tls_transport))
+    plain_writer.close()
     return True
 
 
-async def _pass(source: asyncio.StreamReader, target: asyncio.WriteTransport) -> None:
+async def _copy(source: asyncio.StreamReader, target: asyncio.WriteTransport) -> None:
     with contextlib.suppress(OSError):
         while data := await source.read(2**16):
             target.write(data)
