@@ -28,9 +28,11 @@ class Source(NamedTuple):
 
 def log_of(file: str, wanted: Sequence[str]) -> str | None:
     """Return the name of the log that `file` is, or is a rotated version of. Return None if it is not in `wanted`."""
-    for name in () if file in OUTPUT or file.endswith(_COMPRESSED) else wanted:
-        if found := _expression(name).fullmatch(file):
-            return found[1]
+    if file in OUTPUT or file.endswith(_COMPRESSED):
+        return None
+    for name in wanted:
+        if match := _expression(name).fullmatch(file):
+            return match[1]
     return None
 
 
@@ -39,15 +41,17 @@ def find(directory: Path, wanted: Sequence[str]) -> dict[str, Source]:
 
     Patterns and returned paths are relative to `directory`, even if they begin with "/".
     """
-    found = {}
+    sources = {}
     for name in wanted:
-        root = "/" * name.startswith("/")
-        pattern = "*".join(map(glob.escape, name.removeprefix(root).split("*"))).removesuffix("*") + "*"
+        root = "/" if name.startswith("/") else ""
+        # Only * is a wildcard. One more at the end finds the rotated versions, which `log_of` then checks.
+        literal_parts = name.removeprefix(root).split("*")
+        pattern = "*".join(map(glob.escape, literal_parts)).removesuffix("*") + "*"
         for file in glob.glob(pattern, root_dir=directory, recursive=True, include_hidden=True):  # noqa: PTH207
             with contextlib.suppress(OSError):
                 if log_of(root + file, [name]) and (directory / file).is_file():
-                    found[root + file] = Source(os.fspath(directory / file))
-    return found
+                    sources[root + file] = Source(os.fspath(directory / file))
+    return sources
 
 
 def fixed_part(name: str) -> str:
@@ -57,5 +61,6 @@ def fixed_part(name: str) -> str:
 
 @cache
 def _expression(name: str) -> re.Pattern[str]:
+    """Return a pattern that matches a log's files, also the rotated ones. Its first group is the log's own name."""
     parts = (_WILDCARDS.get(part) or re.escape(part) for part in re.split(r"(\*\*/|\*\*|\*)", name))
     return re.compile(f"({''.join(parts)}){_ROTATION.pattern}", re.DOTALL)

@@ -38,9 +38,9 @@ class LogFollower:
     def __init__(self, settings: Mapping[str, LogSettings], sources: Sources, copies: Path) -> None:
         self._sources = sources
         self._nodes = {
-            node: _NodeLogs(node, said, copies / node)
-            for node, said in settings.items()
-            if said.files or said.patterns
+            node: _NodeLogs(node, node_settings, copies / node)
+            for node, node_settings in settings.items()
+            if node_settings.files or node_settings.patterns
         }
         self._task: asyncio.Task[None] | None = None
 
@@ -57,25 +57,26 @@ class LogFollower:
         while True:
             began_s = time.monotonic()
             await self.read()
-            await asyncio.sleep(min(max(LOOK_S, PAUSE_TIMES * (time.monotonic() - began_s)), SLOWEST_S))
+            read_s = time.monotonic() - began_s
+            await asyncio.sleep(min(max(LOOK_S, PAUSE_TIMES * read_s), SLOWEST_S))
 
     async def read(self, nodes: Iterable[str] | None = None, *, ended: bool = False) -> None:
         """Read the new log lines of these nodes. Set `ended` if the nodes have exited and so write no more lines."""
         for name in self._nodes.keys() & (self._nodes if nodes is None else nodes):
             node = self._nodes[name]
-            async with node.turn:
+            async with node.lock:
                 try:
                     await asyncio.to_thread(node.read, await self._sources(name), ended)
-                    node.trouble = ""
+                    node.read_error = ""
                 except (ClusterError, OSError) as error:
-                    node.trouble = str(error)
+                    node.read_error = str(error)
 
     async def save(self, into: Path) -> None:
         """Read to the end, and copy the log files to into/<node>/logs/."""
         await self.read(ended=True)
         for name, node in self._nodes.items():
             if node.copies.exists():
-                async with node.turn:
+                async with node.lock:
                     await asyncio.to_thread(
                         shutil.copytree, node.copies, into / name / FOLDER, dirs_exist_ok=True
                     )
@@ -99,37 +100,42 @@ class LogFollower:
 
 
 class _NodeLogs:
-    """The logs of one node. `trouble` says why the last attempt to read them failed, or is ""."""
+    """The logs of one node. `read_error` says why the last attempt to read them failed, or is ""."""
 
     def __init__(self, node: str, settings: LogSettings, copies: Path) -> None:
         self._node = node
         self._settings = settings
         self.copies = copies
         self._tail = Tail(lambda file: log_of(file, settings.files) or file)
-        self._seen: set[str] = set()  # of settings.files
-        self._lines: Counter[str] = Counter()
+        self._found_files: set[str] = set()  # of settings.files
+        self._line_counts: Counter[str] = Counter()
         self._matches: dict[str, Facts] = {}  # the first line of each pattern
-        self._reading = threading.Lock()  # a thread goes on when its caller is cancelled
-        self.turn = asyncio.Lock()
+        self._thread_lock = threading.Lock()  # a thread goes on when its caller is cancelled
+        self.lock = asyncio.Lock()
         self.sizes: dict[str, int] = {}
-        self.trouble = "they were never read"
+        self.read_error = "they were never read"
 
     def read(self, sources: Mapping[str, Source], ended: bool) -> None:
+        """Copy the new lines of the log files, and search them and the node's output for the patterns."""
         wanted = self._settings.files
-        self._seen |= {name for name in wanted if any(log_of(file, [name]) for file in sources)}
-        files = {name: it for name, it in sources.items() if self._settings.patterns or name not in OUTPUT}
-        with self._reading:
+        self._found_files |= {name for name in wanted if any(log_of(file, [name]) for file in sources)}
+        files = {
+            name: source for name, source in sources.items() if self._settings.patterns or name not in OUTPUT
+        }
+        with self._thread_lock:
             for log, lines in self._tail.news(files, ended=ended):
                 if log in OUTPUT:
                     self._search(log, lines)
                 else:
-                    self._search(*self._copy(log.removeprefix("/"), lines))
+                    copy_name, copied_lines = self._copy(log.removeprefix("/"), lines)
+                    self._search(copy_name, copied_lines)
 
     def _copy(self, log: str, lines: bytes) -> tuple[str, bytes]:
         """Append lines to the copy of a log. Return the copy's name, and the lines as they were written to it."""
         if b"\0" in lines:  # a power failure leaves zeros in place of what was not synced
             lines = lines.replace(b"\0", b"")
-        lines += b"\n" * (lines[-1:] not in (b"", b"\n"))
+        if lines and not lines.endswith(b"\n"):
+            lines += b"\n"
         (self.copies / log).parent.mkdir(parents=True, exist_ok=True)
         with (self.copies / log).open("ab") as copy:
             copy.write(lines)
@@ -137,38 +143,45 @@ class _NodeLogs:
         return f"{FOLDER}/{log}", lines
 
     def _search(self, file: str, lines: bytes) -> None:
-        first = self._lines[file] + 1
-        self._lines[file] += lines.count(b"\n")
+        """Count the matches of each pattern in the next lines of a file, and keep the first one."""
+        first_line_number = self._line_counts[file] + 1
+        self._line_counts[file] += lines.count(b"\n")
         if not self._settings.patterns:
             return
         texts = _COLOUR.sub("", lines.decode(errors="replace")).replace("\r\n", "\n").split("\n")
         for pattern in self._settings.patterns:
-            for number, found in enumerate(map(pattern.search, texts), first):
-                if found is None:
+            for line_number, match in enumerate(map(pattern.search, texts), first_line_number):
+                if match is None:
                     continue
                 if pattern.pattern not in self._matches:
-                    place = {"file": file, "line": number, "time_ns": time.monotonic_ns()}
-                    said = {"pattern": pattern.pattern, "text": _around(found), "count": 0}
-                    self._matches[pattern.pattern] = place | said
+                    self._matches[pattern.pattern] = {
+                        "file": file,
+                        "line": line_number,
+                        "time_ns": time.monotonic_ns(),
+                        "pattern": pattern.pattern,
+                        "text": _around(match),
+                        "count": 0,
+                    }
                 self._matches[pattern.pattern]["count"] += 1
 
     def facts(self) -> Facts:
-        unreadable = [f"{file}: {why}" for file, why in list(self._tail.unreadable.items())]
+        # The collections are copied first, because a reading thread may change them meanwhile.
+        unreadable = [f"{file}: {reason}" for file, reason in list(self._tail.unreadable.items())]
         return {
             "patterns": [pattern.pattern for pattern in self._settings.patterns],
-            "files": {name: name in self._seen for name in self._settings.files},
-            "lines": sum(list(self._lines.values())),
+            "files": {name: name in self._found_files for name in self._settings.files},
+            "lines": sum(list(self._line_counts.values())),
             "matches": [dict(match) for match in list(self._matches.values())],
             "vanished": sorted(self._tail.vanished),
-            "unread": "; ".join(filter(None, (self.trouble, *unreadable))),
+            "unread": "; ".join(filter(None, (self.read_error, *unreadable))),
         }
 
 
-def _around(found: re.Match[str]) -> str:
+def _around(match: re.Match[str]) -> str:
     """Return the log line that contains a match. If the match begins late in the line, omit the text before it.
 
     Otherwise the match would not be visible in a headline. The line must not be cut anywhere else, because a secret
     is not masked if its beginning or its name is missing.
     """
-    start = found.start() if found.start() > EARLY_CHARACTERS else 0
-    return ("…" if start > 0 else "") + found.string[start : start + LINE_CHARACTERS].strip()
+    start = match.start() if match.start() > EARLY_CHARACTERS else 0
+    return ("…" if start > 0 else "") + match.string[start : start + LINE_CHARACTERS].strip()

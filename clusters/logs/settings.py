@@ -22,9 +22,12 @@ class LogSettings:
     def of(cls, system: Description, role: str) -> LogSettings:
         """Return the combined log settings of the system and the role. Raises ClusterError."""
         is_external = role in system.external
-        parts = [*([] if is_external else [system]), *filter(None, [system.parts.get(role)])]
-        files = [_file(it, system) for part in parts for it in _listed(part.log_files)]
-        patterns = [_pattern(it) for part in parts for it in _listed(part.log_patterns)]
+        # The settings of the system's class do not apply to an external server.
+        descriptions = [] if is_external else [system]
+        if role_description := system.parts.get(role):
+            descriptions.append(role_description)
+        files = [_checked_file(value, system) for part in descriptions for value in _listed(part.log_files)]
+        patterns = [_checked_pattern(value) for part in descriptions for value in _listed(part.log_patterns)]
         if (files or patterns) and (is_external or system.way == "nodes"):
             raise ClusterError(
                 "Crosswind cannot read the logs of nodes that it does not start; remove log_files and log_patterns"
@@ -39,22 +42,24 @@ def _listed(value: object) -> list[object]:
     return list(value) if isinstance(value, tuple | list) else [value]
 
 
-def _file(value: object, system: Description) -> str:
+def _checked_file(value: object, system: Description) -> str:
     path = PurePosixPath(value if isinstance(value, str | PurePosixPath) else "")
     is_plain = bool(path.name) and ".." not in path.parts
-    if system.is_local and not (is_plain and not path.is_absolute()):
+    if system.is_local:
+        is_valid = is_plain and not path.is_absolute()
         expected = 'a path within the node\'s directory, such as "log/server.log" or "log/*.log"'
-    elif not system.is_local and not (is_plain and path.is_absolute() and fixed_part(str(path))):
-        expected = 'a path within the container, such as "/var/log/db/server.log" or "/var/log/db/*.log"'
     else:
-        return str(path)
-    if system.way == "nodes":
+        is_valid = is_plain and path.is_absolute() and bool(fixed_part(str(path)))
+        expected = 'a path within the container, such as "/var/log/db/server.log" or "/var/log/db/*.log"'
+    # For nodes that Crosswind does not start, `LogSettings.of` refuses all files with its own message.
+    if is_valid or system.way == "nodes":
         return str(path)
     raise ClusterError(f"log_files has {value!r:.80}; expected {expected}")
 
 
-def _pattern(value: object) -> re.Pattern[str]:
-    if not isinstance(value.pattern if isinstance(value, re.Pattern) else value, str):
+def _checked_pattern(value: object) -> re.Pattern[str]:
+    text = value.pattern if isinstance(value, re.Pattern) else value
+    if not isinstance(text, str):
         raise ClusterError(
             f'log_patterns has {value!r:.80}; expected regular expressions, such as ("panic", "(?i)corrupt")'
         )

@@ -9,7 +9,7 @@ import os
 import zlib
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import BinaryIO
+from typing import BinaryIO, NamedTuple
 
 from crosswind.clusters.logs.files import Source
 
@@ -20,31 +20,43 @@ LAST_BYTES = 4096
 REMEMBERED = 32
 
 
+class _Mark(NamedTuple):
+    """A position in a file, with the checksum of all bytes before it."""
+
+    offset: int
+    checksum: int
+
+
+_START = _Mark(offset=0, checksum=0)
+
+
 @dataclass(slots=True)
-class _Read:
+class _Progress:
     """How far one log file has been read.
 
-    marks:    (offset, checksum of all bytes before the offset) after each read
-    complete: whether the file was read to its end after its writer had exited or had switched to another file
+    marks:      the position after each read
+    last_bytes: the bytes just before the last mark
+    complete:   whether the file was read to its end after its writer had exited or had switched to another file
     """
 
-    marks: list[tuple[int, int]] = field(default_factory=lambda: [(0, 0)])
-    last: bytes = b""
+    marks: list[_Mark] = field(default_factory=lambda: [_START])
+    last_bytes: bytes = b""
     complete: bool = False
 
-    def goes_on_in(self, file: BinaryIO) -> bool:
-        file.seek(self.marks[-1][0] - len(self.last))
-        return file.read(len(self.last)) == self.last
+    def continues_in(self, file: BinaryIO) -> bool:
+        """Tell whether a file still has the last bytes that were read, at the same position."""
+        file.seek(self.marks[-1].offset - len(self.last_bytes))
+        return file.read(len(self.last_bytes)) == self.last_bytes
 
-    def shared_with(self, file: BinaryIO) -> list[tuple[int, int]]:
+    def shared_with(self, file: BinaryIO) -> list[_Mark]:
         """Return the longest prefix of `marks` whose checksums match the content of `file`."""
-        at = file.seek(0)
+        offset = file.seek(0)
         checksum = 0
-        for number, mark in enumerate(self.marks):
-            checksum = zlib.crc32(file.read(mark[0] - at), checksum)
-            at = mark[0]
-            if checksum != mark[1]:
-                return self.marks[:number]
+        for index, mark in enumerate(self.marks):
+            checksum = zlib.crc32(file.read(mark.offset - offset), checksum)
+            offset = mark.offset
+            if checksum != mark.checksum:
+                return self.marks[:index]
         return list(self.marks)
 
 
@@ -57,8 +69,8 @@ class Tail:
 
     def __init__(self, log_of: Callable[[str], str]) -> None:
         self._log_of = log_of
-        self._reads: dict[str, _Read] = {}
-        self._gone: list[tuple[str, _Read]] = []
+        self._progress: dict[str, _Progress] = {}
+        self._gone: list[tuple[str, _Progress]] = []
         self._vanished: set[str] = set()
         self.unreadable: dict[str, str] = {}
 
@@ -67,41 +79,59 @@ class Tail:
 
         ended: whether the writing process has exited. A last line without a newline then counts as complete
         """
-        moved = []
+        # First read the files that have only grown. Any other file is new, or has another content under its name.
+        changed_names = []
         for name, file in self._opened(files):
-            if name in self._reads and self._reads[name].goes_on_in(file):
-                yield from self._rest(name, file, ended)
+            if name in self._progress and self._progress[name].continues_in(file):
+                yield from self._read_rest(name, file, ended)
             else:
-                moved.append(name)
-        for name in [name for name in self._reads if name in moved or name not in files]:
-            self._gone.append((name, self._reads.pop(name)))
-        # Rotated files first, since their lines are older.
-        for name, file in self._opened({name: files[name] for name in sorted(moved, reverse=True)}):
-            self._reads[name] = self._recognized(name, file)
-            yield from self._rest(name, file, ended)
-            self._reads[name].complete |= name != self._log_of(name)
-        self._vanished |= self._lost(self._gone[:-REMEMBERED])
+                changed_names.append(name)
+
+        for name in list(self._progress):
+            if name in changed_names or name not in files:
+                self._gone.append((name, self._progress.pop(name)))
+
+        # Rotated files come first, since their lines are older.
+        changed_files = {name: files[name] for name in sorted(changed_names, reverse=True)}
+        for name, file in self._opened(changed_files):
+            self._progress[name] = self._recognized(name, file)
+            yield from self._read_rest(name, file, ended)
+            is_rotated = name != self._log_of(name)
+            if is_rotated:
+                self._progress[name].complete = True
+
+        self._vanished |= self._incomplete_logs(self._gone[:-REMEMBERED])
         del self._gone[:-REMEMBERED]
 
     @property
     def vanished(self) -> set[str]:
         """The logs that were deleted or overwritten while their writer ran, perhaps with unread lines."""
-        return self._vanished | self._lost(list(self._gone))
+        return self._vanished | self._incomplete_logs(list(self._gone))
 
-    def _lost(self, gone: Sequence[tuple[str, _Read]]) -> set[str]:
-        return {self._log_of(name) for name, read in gone if read.last and not read.complete}
+    def _incomplete_logs(self, gone: Sequence[tuple[str, _Progress]]) -> set[str]:
+        return {
+            self._log_of(name) for name, progress in gone if progress.last_bytes and not progress.complete
+        }
 
-    def _recognized(self, name: str, file: BinaryIO) -> _Read:
+    def _recognized(self, name: str, file: BinaryIO) -> _Progress:
         """Return how far a seemingly new file has already been read. It may be a renamed or truncated old file."""
-        marks = [(0, 0)]
         log = self._log_of(name)
-        copied = [(other, read) for other, read in self._reads.items() if self._log_of(other) == log]
-        for _, read in [*self._gone, *copied]:
-            shared = read.shared_with(file)
-            read.complete |= shared == read.marks
-            marks = max(marks, shared, key=lambda it: it[-1][0])
-        start = file.seek(max(0, marks[-1][0] - LAST_BYTES))
-        return _Read(marks, file.read(marks[-1][0] - start), complete=len(marks) > 1)
+        same_log = [progress for other, progress in self._progress.items() if self._log_of(other) == log]
+        gone = [progress for _, progress in self._gone]
+
+        # Continue after the longest start that this file shares with any of these.
+        marks = [_START]
+        for progress in gone + same_log:
+            shared_marks = progress.shared_with(file)
+            if (
+                shared_marks == progress.marks
+            ):  # all that was read of that file is here, so nothing of it is lost
+                progress.complete = True
+            marks = max(marks, shared_marks, key=lambda candidate: candidate[-1].offset)
+
+        end = marks[-1].offset
+        start = file.seek(max(0, end - LAST_BYTES))
+        return _Progress(marks, file.read(end - start), complete=len(marks) > 1)
 
     def _opened(self, files: Mapping[str, Source]) -> Iterator[tuple[str, BinaryIO]]:
         for name, source in files.items():
@@ -117,20 +147,25 @@ class Tail:
                     self.unreadable.pop(name, None)
                     yield name, file
 
-    def _rest(self, name: str, file: BinaryIO, ended: bool) -> Iterator[tuple[str, bytes]]:
-        read = self._reads[name]
+    def _read_rest(self, name: str, file: BinaryIO, ended: bool) -> Iterator[tuple[str, bytes]]:
+        """Yield (log name, lines) for what follows the last mark of a file, a chunk at a time."""
+        progress = self._progress[name]
         while True:
-            offset, checksum = read.marks[-1]
+            offset, checksum = progress.marks[-1]
             file.seek(offset)
             chunk = file.read(CHUNK_BYTES)
             is_full = len(chunk) == CHUNK_BYTES
             if is_full or not ended:
-                chunk = chunk[: chunk.rfind(b"\n") + 1] or chunk * is_full
-            read.complete = ended or (read.complete and not chunk)
+                # An incomplete line is left for the next read, unless it fills the whole chunk.
+                whole_lines = chunk[: chunk.rfind(b"\n") + 1]
+                if whole_lines or not is_full:
+                    chunk = whole_lines
+
+            progress.complete = ended or (progress.complete and not chunk)
             if not chunk:
                 return
-            read.marks.append((offset + len(chunk), zlib.crc32(chunk, checksum)))
-            read.last = (read.last + chunk)[-LAST_BYTES:]
+            progress.marks.append(_Mark(offset + len(chunk), zlib.crc32(chunk, checksum)))
+            progress.last_bytes = (progress.last_bytes + chunk)[-LAST_BYTES:]
             yield self._log_of(name), chunk
             if not is_full:
                 return

@@ -68,7 +68,7 @@ def lease(nodes: Sequence[str], dials: Sequence[Pair], stores: Sequence[str] = (
     dials:  the links, as (source, destination) pairs
     stores: the object stores; at most one
     """
-    reason = ""
+    first_error = ""
     for number in range(BLOCKS):
         lock_fd = lock(number)
         if lock_fd is None:
@@ -77,11 +77,11 @@ def lease(nodes: Sequence[str], dials: Sequence[Pair], stores: Sequence[str] = (
         try:
             return Lease(number, book, _occupy(book), lock_fd)
         except OSError as error:  # another program uses one of its ports
-            reason = reason or str(error)
+            first_error = first_error or str(error)
             os.close(lock_fd)
     raise ClusterError(
         "no block of loopback addresses is free: other runs lease them (locks in"
-        f" {own_directory()}), or other programs use their ports ({reason or 'none tried'});"
+        f" {own_directory()}), or other programs use their ports ({first_error or 'none tried'});"
         " end those runs or programs"
     )
 
@@ -99,15 +99,18 @@ def plan(
             http={node: ("127.0.0.1", next(ports)) for node in nodes},
             links={pair: ("127.0.0.1", next(ports)) for pair in dials},
         )
-    places = {
-        site: i
-        for i, site in enumerate(dict.fromkeys([*nodes, *stores, *(s for pair in dials for s in pair)]), 1)
-    }
+
+    sites = dict.fromkeys([*nodes, *stores, *(site for pair in dials for site in pair)])
+    index_of = {site: index for index, site in enumerate(sites, 1)}
+    subnet = f"{NETWORK}.{number}"
     return Book(
-        grpc={node: (f"{NETWORK}.{number}.{places[node]}", GRPC_PORT) for node in nodes}
-        | {store: (f"{NETWORK}.{number}.{places[store]}", store_port) for store in stores},
-        http={node: (f"{NETWORK}.{number}.{places[node]}", HTTP_PORT) for node in nodes},
-        links={(a, b): (f"{NETWORK}.{number}.{100 + places[a]}", LINK_PORT + places[b]) for a, b in dials},
+        grpc={node: (f"{subnet}.{index_of[node]}", GRPC_PORT) for node in nodes}
+        | {store: (f"{subnet}.{index_of[store]}", store_port) for store in stores},
+        http={node: (f"{subnet}.{index_of[node]}", HTTP_PORT) for node in nodes},
+        links={
+            (source, destination): (f"{subnet}.{100 + index_of[source]}", LINK_PORT + index_of[destination])
+            for source, destination in dials
+        },
     )
 
 

@@ -39,11 +39,15 @@ def archive(sources: Mapping[str, Sequence[str]], *, compressed: bool = False) -
         if spec is None or spec.origin is None:
             raise ClusterError(f"network faults need {package}: pip install {package}")
         root = Path(spec.origin).parent
-        for file in (file for pattern in patterns for file in root.glob(pattern)):
-            files[Path(*package.split("."), file.relative_to(root))] = file.read_bytes()
-    empty = {parent / "__init__.py": b"" for name in files for parent in list(name.parents)[:-1]}
+        for pattern in patterns:
+            for file in root.glob(pattern):
+                files[Path(*package.split("."), file.relative_to(root))] = file.read_bytes()
+
+    # The last parent of a path is the archive's root, which is no package.
+    empty_inits = {parent / "__init__.py": b"" for name in files for parent in list(name.parents)[:-1]}
+    compression = zipfile.ZIP_DEFLATED if compressed else zipfile.ZIP_STORED
     data = io.BytesIO()
-    with zipfile.ZipFile(data, "w", zipfile.ZIP_DEFLATED * compressed, compresslevel=1) as packed:
-        for name, source in (empty | files).items():
+    with zipfile.ZipFile(data, "w", compression, compresslevel=1) as packed:
+        for name, source in (empty_inits | files).items():
             packed.writestr(name.as_posix(), source)
     return data.getvalue()

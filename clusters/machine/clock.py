@@ -29,15 +29,15 @@ class HostClock:
         pytest-timeout) out of the coroutine: the coroutine is cancelled, and the exception is raised after its
         cleanup. A second Ctrl-C ends this process at once.
         """
-        cancelled: Future[None] = Future()
+        cancel_request: Future[None] = Future()
         done: Future[None] = Future()
 
         async def cancellable() -> None:
             task = asyncio.ensure_future(coroutine)
-            asyncio.wrap_future(cancelled).add_done_callback(lambda _: task.cancel())
+            asyncio.wrap_future(cancel_request).add_done_callback(lambda _: task.cancel())
             await task
 
-        def run() -> None:
+        def run_in_thread() -> None:
             if done.set_running_or_notify_cancel():
                 try:
                     done.set_result(asyncio.run(cancellable()))
@@ -45,13 +45,15 @@ class HostClock:
                     done.set_exception(error)
 
         try:
-            Thread(target=run, name="crosswind-run").start()
+            Thread(target=run_in_thread, name="crosswind-run").start()
             _wait(done)
         except BaseException as error:
             if isinstance(error, KeyboardInterrupt):
                 signal.signal(signal.SIGINT, scratch.leave)
-            if not done.cancel() and not done.done():
-                cancelled.set_result(None)
+            # `cancel` succeeds only if the thread has not started the coroutine yet.
+            is_running = not done.cancel() and not done.done()
+            if is_running:
+                cancel_request.set_result(None)
                 _wait(done)
             raise
         done.result()

@@ -10,8 +10,12 @@ from collections.abc import Collection
 
 def split(entry: str) -> tuple[str, int | None]:
     """Return the host of an entry, and its port if it has one."""
-    found = re.fullmatch(r"(\[.*\]|[^:]*):([0-9]{1,5})", entry)
-    host, port = (found[1], int(found[2])) if found and 0 < int(found[2]) < 2**16 else (entry, None)
+    match = re.fullmatch(r"(\[.*\]|[^:]*):([0-9]{1,5})", entry)
+    host = entry
+    port = None
+    if match and 0 < int(match[2]) < 2**16:
+        host = match[1]
+        port = int(match[2])
     return host.strip("[]").lower(), port
 
 
@@ -23,7 +27,7 @@ def canonical(address: str) -> str:
 def resolve(host: str) -> set[str]:
     """Return the addresses that a host has now."""
     try:
-        return {canonical(str(it[4][0])) for it in socket.getaddrinfo(host, None)}
+        return {canonical(str(address[0])) for *_, address in socket.getaddrinfo(host, None)}
     except (OSError, UnicodeError):
         return set()
 
@@ -35,9 +39,12 @@ class Consent:
         self._addresses: dict[str, set[str]] = defaultdict(set)
 
     def covers(self, entries: Collection[str], address: str, port: int) -> bool:
-        servers = (split(it) for it in entries if not it.startswith(("/", "@")))
-        hosts = [host for host, only in servers if only in (None, port)]
-        if not any(canonical(address) in self._addresses[it] for it in hosts):
+        """Tell whether an entry allows this address and port. If no known address fits, resolve the names again."""
+        servers = (
+            split(entry) for entry in entries if not entry.startswith(("/", "@"))
+        )  # not the Unix sockets
+        hosts = [host for host, allowed_port in servers if allowed_port in (None, port)]
+        if not any(canonical(address) in self._addresses[host] for host in hosts):
             for host in hosts:
                 self._addresses[host] |= resolve(host)
-        return any(canonical(address) in self._addresses[it] for it in hosts)
+        return any(canonical(address) in self._addresses[host] for host in hosts)

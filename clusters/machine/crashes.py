@@ -23,16 +23,18 @@ _STACK = re.compile(r"\s|$|goroutine \d|created by |\S+\(.*\)$|\w+ +0x|#\d* ")
 
 def message(lines: Sequence[str]) -> str:
     """Return the message of the crash with which a log ends, or "" if there is none."""
-    ordinary = 0
-    for at in reversed(range(len(lines))):
-        line = lines[at][:1000].rstrip()
-        if line == "Traceback (most recent call last):":  # an exception may have any name
-            return next((later for later in lines[at + 1 :] if later[:1].strip()), "")
+    ordinary_lines = 0
+    for index in reversed(range(len(lines))):
+        line = lines[index][:1000].rstrip()
+        if line == "Traceback (most recent call last):":
+            # An exception may have any name. It is the first later line that is not indented.
+            return next((later for later in lines[index + 1 :] if later[:1].strip()), "")
         if _MESSAGE.search(line):
-            goes_on = line.endswith(":")  # as Rust's does
-            return " ".join(part.strip() for part in lines[at : at + 1 + goes_on])
-        ordinary += not _STACK.match(line)
-        if ordinary > SURVIVED_LINES:
+            line_count = 2 if line.endswith(":") else 1  # Rust's message continues in the next line
+            return " ".join(part.strip() for part in lines[index : index + line_count])
+        if not _STACK.match(line):
+            ordinary_lines += 1
+        if ordinary_lines > SURVIVED_LINES:
             break
     return ""
 
@@ -45,6 +47,10 @@ def tail(log: bytes) -> list[str]:
 def excerpt(log: bytes, count: int) -> list[str]:
     """Return the last `count` lines of a log. If a crash message comes earlier in the log, put it in front of them."""
     lines = tail(log)
-    last = lines[-count:]
-    said = message(lines)
-    return last if said in " ".join(map(str.strip, last)) else [said, "…", *last]
+    last_lines = lines[-count:]
+    crash_message = message(lines)
+    return (
+        last_lines
+        if crash_message in " ".join(map(str.strip, last_lines))
+        else [crash_message, "…", *last_lines]
+    )

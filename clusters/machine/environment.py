@@ -13,7 +13,7 @@ _NOT_OURS = (*WEB_PROXIES, "aws_")
 
 def inherited_environment() -> Mapping[str, str]:
     """Return this process' environment for nodes, without proxy and AWS settings, and with unbuffered Python output."""
-    kept = {key: value for key, value in os.environ.items() if not key.lower().startswith(_NOT_OURS)}
-    if directory := kept.get("TLS_DIR"):  # the nodes have working directories of their own
-        kept["TLS_DIR"] = str(Path(directory).absolute())
-    return {**kept, "PYTHONUNBUFFERED": "1"}
+    environment = {key: value for key, value in os.environ.items() if not key.lower().startswith(_NOT_OURS)}
+    if directory := environment.get("TLS_DIR"):  # the nodes have working directories of their own
+        environment["TLS_DIR"] = str(Path(directory).absolute())
+    return {**environment, "PYTHONUNBUFFERED": "1"}

@@ -27,12 +27,12 @@ LEAST_ADDRESSES_BYTES = 2**30
 # Exit codes of processes, and of containers, that SIGKILL has ended.
 SIGKILL = (-9, 137)
 # A server ends like this if another process tells it to: in order, or by SIGTERM, SIGINT or SIGHUP.
-_TOLD = (0, -15, 143, -2, 130, -1, 129)
+_ASKED_TO_EXIT = (0, -15, 143, -2, 130, -1, 129)
 KILLED = "another process killed it, or the kernel did for lack of memory"
 DISK_FULL = "its disk is full"
 RAISE_LIMIT = f"raise the limit with `ulimit -n {4 * OPEN_FILES}`"
 
-_TROUBLES = {
+_HOST_PROBLEMS = {
     errno.EMFILE: f"it had too few file descriptors; {RAISE_LIMIT}",
     errno.ENOSPC: DISK_FULL,
     errno.EROFS: "its disk is read-only",
@@ -106,9 +106,9 @@ def output(directory: Path) -> list[bytes]:
 
 def last_line(logs: Sequence[bytes]) -> str:
     """Return the crash message in the logs, or else their last line, shortened. stderr is preferred to stdout."""
-    tails = [lines for log in reversed(logs) if (lines := crashes.tail(log))]
-    said = [*map(crashes.message, tails), *(lines[-1] for lines in tails)]
-    return next(filter(None, said), "").strip()[:200]
+    tails = [lines for lines in map(crashes.tail, reversed(logs)) if lines]
+    candidates = [*map(crashes.message, tails), *(lines[-1] for lines in tails)]
+    return next(filter(None, candidates), "").strip()[:200]
 
 
 def reason(logs: Sequence[bytes], code: int, *, was_filled: bool = False) -> str | None:
@@ -117,25 +117,28 @@ def reason(logs: Sequence[bytes], code: int, *, was_filled: bool = False) -> str
     was_filled: whether a fault has ever filled the disk of any node. If so, a "disk full" error in the logs does not
         count as a host problem
     """
-    said = b"".join(log[-4096:] for log in logs)
-    for number, why in _TROUBLES.items():
-        if os.strerror(number).encode() in said and not (was_filled and number == errno.ENOSPC):
-            if number == errno.EROFS:  # only the program's own words tell which path it is
-                lines = [line for line in said.splitlines() if os.strerror(number).encode() in line]
-                return f"{why}: {lines[-1].decode(errors='replace').strip()[:500]}"
-            return why
+    log_ends = b"".join(log[-4096:] for log in logs)
+    for error_number, problem in _HOST_PROBLEMS.items():
+        error_text = os.strerror(error_number).encode()
+        is_our_fault = was_filled and error_number == errno.ENOSPC
+        if error_text not in log_ends or is_our_fault:
+            continue
+        if error_number == errno.EROFS:  # only the program's own words tell which path it is
+            lines = [line for line in log_ends.splitlines() if error_text in line]
+            return f"{problem}: {lines[-1].decode(errors='replace').strip()[:500]}"
+        return problem
     return KILLED if code in SIGKILL else None
 
 
 def obeyed(code: int | None) -> bool:
     """Return whether an exit code shows that a user's server obeyed SIGTERM, and was not ended by another signal."""
-    return code is not None and (0 <= code <= 128 or code in (*_TOLD, 255))
+    return code is not None and (0 <= code <= 128 or code in (*_ASKED_TO_EXIT, 255))
 
 
 def told_to_end(code: int) -> str | None:
     """Return an explanation if a node's exit code suggests that another process asked it to exit; else None."""
-    said = f"another process told it to end, or it gave up by itself (exit code {code})"
-    return said if code in _TOLD else None
+    explanation = f"another process told it to end, or it gave up by itself (exit code {code})"
+    return explanation if code in _ASKED_TO_EXIT else None
 
 
 async def watch(

@@ -81,21 +81,24 @@ class VirtualLoop:
         self.most_events = MOST_EVENTS
         self.is_halted = False
         self._loop: Any = self  # asyncio takes it for a loop
+        # A heap of (time in ns, sequence number, callback, arguments).
         self._events: list[tuple[int, int, Callable[..., Any], tuple[Any, ...]]] = []
-        self._asked = 0
+        self._scheduled_count = 0
         self._ready: deque[Handle] = deque()
-        self._trouble: BaseException | None = None
+        self._error: BaseException | None = None
 
     def at(self, time_ns: int, callback: Callable[..., Any], *args: Any) -> None:
         """Schedule callback(*args) to run at `time_ns`, or at the current time if `time_ns` is in the past."""
-        self._asked += 1
+        self._scheduled_count += 1
         now_ns = self.now_ns
-        heappush(self._events, (time_ns if time_ns > now_ns else now_ns, self._asked, callback, args))
+        heappush(
+            self._events, (time_ns if time_ns > now_ns else now_ns, self._scheduled_count, callback, args)
+        )
 
     def run_until_complete(self, coroutine: Coroutine[Any, Any, T]) -> T:
         """Run a coroutine to its end. Raises StandstillError, RestlessError, StormError, and the exceptions of
         events."""
-        before = events._get_running_loop()
+        previous_loop = events._get_running_loop()
         events._set_running_loop(self._loop)
         task = self.create_task(coroutine)
         try:
@@ -105,13 +108,14 @@ class VirtualLoop:
         finally:
             if not task.done():
                 self._end_tasks()
-            events._set_running_loop(before)
+            events._set_running_loop(previous_loop)
 
     def _run(self, task: asyncio.Task[Any]) -> None:
         """Run events until the task is done.
 
         Raises RestlessError if the simulated time stops advancing, and StormError if it advances too slowly.
         """
+        # Each round runs at most `most_events` events, which should take at least one simulated second.
         was_slow = False
         while not task.done():
             since_ns = self.now_ns
@@ -124,10 +128,10 @@ class VirtualLoop:
             if stands_still or was_slow:
                 at_s = self.now_ns / 1e9
                 passed_s = passed_ns / 1e9
-                found = f"{self.most_events:,} events within {passed_s:.3f} s, at {at_s:.3f} s"
+                summary = f"{self.most_events:,} events within {passed_s:.3f} s, at {at_s:.3f} s"
                 if stands_still:
-                    raise RestlessError(f"{found}: the simulation is stuck in a loop")
-                raise StormError(found)
+                    raise RestlessError(f"{summary}: the simulation is stuck in a loop")
+                raise StormError(summary)
             was_slow = True
 
     def _advance(self, task: asyncio.Task[Any]) -> None:
@@ -137,10 +141,10 @@ class VirtualLoop:
         for _ in range(self.most_events):
             if ready:
                 self._drain()
-            if self._trouble is not None and not task.done():
-                trouble = self._trouble
-                self._trouble = None
-                raise trouble
+            if self._error is not None and not task.done():
+                error = self._error
+                self._error = None
+                raise error
             if task.done():
                 return
             if not pending:
@@ -177,8 +181,8 @@ class VirtualLoop:
     def halt(self) -> None:
         """Make run_until_complete cancel its coroutine before the next event, and raise HaltedError."""
         self.is_halted = True
-        if self._trouble is None:
-            self._trouble = HaltedError()
+        if self._error is None:
+            self._error = HaltedError()
 
     def close(self) -> None:
         """Drop all events, and with them the tasks that wait for them."""
@@ -224,9 +228,9 @@ class VirtualLoop:
 
     def call_exception_handler(self, context: dict[str, Any]) -> None:
         """End the run with an exception that no task has handled."""
-        trouble = context.get("exception")
-        if isinstance(trouble, BaseException) and self._trouble is None:
-            self._trouble = trouble
+        error = context.get("exception")
+        if isinstance(error, BaseException) and self._error is None:
+            self._error = error
 
     # asyncio calls this for every new future.
     get_debug = staticmethod(bool)

@@ -23,6 +23,9 @@ _SLAVE = 0x80000
 _DETACH = 2
 _CAPABILITIES = {"net_admin": 12, "net_raw": 13, "sys_chroot": 18, "sys_ptrace": 19, "sys_admin": 21}
 _CAPABILITY_VERSION = 0x20080522
+# The indices of two sets among the words of `capget`. The first three words are for the capabilities 0 to 31.
+_EFFECTIVE = 0
+_INHERITABLE = 2
 _PR_SET_PDEATHSIG = 1
 _PR_CAP_AMBIENT = 47
 _AMBIENT_RAISE = 2
@@ -40,11 +43,9 @@ def unshare(kinds: int) -> None:
     gid = os.getegid()
     _call("unshare", kinds)
     if kinds & USERS:
-        for file, text in {
-            "setgroups": "deny",
-            "uid_map": f"{uid} {uid} 1",
-            "gid_map": f"{gid} {gid} 1",
-        }.items():
+        # The user and the group keep their ids inside.
+        id_files = {"setgroups": "deny", "uid_map": f"{uid} {uid} 1", "gid_map": f"{gid} {gid} 1"}
+        for file, text in id_files.items():
             Path("/proc/self", file).write_text(text, encoding="ascii")
     if kinds & MOUNTS:
         _call("mount", "none", "/", None, _RECURSIVE | _SLAVE, None)
@@ -70,8 +71,8 @@ def unmount(at: str | Path) -> None:
 
 def has(*capabilities: str) -> bool:
     """Return whether this thread has these capabilities in its user namespace."""
-    effective = _capability_sets()[1][0]
-    return all(effective >> _CAPABILITIES[name] & 1 for name in capabilities)
+    _, sets = _capability_sets()
+    return all(sets[_EFFECTIVE] & (1 << _CAPABILITIES[name]) for name in capabilities)
 
 
 def become_admin() -> None:
@@ -83,7 +84,7 @@ def become_admin() -> None:
         return
     unshare(USERS)
     header, sets = _capability_sets()
-    sets[2] = sum(1 << number for number in _CAPABILITIES.values())  # the inheritable ones
+    sets[_INHERITABLE] = sum(1 << number for number in _CAPABILITIES.values())
     _call("capset", header, sets)
     for number in _CAPABILITIES.values():
         _call("prctl", _PR_CAP_AMBIENT, _AMBIENT_RAISE, number, 0, 0)

@@ -51,8 +51,8 @@ class Pipe:
         self._last_words = last_words
         self._crash = crash
         self._ended = ended
-        self._asked = 0
-        self._noise = ""
+        self._request_count = 0
+        self._last_stray_line = ""
         self._waiting: dict[int, asyncio.Future[Any]] = {}
         self._listening = asyncio.create_task(self._listen())
 
@@ -60,12 +60,13 @@ class Pipe:
         """Send a request. Raises ClusterError if the other end refuses, has ended, or does not answer in
         time."""
         if self._listening.done():
-            raise self._gone()
+            raise self._exit_error()
         assert self._process.stdin is not None
-        self._asked += 1
-        number = self._asked
-        answer = self._waiting[number] = asyncio.get_running_loop().create_future()
-        request = {"id": number, "verb": verb, **arguments}
+        self._request_count += 1
+        request_id = self._request_count
+        answer = asyncio.get_running_loop().create_future()
+        self._waiting[request_id] = answer
+        request = {"id": request_id, "verb": verb, **arguments}
         if "argv" in arguments:  # Every request that starts a process has its command line there.
             log_command(arguments.get("name", self._who), arguments["argv"])
         try:
@@ -75,7 +76,7 @@ class Pipe:
         except TimeoutError:
             raise ClusterError(f"{self._who} did not answer `{verb}` within {timeout_s:g} s") from None
         finally:
-            del self._waiting[number]
+            del self._waiting[request_id]
 
     def notify(self, verb: str, **arguments: Any) -> None:
         """Send a request without waiting for its answer."""
@@ -97,6 +98,7 @@ class Pipe:
         await self._listening
 
     async def _listen(self) -> None:
+        """Pass on the process' answers and notifications. When it has exited, fail the requests that still wait."""
         assert self._process.stdout is not None
         while line := await self._process.stdout.readline():
             try:
@@ -104,29 +106,31 @@ class Pipe:
             except ValueError:
                 message = None
             if not isinstance(message, dict):  # such as an error of `docker exec`, which was to start it
-                self._noise = line.decode("utf-8", "replace").strip()
+                self._last_stray_line = line.decode("utf-8", "replace").strip()
                 continue
             if "id" not in message:
                 self._news(message)
                 continue
-            waiting = self._waiting.get(message["id"])
-            if waiting is None or waiting.done():
+            answer = self._waiting.get(message["id"])
+            if answer is None or answer.done():
                 continue
             if "error" in message:
-                waiting.set_exception(_error(message["error"], message.get("traceback", "")))
+                answer.set_exception(_error(message["error"], message.get("traceback", "")))
             else:
-                waiting.set_result(message["ok"])
-        for waiting in self._waiting.values():
-            if not waiting.done():
-                waiting.set_exception(self._gone())
-        self._ended(self._gone())
+                answer.set_result(message["ok"])
 
-    def _gone(self) -> ClusterError:
-        said = f": {self._noise}" if self._noise else ""
+        for answer in self._waiting.values():
+            if not answer.done():
+                answer.set_exception(self._exit_error())
+        self._ended(self._exit_error())
+
+    def _exit_error(self) -> ClusterError:
+        stray_line = f": {self._last_stray_line}" if self._last_stray_line else ""
         if crash := self._crash():
+            # The exception is the first line after the heading that is not indented.
             message = next((line for line in crash.splitlines()[1:] if line[:1].strip()), "")
             return _error(f"{self._who} has failed: {message}", crash)
-        return ClusterError(f"{self._who} (pid {self.pid}) has ended{said}{self._last_words()}")
+        return ClusterError(f"{self._who} (pid {self.pid}) has ended{stray_line}{self._last_words()}")
 
 
 def _error(message: str, crash: str) -> ClusterError:
@@ -148,27 +152,37 @@ async def serve(requests: asyncio.StreamReader, verbs: object, tell: Tell) -> bo
     """
     answering: dict[asyncio.Task[None], None] = {}
     try:
-        # A killed harness may leave an incomplete line.
-        while (line := await requests.readline()).endswith(b"\n") and line != GOODBYE:
-            request = json.loads(line)
-            number, verb = request.pop("id"), getattr(verbs, request.pop("verb"))
-            task = asyncio.create_task(_answer(number, verb(**request), tell))
+        while True:
+            line = await requests.readline()
+            if line == GOODBYE:
+                return True
+            if not line.endswith(b"\n"):  # the pipe has closed. A killed harness may leave an incomplete line
+                return False
+            arguments = json.loads(line)
+            request_id = arguments.pop("id")
+            handler = getattr(verbs, arguments.pop("verb"))
+            task = asyncio.create_task(_answer(request_id, handler(**arguments), tell))
             answering[task] = None
             task.add_done_callback(answering.pop)
-        return line == GOODBYE
     finally:
         for task in list(answering):
             task.cancel()
 
 
-async def _answer(number: int, work: Awaitable[Any], tell: Tell) -> None:
+async def _answer(request_id: int, work: Awaitable[Any], tell: Tell) -> None:
     try:
-        tell({"id": number, "ok": await work})
+        tell({"id": request_id, "ok": await work})
     except (ClusterError, OSError) as error:
-        tell({"id": number, "error": str(error)})
+        tell({"id": request_id, "error": str(error)})
     except Exception as error:  # without an answer, the caller would learn only of a timeout
         traceback.print_exc()
-        tell({"id": number, "error": f"{type(error).__name__}: {error}", "traceback": traceback.format_exc()})
+        tell(
+            {
+                "id": request_id,
+                "error": f"{type(error).__name__}: {error}",
+                "traceback": traceback.format_exc(),
+            }
+        )
 
 
 def cancel_on_error(serving: asyncio.Task[Any]) -> None:

@@ -41,11 +41,13 @@ def table() -> dict[int, Entry]:
     if not _HAS_PROC:
         rows = map(str.split, _ps("-A", "-o", "pid=", "-o", "ppid=", "-o", "pgid=").splitlines())
         return {int(pid): Entry(int(parent), int(group)) for pid, parent, group in rows}
-    return {
-        int(pid): Entry(*(int(fields[at]) for at in (1, 2, 3, 19)))
-        for pid in _list("/proc")
-        if pid.isdigit() and (fields := _stat(f"/proc/{pid}"))
-    }
+    entries = {}
+    for pid in filter(str.isdigit, _list("/proc")):
+        fields = _stat(f"/proc/{pid}")
+        if fields:  # otherwise it has ended
+            parent, group, session = map(int, fields[1:4])
+            entries[int(pid)] = Entry(parent, group, session, started=int(fields[19]))
+    return entries
 
 
 def descendants(root: int) -> Tree:
@@ -61,18 +63,21 @@ def family(roots: Iterable[int]) -> Tree:
     An orphan is included if one of the returned processes created the orphan's session or process group.
     """
     entries = table()
-    below = defaultdict(list)
+    # {pid: its children, and the members of its session or process group whose parents are outside of that}
+    dependants = defaultdict(list)
     for pid, entry in entries.items():
-        below[entry.parent].append(pid)
+        dependants[entry.parent].append(pid)
         parent = entries.get(entry.parent)
-        leader = entries.get(entry.group)
         if parent is None or parent.session != entry.session:
-            below[entry.session].append(pid)
-        in_pipeline = leader is not None and leader.parent == entry.parent
+            dependants[entry.session].append(pid)
+        # A shell puts a pipeline into the group of its first command, which has not started the others.
+        group_leader = entries.get(entry.group)
+        in_pipeline = group_leader is not None and group_leader.parent == entry.parent
         if not in_pipeline and (parent is None or parent.group != entry.group):
-            below[entry.group].append(pid)
-    found = _walk(dict.fromkeys(roots, 0), below.__getitem__)
-    return {pid: entries[pid].parent for pid in found if pid in entries}
+            dependants[entry.group].append(pid)
+
+    members = _walk(dict.fromkeys(roots, 0), dependants.__getitem__)
+    return {pid: entries[pid].parent for pid in members if pid in entries}
 
 
 def process_state(pid: int) -> str:
@@ -122,19 +127,24 @@ def stopping(
     parent inside vfork cannot stop until its child has continued.
     """
     began_s = time.monotonic()
-    while (waited_s := time.monotonic() - began_s) < SIGNAL_OBEYED_S:
+    while True:
+        waited_s = time.monotonic() - began_s
+        if waited_s >= SIGNAL_OBEYED_S:
+            return
         tree = find()
         active = {pid for pid in tree if process_state(pid) not in STILL}
         if not active and find() == tree:
             return
+        ignores_parents = waited_s > PARENT_FIRST_S
         due = [
-            pid for pid in tree if pid in active and (tree[pid] not in active or waited_s > PARENT_FIRST_S)
+            pid for pid, parent in tree.items() if pid in active and (ignores_parents or parent not in active)
         ]
         signal_all(due, signal.SIGSTOP)
         yield POLL_S
 
 
 def _walk(tree: Tree, children: Callable[[int], list[int]]) -> Tree:
+    """Add all descendants of the processes in `tree` to it, and return it."""
     queue = list(tree)
     for pid in queue:
         for child in children(pid):
@@ -150,6 +160,7 @@ def _children(pid: int) -> list[int]:
 
 
 def _stat(directory: str) -> list[bytes]:
+    """Return the fields of `stat` after the program's name: the state, the parent, the group, the session and so on."""
     return _read(f"{directory}/stat").rpartition(b")")[2].split()
 
 

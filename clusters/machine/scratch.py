@@ -36,17 +36,17 @@ UNMOUNTED_WITHIN_S = 5.0
 def temporary(*, in_memory: bool = False) -> TemporaryDirectory[str]:
     """Return an empty directory, which lasts at most as long as this process. Raises ClusterError or OSError."""
     clear()
-    place = MEMORY if in_memory and MEMORY.is_dir() else Path(gettempdir())
+    location = MEMORY if in_memory and MEMORY.is_dir() else Path(gettempdir())
     while True:
-        made = TemporaryDirectory(prefix=_PREFIX, dir=own_directory(_home(place)))
+        directory = TemporaryDirectory(prefix=_PREFIX, dir=own_directory(_home(location)))
         with contextlib.suppress(FileNotFoundError):
-            lock_fd = os.open(made.name, os.O_RDONLY)
-            weakref.finalize(made, os.close, lock_fd)
+            lock_fd = os.open(directory.name, os.O_RDONLY)
+            weakref.finalize(directory, os.close, lock_fd)
             fcntl.flock(lock_fd, fcntl.LOCK_EX)
-            if Path(made.name).exists():
+            if Path(directory.name).exists():
                 _leave_when_asked()
-                return made
-        made.cleanup()  # another process took it for one that was left behind
+                return directory
+        directory.cleanup()  # before we had its lock, another process took it for abandoned and removed it
 
 
 def clear(within_s: float = 0.0, parent: int | None = None) -> None:
@@ -60,10 +60,11 @@ def clear(within_s: float = 0.0, parent: int | None = None) -> None:
     # We get a new parent while the last threads of the old one are still ending, so os.getppid would tell too soon.
     while parent is not None and process_state(parent) not in ENDED and time.monotonic() < deadline_s:
         time.sleep(_POLL_S)
-    homes = [_home(place) for place in (Path(gettempdir()), MEMORY)]
-    left = [path for home in homes if _is_ours(home) for path in home.glob(f"{_PREFIX}*")]
-    while left := [path for path in left if not _remove(path)]:
-        if time.monotonic() > deadline_s:
+    homes = [_home(location) for location in (Path(gettempdir()), MEMORY)]
+    remaining = [path for home in homes if _is_ours(home) for path in home.glob(f"{_PREFIX}*")]
+    while True:
+        remaining = [path for path in remaining if not _remove(path)]
+        if not remaining or time.monotonic() > deadline_s:
             return
         time.sleep(_POLL_S)
 
@@ -119,8 +120,8 @@ def own_directory(directory: Path | None = None) -> Path:
     return directory
 
 
-def _home(place: Path) -> Path:
-    return place / f"crosswind-{os.getuid()}"
+def _home(location: Path) -> Path:
+    return location / f"crosswind-{os.getuid()}"
 
 
 def _is_ours(directory: Path) -> bool:
@@ -143,7 +144,7 @@ def _remove(path: Path) -> bool:
         return True
     try:
         fcntl.flock(lock_fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
-    except BlockingIOError:
+    except BlockingIOError:  # its owner still runs
         return True
     else:
         kill_nodes_in(path)

@@ -52,11 +52,12 @@ def subnets(number: int) -> list[str]:
 
 def lease(taken: Collection[str]) -> Slot:
     """Lease the first free slot whose subnets overlap none of `taken`. Raises ClusterError."""
-    others = [ip_network(subnet) for subnet in taken]
+    taken_networks = [ip_network(subnet) for subnet in taken]
     for number in SLOTS:
-        own = [ip_network(subnet) for subnet in subnets(number)]
-        free = not any(one.overlaps(other) for one in own for other in others)
-        slot = lease_number(number) if free else None
+        networks = [ip_network(subnet) for subnet in subnets(number)]
+        if any(network.overlaps(other) for network in networks for other in taken_networks):
+            continue
+        slot = lease_number(number)
         if slot is not None:
             return slot
     raise ClusterError(f"all {len(SLOTS)} subnets for Docker clusters are taken; end other runs first")

@@ -26,21 +26,15 @@ def kill_nodes_in(directory: Path) -> None:
     """
     directory = directory.resolve()
 
-    def is_left(process: Path) -> bool:
-        signs = [
-            Path(word.partition("=")[2])
-            for word in _words(process / "environ")
-            if word.startswith(f"{MARK}=")
-        ]
-        signs += [
-            file for file in (_target(process / "fd/1"), _target(process / "fd/2")) if file.name in LOGS
-        ]
-        return any(sign.is_relative_to(directory) for sign in signs)
+    def belongs_to_a_node(process: Path) -> bool:
+        marks = [variable for variable in _words(process / "environ") if variable.startswith(f"{MARK}=")]
+        marked_directories = [Path(mark.removeprefix(f"{MARK}=")) for mark in marks]
+        outputs = (_target(process / "fd/1"), _target(process / "fd/2"))
+        logs = [file for file in outputs if file.name in LOGS]
+        return any(path.is_relative_to(directory) for path in marked_directories + logs)
 
-    send(
-        family(int(process.name) for process in Path("/proc").glob("[0-9]*") if is_left(process)),
-        signal.SIGKILL,
-    )
+    pids = (int(process.name) for process in Path("/proc").glob("[0-9]*") if belongs_to_a_node(process))
+    send(family(pids), signal.SIGKILL)
 
 
 def daemons_on(directory: Path, *, after: int) -> list[int]:
@@ -48,24 +42,27 @@ def daemons_on(directory: Path, *, after: int) -> list[int]:
 
     A process uses the directory if it works there, has a file open there, or names it in its arguments or environment.
     """
-    named = re.compile(rf"(^|[=:\s]){re.escape(str(directory))}(/|\s|$)")
+    mention = re.compile(rf"(^|[=:\s]){re.escape(str(directory))}(/|\s|$)")
 
-    def uses(process: Path) -> bool:
+    def uses_directory(process: Path) -> bool:
         links = [process / "cwd"]
         with contextlib.suppress(OSError):
             links += (process / "fd").iterdir()
-        told = [*_words(process / "cmdline"), *_words(process / "environ")]
-        return any(_target(link).is_relative_to(directory) for link in links) or any(map(named.search, told))
+        settings = [*_words(process / "cmdline"), *_words(process / "environ")]
+        has_it_open = any(_target(link).is_relative_to(directory) for link in links)
+        return has_it_open or any(map(mention.search, settings))
 
     entries = table()
     if after not in entries:
         return []
+    # Among processes that started in the same clock tick, the pid gives the order.
+    earliest_start = (entries[after].started, after)
     return [
         pid
         for pid, entry in entries.items()
         if entry.parent == _adopter()
-        and (entry.started, pid) > (entries[after].started, after)
-        and uses(Path(f"/proc/{pid}"))
+        and (entry.started, pid) > earliest_start
+        and uses_directory(Path(f"/proc/{pid}"))
     ]
 
 

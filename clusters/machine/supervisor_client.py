@@ -93,7 +93,8 @@ def _last_traceback(log: Path) -> str:
     """Return the last traceback in a log and all text after it, or "" if the log has no traceback."""
     with contextlib.suppress(OSError):
         _, heading, rest = log.read_text(errors="replace").rpartition("Traceback (most recent call last):")
-        return heading and heading + rest.rstrip()
+        if heading:
+            return heading + rest.rstrip()
     return ""
 
 
@@ -111,4 +112,6 @@ def last_lines(*logs: Path, count: int = 5) -> str:
         with contextlib.suppress(OSError), log.open("rb") as file:
             file.seek(max(0, log.stat().st_size - crashes.TAIL_BYTES))
             lines += crashes.excerpt(file.read(), count)
-    return "; its last lines:\n" + "\n".join(f"  {line[:300]}" for line in lines) if lines else ""
+    if not lines:
+        return ""
+    return "; its last lines:\n" + "\n".join(f"  {line[:300]}" for line in lines)

@@ -38,7 +38,12 @@ def _call(name: str, number: int | None, *arguments: int | bytes) -> int:
     if number is None or not _IS_LINUX:
         raise OSError(errno.ENOSYS, os.strerror(errno.ENOSYS), name)
     syscall = ctypes.CDLL(None, use_errno=True).syscall
-    result: int = syscall(*(ctypes.c_long(it) if isinstance(it, int) else it for it in (number, *arguments)))
+    result: int = syscall(
+        *(
+            ctypes.c_long(argument) if isinstance(argument, int) else argument
+            for argument in (number, *arguments)
+        )
+    )
     if result < 0:
         raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()), name)
     return result

@@ -38,18 +38,22 @@ def main(path: Path) -> None:
     now_ns = time.monotonic_ns()
     with path.open("a", buffering=1) as file, path.with_suffix(".probe").open("wb", buffering=0) as probe:
         threading.Thread(target=_time_syncs, args=(probe.fileno(), file), daemon=True).start()
-        waited = _waited_ns()
-        looked_ns = now_ns
+        waits_ns = _cpu_waits_ns()
+        sampled_ns = now_ns
         while True:
             time.sleep(PERIOD_NS / 1e9)
             now_ns = _report(file, now_ns + PERIOD_NS)
-            if now_ns - looked_ns >= LOOK_NS:
-                before = waited
-                waited = _waited_ns()
-                most_ns = max((ns - before.get(pid, 0) for pid, ns in waited.items()), default=0)
-                if most_ns > NORMAL_WAIT_NS:
-                    file.write(f"[{now_ns}, {min(most_ns, now_ns - looked_ns)}]\n")
-                looked_ns = now_ns
+            if now_ns - sampled_ns < LOOK_NS:
+                continue
+
+            # The longest time that any node has waited for a CPU since the last sample counts as lag too.
+            previous_waits_ns = waits_ns
+            waits_ns = _cpu_waits_ns()
+            new_waits_ns = (wait_ns - previous_waits_ns.get(pid, 0) for pid, wait_ns in waits_ns.items())
+            max_wait_ns = max(new_waits_ns, default=0)
+            if max_wait_ns > NORMAL_WAIT_NS:
+                file.write(f"[{now_ns}, {min(max_wait_ns, now_ns - sampled_ns)}]\n")
+            sampled_ns = now_ns
 
 
 async def time_this_loop(path: Path, now_ns: int) -> None:
@@ -60,17 +64,21 @@ async def time_this_loop(path: Path, now_ns: int) -> None:
             now_ns = _report(file, now_ns + PERIOD_NS)
 
 
-def _waited_ns() -> dict[str, int]:
+def _cpu_waits_ns() -> dict[str, int]:
     """Return {pid: total time spent waiting for a CPU} for each node's main process. Only its main thread counts."""
-    waited = {}
+    waits_ns = {}
     with contextlib.suppress(OSError):  # not on Linux
         # The supervisor's children are reapers (reaper.py), and one of them is our parent.
-        supervisor = int(Path(f"/proc/{os.getppid()}/stat").read_text().rpartition(")")[2].split()[1])
+        _, _, reaper_stat = Path(f"/proc/{os.getppid()}/stat").read_text().rpartition(")")
+        _state, reaper_parent, *_ = reaper_stat.split()
+        supervisor = int(reaper_parent)
         tree = descendants(supervisor)
-        for pid in (str(pid) for pid, parent in tree.items() if tree.get(parent) == supervisor):
-            with contextlib.suppress(OSError):  # it has ended
-                waited[pid] = int(Path(f"/proc/{pid}/schedstat").read_text().split()[1])
-    return waited
+        for pid, parent in tree.items():
+            if tree.get(parent) == supervisor:
+                with contextlib.suppress(OSError):  # it has ended
+                    # The first number is the time on a CPU, and the second is the time spent waiting for one.
+                    waits_ns[str(pid)] = int(Path(f"/proc/{pid}/schedstat").read_text().split()[1])
+    return waits_ns
 
 
 def _time_syncs(probe_fd: int, file: TextIO) -> None:

@@ -30,19 +30,26 @@ class Reading:
 def read_machine(cgroup: Path = CGROUP) -> Reading:
     """Measure CPU and memory use. Count only what this process' CPU affinity and container limits allow it to use."""
     times = psutil.cpu_times(percpu=True)
-    ours = os.sched_getaffinity(0) if hasattr(os, "sched_getaffinity") else range(len(times))
-    cpus = [cpu._asdict() for number, cpu in enumerate(times) if number in ours] or [times[0]._asdict()]
-    unused = ("idle", "iowait", "guest", "guest_nice")  # a guest's time is also in `user` and `nice`
-    busy_s = sum(spent for cpu in cpus for state, spent in cpu.items() if state not in unused)
+    usable_cpus = os.sched_getaffinity(0) if hasattr(os, "sched_getaffinity") else range(len(times))
+    cpus = [cpu._asdict() for number, cpu in enumerate(times) if number in usable_cpus] or [
+        times[0]._asdict()
+    ]
+    uncounted = ("idle", "iowait", "guest", "guest_nice")  # a guest's time is also in `user` and `nice`
+    busy_s = sum(spent_s for cpu in cpus for state, spent_s in cpu.items() if state not in uncounted)
     cores = float(len(cpus))
     free_bytes = float(psutil.virtual_memory().available)
-    with contextlib.suppress(OSError, ValueError):  # without a limit, the file says "max"
+
+    # A container's limits may be lower. Without a limit, its file says "max", which raises ValueError.
+    with contextlib.suppress(OSError, ValueError):
         quota, period = map(int, (cgroup / "cpu.max").read_text().split())
         if quota / period < cores:
-            cores, busy_s = quota / period, _counters(cgroup / "cpu.stat")["usage_usec"] / 1e6
+            busy_s = _counters(cgroup / "cpu.stat")["usage_usec"] / 1e6
+            cores = quota / period
     with contextlib.suppress(OSError, ValueError):
-        limit, used = (int((cgroup / f"memory.{name}").read_text()) for name in ("max", "current"))
-        free_bytes = min(free_bytes, limit - used + _counters(cgroup / "memory.stat").get("inactive_file", 0))
+        limit_bytes = int((cgroup / "memory.max").read_text())
+        used_bytes = int((cgroup / "memory.current").read_text())
+        reclaimable_bytes = _counters(cgroup / "memory.stat").get("inactive_file", 0)
+        free_bytes = min(free_bytes, limit_bytes - used_bytes + reclaimable_bytes)
     return Reading(time.monotonic(), cores, busy_s, free_bytes)
 
 

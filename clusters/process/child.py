@@ -57,24 +57,27 @@ class Child:
         self._loop = asyncio.get_running_loop()
         self.code: int | None = None
         self.gone: asyncio.Future[None] = self._loop.create_future()
-        self.expected = self.paused = False
+        self.expected = False
+        self.paused = False
+
         directory.mkdir(parents=True, exist_ok=True)
         stdout, stderr = (directory / log for log in strays.LOGS)
-        self._socket, theirs = socket.socketpair()
+        # On this socket come the pids of the reaper and of the command, and later the command's exit code.
+        self._socket, reaper_socket = socket.socketpair()
         if host:
             _prctl(_PR_SET_CHILD_SUBREAPER, 1)  # to adopt the host's process 1
         try:
-            with theirs, stdout.open("ab") as out, stderr.open("ab") as err:
+            with reaper_socket, stdout.open("ab") as stdout_file, stderr.open("ab") as stderr_file:
                 self._forked = subprocess.Popen(
                     argv,
                     env={**env, strays.MARK: str(directory.resolve())},
                     cwd=directory,
                     stdin=subprocess.DEVNULL,
-                    stdout=out,
-                    stderr=err,
+                    stdout=stdout_file,
+                    stderr=stderr_file,
                     pass_fds=keep_fds,
                     # Safe here: the supervisor is single-threaded.
-                    preexec_fn=lambda: _fork_below_reaper(theirs.fileno(), keep_fds, host),  # noqa: PLW1509
+                    preexec_fn=lambda: _fork_below_reaper(reaper_socket.fileno(), keep_fds, host),  # noqa: PLW1509
                 )
         except BaseException as error:
             self._socket.close()
@@ -83,12 +86,14 @@ class Child:
                     f"the host of {host.name} cannot start{last_lines(stderr, count=1)}"
                 ) from None
             raise
-        self._reaper, self.pid = (int.from_bytes(self._socket.recv(_PID_BYTES), "big") for _ in range(2))
-        self._loop.add_reader(self._socket, self._hear)
+
+        self._reaper_pid = int.from_bytes(self._socket.recv(_PID_BYTES), "big")
+        self.pid = int.from_bytes(self._socket.recv(_PID_BYTES), "big")
+        self._loop.add_reader(self._socket, self._read_from_reaper)
 
     def tree(self) -> Tree:
         """Return all processes of the node."""
-        return {} if self.gone.done() else descendants(self._reaper)
+        return {} if self.gone.done() else descendants(self._reaper_pid)
 
     def kill(self) -> None:
         """Kill all processes. The reaper kills those that are forked meanwhile."""
@@ -104,33 +109,40 @@ class Child:
         """Block until all processes have ended. Raises TimeoutError."""
         while not self.gone.done():
             self._socket.settimeout(SIGNAL_OBEYED_S)
-            self._hear()
+            self._read_from_reaper()
 
-    def _hear(self) -> None:
-        if said := self._socket.recv(16):
-            if int(said) or self.expected or not self._daemons:
-                self._ended(int(said))
+    def _read_from_reaper(self) -> None:
+        """Read the command's exit code, or else the end of the stream, which means that the reaper has exited."""
+        if message := self._socket.recv(16):
+            command_code = int(message)
+            may_have_daemonised = self._daemons and command_code == 0 and not self.expected
+            if not may_have_daemonised:
+                self._note_exit(command_code)
             return
+
         self._loop.remove_reader(self._socket)
         self._socket.close()
         self.gone.set_result(None)
         code = self._forked.wait()
         if self._host:
-            code = os.waitstatus_to_exitcode(os.waitpid(self._reaper, 0)[1])
-            code = 128 - code if 128 < code < 128 + signal.NSIG else code
-        elif code:
+            # On a host, the reaper is not the forked process but its child, which we have adopted.
+            _, status = os.waitpid(self._reaper_pid, 0)
+            code = os.waitstatus_to_exitcode(status)
+            if 128 < code < 128 + signal.NSIG:  # this is how the reaper reports a signal
+                code = -(code - 128)
+        elif code:  # the reaper has failed or was killed, so it may have left processes behind
             strays.kill_nodes_in(self._directory)
         if self.code is None:
-            self._ended(code)
+            self._note_exit(code)
 
-    def _ended(self, code: int) -> None:
+    def _note_exit(self, code: int) -> None:
         self.code = code
         if not self.expected:
             self.kill()
             self._on_exit(code)
 
 
-def _fork_below_reaper(supervisor: int, keep_fds: Sequence[int], host: Host | None) -> None:
+def _fork_below_reaper(supervisor_fd: int, keep_fds: Sequence[int], host: Host | None) -> None:
     """Fork, and return only in the child, which then runs the command. The parent becomes the reaper.
 
     This way the command does not have to wait for another Python interpreter to start, and Popen can still report why
@@ -138,27 +150,31 @@ def _fork_below_reaper(supervisor: int, keep_fds: Sequence[int], host: Host | No
     """
     os.setpgid(0, 0)
     if host:
-        _logged(host.enter)
+        _call_logging_errors(host.enter)
+        # Only a child enters the host's pid namespace. It is process 1 there.
         if os.fork():
             os._exit(0)
         host.number_from(_outer_pid())
-    os.write(supervisor, _outer_pid().to_bytes(_PID_BYTES, "big"))
+
+    os.write(supervisor_fd, _outer_pid().to_bytes(_PID_BYTES, "big"))
     _prctl(_PR_SET_CHILD_SUBREAPER, 1)
-    mask = signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals() - {signal.SIGCHLD})
-    pid = os.fork()
-    if pid == 0:
-        os.write(supervisor, _outer_pid().to_bytes(_PID_BYTES, "big"))
+    original_mask = signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals() - {signal.SIGCHLD})
+    command_pid = os.fork()
+    if command_pid == 0:  # this process becomes the command
+        os.write(supervisor_fd, _outer_pid().to_bytes(_PID_BYTES, "big"))
         if host:
-            _logged(host.finish)
+            _call_logging_errors(host.finish)
         os.setpgid(0, 0)
         _prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
-        signal.pthread_sigmask(signal.SIG_SETMASK, mask)
+        signal.pthread_sigmask(signal.SIG_SETMASK, original_mask)
         return
-    os.dup2(supervisor, 0)
+
+    # This process becomes the reaper, with the supervisor's socket as its stdin.
+    os.dup2(supervisor_fd, 0)
     for descriptor in keep_fds:
         os.close(descriptor)
     os.chdir("/")
-    os.execv(sys.executable, [sys.executable, "-I", "-S", reaper.__file__, str(pid)])
+    os.execv(sys.executable, [sys.executable, "-I", "-S", reaper.__file__, str(command_pid)])
 
 
 def _outer_pid() -> int:
@@ -166,7 +182,7 @@ def _outer_pid() -> int:
     return int(Path("/proc/self").readlink().name) if sys.platform == "linux" else os.getpid()
 
 
-def _logged(step: Callable[[], None]) -> None:
+def _call_logging_errors(step: Callable[[], None]) -> None:
     """Call `step`, and write its OSError to the node's log. Popen would report only that some error occurred."""
     try:
         step()

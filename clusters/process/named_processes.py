@@ -42,8 +42,8 @@ class NamedProcesses:
     def __init__(self, words: Sequence[str]) -> None:
         self._words = words
         self._roots: dict[str, int] = {}
-        # {node: {process id: its pidfd}} of what has got a signal. By now, the id could be another process'.
-        self._hit: dict[str, dict[int, int]] = {}
+        # {node: {process id: its pidfd}} of the processes that have got a signal. An id alone may have been reused.
+        self._pidfds: dict[str, dict[int, int]] = {}
 
     async def start(self) -> None:
         """Find the processes. Raises ClusterError if one is not running, or is an ancestor of the current process."""
@@ -68,11 +68,11 @@ class NamedProcesses:
         self.nodes = tuple(self._roots)
 
     async def close(self) -> None:
-        for handle in self._all_hit().values():
-            os.close(handle)
+        for pidfd in self._all_pidfds().values():
+            os.close(pidfd)
 
     async def still_harmed(self) -> list[str]:
-        return [f"process {pid} is stopped" for pid in self._all_hit() if process_state(pid) == "T"]
+        return [f"process {pid} is stopped" for pid in self._all_pidfds() if process_state(pid) == "T"]
 
     async def pause(self, nodes: Sequence[str]) -> Facts:
         await self._stop(nodes)
@@ -90,13 +90,13 @@ class NamedProcesses:
         await self._end(nodes, signal.SIGTERM)
         return await self._until(nodes, lambda state: state in ENDED, TERMINATE_S, "gone")
 
-    def _all_hit(self) -> dict[int, int]:
-        return {pid: handle for hit in self._hit.values() for pid, handle in hit.items()}
+    def _all_pidfds(self) -> dict[int, int]:
+        return {pid: pidfd for pidfds in self._pidfds.values() for pid, pidfd in pidfds.items()}
 
     async def _stop(self, nodes: Sequence[str]) -> None:
         """Stop processes and their descendants."""
         for node in nodes:
-            for wait_s in stopping(partial(self._gather, node), self._strike):
+            for wait_s in stopping(partial(self._open_tree, node), self._send):
                 await asyncio.sleep(wait_s)
 
     async def _end(self, nodes: Sequence[str], number: signal.Signals) -> None:
@@ -110,15 +110,15 @@ class NamedProcesses:
         finally:
             self._signal(nodes, signal.SIGCONT)
 
-    def _gather(self, node: str) -> Tree:
+    def _open_tree(self, node: str) -> Tree:
         """Return the processes of a node, and open a pidfd for each. Raises ClusterError."""
-        hit = self._hit.setdefault(node, {})
-        tree = family([self._roots[node], *hit])
+        pidfds = self._pidfds.setdefault(node, {})
+        tree = family([self._roots[node], *pidfds])
         for pid in tree:
-            if pid not in hit:
+            if pid not in pidfds:
                 try:
                     os.kill(pid, 0)
-                    hit[pid] = pidfd_open(pid)
+                    pidfds[pid] = pidfd_open(pid)
                 except ProcessLookupError:  # it has ended
                     continue
                 except PermissionError:
@@ -127,33 +127,41 @@ class NamedProcesses:
 
     def _signal(self, nodes: Sequence[str], number: signal.Signals) -> None:
         """Signal children before their parents."""
-        self._strike([pid for node in nodes for pid in reversed(self._hit.get(node, {}))], number)
+        self._send([pid for node in nodes for pid in reversed(self._pidfds.get(node, {}))], number)
 
-    def _strike(self, pids: list[int], number: signal.Signals) -> None:
-        handles = self._all_hit()
-        for pid in filter(handles.__contains__, pids):
-            with contextlib.suppress(ProcessLookupError, PermissionError):  # its state will tell
-                pidfd_send_signal(handles[pid], number)
+    def _send(self, pids: list[int], number: signal.Signals) -> None:
+        pidfds = self._all_pidfds()
+        for pid in pids:
+            if pid in pidfds:
+                with contextlib.suppress(ProcessLookupError, PermissionError):  # its state will tell
+                    pidfd_send_signal(pidfds[pid], number)
 
     async def _until(
-        self, nodes: Sequence[str], obeyed: Callable[[str], bool], within_s: float, what: str
+        self, nodes: Sequence[str], obeyed: Callable[[str], bool], within_s: float, result_key: str
     ) -> Facts:
         """Wait until `obeyed(state)` is true for every process, but at most `within_s`. Return a result for each node.
 
-        what: the key to include in each result, "state" or "gone"
+        result_key: the key to include in each result, "state" or "gone"
         """
         deadline_s = time.monotonic() + within_s
         while True:
-            states = {node: [process_state(pid) for pid in self._hit.get(node, ())] for node in nodes}
-            late = {node: [state for state in of if not obeyed(state)] for node, of in states.items()}
-            if not any(late.values()) or time.monotonic() > deadline_s:
+            states = {node: [process_state(pid) for pid in self._pidfds.get(node, ())] for node in nodes}
+            wrong_states = {node: [state for state in states[node] if not obeyed(state)] for node in nodes}
+            if not any(wrong_states.values()) or time.monotonic() > deadline_s:
                 break
             await asyncio.sleep(POLL_S)
-        return {
-            node: {"processes": len(states[node])}
-            | ({"gone": not late[node]} if what == "gone" else {"state": [*late[node], *states[node], ""][0]})
-            for node in nodes
-        }
+
+        results = {}
+        for node in nodes:
+            result: Facts = {"processes": len(states[node])}
+            if result_key == "gone":
+                result["gone"] = not wrong_states[node]
+            else:
+                # The state of a process that has not obeyed is the one to report.
+                candidates = wrong_states[node] or states[node]
+                result["state"] = candidates[0] if candidates else ""
+            results[node] = result
+        return results
 
 
 def _find(word: str, parents: dict[int, int]) -> int:
@@ -162,17 +170,17 @@ def _find(word: str, parents: dict[int, int]) -> int:
         if int(word) not in parents:
             raise ClusterError(f"there is no process {word}")
         return int(word)
-    named = [pid for pid in parents if _program(pid) == word]
-    found = [pid for pid in named if parents[pid] not in named]
-    if not found:
+    matching_pids = [pid for pid in parents if _program(pid) == word]
+    root_pids = [pid for pid in matching_pids if parents[pid] not in matching_pids]
+    if not root_pids:
         raise ClusterError(
             f"there is no process of a program named {word}; give the name of a running program, or a process id"
         )
-    if len(found) > 1:
+    if len(root_pids) > 1:
         raise ClusterError(
-            f"{word} is ambiguous: it may be process {' or '.join(map(str, found))}; name one of them by its id"
+            f"{word} is ambiguous: it may be process {' or '.join(map(str, root_pids))}; name one of them by its id"
         )
-    return found[0]
+    return root_pids[0]
 
 
 def _program(pid: int) -> str:

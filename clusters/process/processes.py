@@ -57,9 +57,9 @@ class Processes:
 
         host: the fields of a Host
         """
-        last = self._children.get(name)
-        if last and last.expected:
-            await _until_gone(last, TERMINATE_S)
+        previous = self._children.get(name)
+        if previous and previous.expected:
+            await _until_gone(previous, TERMINATE_S)
         return self.spawn(name, argv, env, directory, Host(**host) if host else None)
 
     def spawn(
@@ -78,10 +78,10 @@ class Processes:
         def on_exit(code: int) -> None:
             self._on_exit({"node": name, "time_ns": time.monotonic_ns(), "code": code})
 
-        last = self._children.get(name)
-        if last is None or last.code is not None:
+        previous = self._children.get(name)
+        if previous is None or previous.code is not None:
             self._children[name] = Child(argv, env, directory, self._keep_fds, on_exit, host=host)
-        return {"pid": self._children[name].pid, "was_pid": last.pid if last else None}
+        return {"pid": self._children[name].pid, "was_pid": previous.pid if previous else None}
 
     async def pause(self, names: Sequence[str]) -> Facts:
         """Send SIGSTOP until the kernel reports that all processes of the nodes are stopped.
@@ -167,7 +167,8 @@ class Processes:
 
         `pause` must see the processes in the stopped state to confirm the fault, and an exiting node leaves that state.
         """
-        if under_way := [pausing for pausing, nodes in self._pausing.items() if set(nodes) & set(names)]:
+        under_way = [pausing for pausing, nodes in self._pausing.items() if set(nodes) & set(names)]
+        if under_way:
             await asyncio.wait(under_way)
 
     async def _each(self, names: Sequence[str], act: Callable[[Child], Awaitable[Facts]]) -> Facts:
@@ -189,7 +190,9 @@ async def _resume(child: Child) -> Facts:
             break
         await asyncio.sleep(POLL_S)
     states = _states(child)
-    return {"pid": child.pid, "state": "T" if "T" in states else busiest(states) or "gone"}
+    if "T" in states:
+        return {"pid": child.pid, "state": "T"}
+    return {"pid": child.pid, "state": busiest(states) or "gone"}
 
 
 async def _terminate(child: Child) -> Facts:
@@ -209,5 +212,12 @@ async def _until_gone(child: Child, timeout_s: float = SIGNAL_OBEYED_S) -> Facts
 
 
 def _states(child: Child) -> list[str]:
-    states = {pid: state for pid in child.tree() if (state := process_state(pid)) not in ENDED}
-    return ["S" if it == "T" and not child.paused and is_traced(pid) else it for pid, it in states.items()]
+    """Return the states of a node's live processes. One that has only stopped for its tracer counts as sleeping."""
+    states = []
+    for pid in child.tree():
+        state = process_state(pid)
+        if state == "T" and not child.paused and is_traced(pid):
+            states.append("S")
+        elif state not in ENDED:
+            states.append(state)
+    return states

@@ -32,24 +32,32 @@ CHUNK_BYTES = 2**20
 
 async def code_of(pids: Iterable[int]) -> dict[str, str]:
     """Return {checksum: path} for each process's executable, and for the scripts and archives on its command line."""
-    code: dict[str, str] = {}
-    read: set[tuple[int, int]] = set()
+    paths_by_checksum: dict[str, str] = {}
+    seen_files: set[tuple[int, int]] = set()
     for pid in pids:
         with contextlib.suppress(OSError):  # it has ended, or is another user's
             for file, name in _files(Path(f"/proc/{pid}")):
                 with contextlib.suppress(OSError):
                     status = file.stat()
-                    if file.is_file() and (status.st_dev, status.st_ino) not in read:
-                        read.add((status.st_dev, status.st_ino))
-                        code.setdefault(await _checksum(file), name)
-    return code
+                    identity = (status.st_dev, status.st_ino)
+                    if file.is_file() and identity not in seen_files:
+                        seen_files.add(identity)
+                        paths_by_checksum.setdefault(await _checksum(file), name)
+    return paths_by_checksum
 
 
 def _files(process: Path) -> Iterator[tuple[Path, str]]:
     """Yield (readable path, display name) for each file that may contain the code of a process."""
     yield process / "exe", os.readlink(process / "exe")  # noqa: PTH115
-    words = [word for word in os.fsdecode((process / "cmdline").read_bytes()).split("\0") if word]
-    for word in dict.fromkeys(part for whole in words for part in (whole, *re.split("[:=]", whole))):
+    arguments = [
+        argument for argument in os.fsdecode((process / "cmdline").read_bytes()).split("\0") if argument
+    ]
+    # A path may also be part of an argument, as in --require=app.js or a.jar:b.jar.
+    words = []
+    for argument in arguments:
+        words += [argument, *re.split("[:=]", argument)]
+
+    for word in dict.fromkeys(words):
         path = process / ("root" if word.startswith("/") else "cwd") / word.lstrip("/")
         if word.endswith("/*"):  # a class path
             yield from ((jar, word[:-1] + jar.name) for jar in sorted(path.parent.glob("*.jar")))

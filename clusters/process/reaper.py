@@ -19,29 +19,36 @@ import sys
 
 def reap(supervisor: int, command: int) -> int:
     """Wait until all child processes have exited, and return the exit code of the last one."""
-    woken, wake = os.pipe()
-    os.set_blocking(wake, False)
-    signal.set_wakeup_fd(wake, warn_on_full_buffer=False)
+    # Python writes to this pipe at each SIGCHLD, so that `select` can wait for a child and the supervisor at once.
+    wakeup_reader, wakeup_writer = os.pipe()
+    os.set_blocking(wakeup_writer, False)
+    signal.set_wakeup_fd(wakeup_writer, warn_on_full_buffer=False)
     signal.signal(signal.SIGCHLD, lambda *_: None)
+
     command_runs = True
     code = 0
     while True:
         try:
             pid, status = os.waitpid(-1, os.WNOHANG)
-            code = os.waitstatus_to_exitcode(status) if pid else code
+            if pid:
+                code = os.waitstatus_to_exitcode(status)
             if pid == command and command_runs:
                 command_runs = False
                 os.write(supervisor, b"%d" % code)
-        except ChildProcessError:
+        except ChildProcessError:  # no child is left
             return code
-        except ConnectionError:
+        except ConnectionError:  # the supervisor has gone
             continue
         if pid:
             continue
-        if supervisor in select.select([supervisor, woken], [], [])[0]:
+
+        # The supervisor never writes, so its socket is readable only when it has been closed.
+        readable, _, _ = select.select([supervisor, wakeup_reader], [], [])
+        if supervisor in readable:
             _kill_children(command if command_runs else None)
-        if select.select([woken], [], [], 0.05)[0]:
-            os.read(woken, 4096)
+        readable, _, _ = select.select([wakeup_reader], [], [], 0.05)
+        if readable:
+            os.read(wakeup_reader, 4096)
 
 
 def _kill_children(command: int | None) -> None:
@@ -58,13 +65,16 @@ def _kill_children(command: int | None) -> None:
     for pid in filter(str.isdigit, os.listdir("/proc")):  # noqa: PTH208
         try:
             with open(f"/proc/{pid}/stat", "rb") as stat:  # noqa: PTH123
-                if int(stat.read().rpartition(b")")[2].split()[1]) == os.getpid():
+                # The state and the parent follow the program's name, which is in brackets.
+                _, _, fields = stat.read().rpartition(b")")
+                parent = int(fields.split()[1])
+                if parent == os.getpid():
                     os.kill(int(pid), signal.SIGKILL)
         except OSError:
             continue
 
 
 if __name__ == "__main__":
-    last = reap(0, int(sys.argv[1]))
+    last_code = reap(0, int(sys.argv[1]))
     if os.getpid() == 1:
-        sys.exit(last if last >= 0 else 128 - last)
+        sys.exit(last_code if last_code >= 0 else 128 - last_code)

@@ -57,13 +57,13 @@ class Supervised(HasDisks):
         node = facts["node"]
         if self._may_end(node):
             return
-        trouble = self._blame(facts)
-        if trouble is None and self._has_started:
-            trouble = host.told_to_end(facts["code"])
-        if trouble is None:
+        host_problem = self._blame(facts)
+        if host_problem is None and self._has_started:
+            host_problem = host.told_to_end(facts["code"])
+        if host_problem is None:
             self.exits.append(facts | {"why": self._last_line(node)})
         else:
-            self._fail(ClusterError(f"{node} ended: {trouble}"))
+            self._fail(ClusterError(f"{node} ended: {host_problem}"))
 
     def _last_line(self, node: str) -> str:
         return host.last_line(host.output(self._data_dir / node))
@@ -119,8 +119,10 @@ class Supervised(HasDisks):
         await self._ask("delay", links=list(links), extra_s=extra_ms / 1e3, jitter_s=jitter_ms / 1e3)
         after = await self._ask("round_trips", links=list(links))
         facts = await self._ask("delayed", links=list(links))
-        for (a, b), then, now in zip(links, before["ms"], after["ms"], strict=True):
-            facts[f"{a}->{b}"] |= {"rtt_before_ms": then, "rtt_ms": now}
+        for (source, destination), rtt_before_ms, rtt_ms in zip(
+            links, before["ms"], after["ms"], strict=True
+        ):
+            facts[f"{source}->{destination}"] |= {"rtt_before_ms": rtt_before_ms, "rtt_ms": rtt_ms}
         return facts
 
     async def undelay(self, links: Sequence[Pair]) -> Facts:

@@ -20,7 +20,7 @@ FIRST_S = 2.0
 
 
 @dataclass
-class _Slow:
+class _Throttle:
     """The CPU throttle of one node. Its counters leave out the time in which the node was paused or down."""
 
     share: float
@@ -42,65 +42,69 @@ class Throttles:
 
     def __init__(self, processes: Processes) -> None:
         self._processes = processes
-        self._slow: dict[str, _Slow] = {}
+        self._throttles: dict[str, _Throttle] = {}
 
     async def slow_down(self, name: str, share: float) -> Facts:
         """Let a node run for this share of the time. Facts: {name: {"slices", "ran_ms", "stood_ms"}}."""
         await self.speed_up(name)
-        slow = self._slow[name] = _Slow(share)
-        slow.task = asyncio.ensure_future(self._throttle(name, slow))
+        throttle = _Throttle(share)
+        self._throttles[name] = throttle
+        throttle.task = asyncio.ensure_future(self._run_in_slices(name, throttle))
         deadline_s = time.monotonic() + FIRST_S
-        while slow.slices < FIRST_SLICES and time.monotonic() < deadline_s:
+        while throttle.slices < FIRST_SLICES and time.monotonic() < deadline_s:
             await asyncio.sleep(SLICE_S)
-        return {name: slow.facts()}
+        return {name: throttle.facts()}
 
     async def speed_up(self, name: str) -> Facts:
         """End a node's throttle, and return its counters as `slow_down` does. A paused node stays paused."""
-        slow = self._slow.pop(name, None)
-        if slow is not None and slow.task is not None:
-            slow.task.cancel()
-            await asyncio.wait([slow.task])
+        throttle = self._throttles.pop(name, None)
+        if throttle is not None and throttle.task is not None:
+            throttle.task.cancel()
+            await asyncio.wait([throttle.task])
         if not self._processes.is_paused(name):
             await self._processes.resume([name])
-        return {name: slow.facts()} if slow else {}
+        return {name: throttle.facts()} if throttle else {}
 
     def still_slow(self) -> list[str]:
-        return [f"{name} is slow" for name in self._slow]
+        return [f"{name} is slow" for name in self._throttles]
 
-    async def _throttle(self, name: str, slow: _Slow) -> None:
+    async def _run_in_slices(self, name: str, throttle: _Throttle) -> None:
+        """Let a node run for a slice, and stop it for as long as its share demands. Repeat that until cancelled."""
         while True:
             began_s = time.monotonic()
-            if not self._tree(name):
+            if not self._tree(name):  # the node is paused or down
                 await asyncio.sleep(10 * POLL_S)
                 continue
+
             await asyncio.sleep(SLICE_S)
             stopped_s = await self._stop(name)
             ran_s = stopped_s - began_s
-            await asyncio.sleep(min(ran_s * (1 - slow.share) / slow.share, LONGEST_STOP_S))
+            await asyncio.sleep(min(ran_s * (1 - throttle.share) / throttle.share, LONGEST_STOP_S))
+
             tree = self._tree(name)
             if not tree:
                 continue
             stood_s = time.monotonic() - stopped_s
             # Another fault may have continued it, and a process of another user takes no signal.
             if all(process_state(pid) in STILL for pid in tree):
-                slow.slices = slow.slices + 1
-                slow.ran_s = slow.ran_s + ran_s
-                slow.stood_s = slow.stood_s + stood_s
+                throttle.slices += 1
+                throttle.ran_s += ran_s
+                throttle.stood_s += stood_s
             else:
-                slow.ran_s += ran_s + stood_s
+                throttle.ran_s += ran_s + stood_s
             send(reversed(tree), signal.SIGCONT)
 
     async def _stop(self, name: str) -> float:
         """Stop all processes of a node, and return the time at which the last of them got its signal."""
-        signalled: dict[int, float] = {}
+        signalled_s: dict[int, float] = {}
 
         def stop(pids: list[int], number: signal.Signals) -> None:
             send(pids, number)
-            signalled.update({pid: time.monotonic() for pid in pids if pid not in signalled})
+            signalled_s.update({pid: time.monotonic() for pid in pids if pid not in signalled_s})
 
         for wait_s in stopping(lambda: self._tree(name), stop):
             await asyncio.sleep(wait_s)
-        return max(signalled.values(), default=time.monotonic())
+        return max(signalled_s.values(), default=time.monotonic())
 
     def _tree(self, name: str) -> Tree:
         return self._processes.pids(name) if self._processes.is_free(name) else {}

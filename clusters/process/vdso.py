@@ -158,9 +158,24 @@ shift:
     c3                                  ret
 """
 
-_JUMP = struct.Struct("<Bi")  # the instruction `jmp`
+# The instruction `jmp`: its opcode, and the distance from its end to its target.
+_JUMP = struct.Struct("<Bi")
+_JUMP_OPCODE = 0xE9
+
+# From elf.h. Each layout skips the fields that are not needed.
 _AT_SYSINFO_EHDR = 33
+_PT_LOAD = 1
 _DYNSYM = 11
+# The offsets of the segments' and the sections' headers, and the numbers of both.
+_ELF_HEADER = struct.Struct("<32xQQ8xH2xH2x")
+# A segment's type, offset and size in the file.
+_SEGMENT = struct.Struct("<I4xQ16xQ16x")
+# A section's type, offset and size, and the index of its linked section.
+_SECTION = struct.Struct("<4xI16xQQI20x")
+# The offset of a symbol's name, and the symbol's value.
+_SYMBOL = struct.Struct("<I4xQ8x")
+# An entry of a process' auxiliary vector: its type and value.
+_AUXILIARY = struct.Struct("<QQ")
 
 
 @dataclass(frozen=True)
@@ -199,7 +214,7 @@ class WallClock:
 
     def __init__(self, pid: int) -> None:
         self.pid = pid
-        self.at = _vdso(pid)
+        self.at = _vdso_address(pid)
 
     def state(self) -> Literal["running", "inside", "free"]:
         """Return "free" if the process can be patched now, or else the reason why not: "running" or "inside".
@@ -214,69 +229,72 @@ class WallClock:
         inside = False
         for thread in Path(f"/proc/{self.pid}/task").iterdir():
             with suppress(ProcessLookupError, FileNotFoundError):  # the thread has ended
-                *_, place = (thread / "syscall").read_text().split()
-                if place == "running":
+                # The file ends with the address of the thread's next instruction, or says "running".
+                *_, program_counter = (thread / "syscall").read_text().split()
+                if program_counter == "running":
                     return "running"
-                inside |= any(
-                    0 < int(place, 16) - self.at - start < _JUMP.size for start in image().functions
-                )
+                offset = int(program_counter, 16) - self.at
+                if any(start < offset < start + _JUMP.size for start in image().functions):
+                    inside = True
         return "inside" if inside else "free"
 
     def skew(self, jump_ns: int, since_ns: int, share: float, period_ns: int = 0) -> None:
         """Make the clock wrong. The process must be stopped."""
-        of = image()
-        self._write(of.room, words(jump_ns, since_ns, share, self.at, of.size, period_ns) + code()[0])
-        for place, (_, jump) in of.functions.items():
-            self._write(place, jump)
+        vdso = image()
+        machine_code, _ = code()
+        self._write(vdso.room, words(jump_ns, since_ns, share, self.at, vdso.size, period_ns) + machine_code)
+        for offset, (_, jump) in vdso.functions.items():
+            self._write(offset, jump)
 
     def mend(self) -> None:
         """Make the clock correct again. The process must be stopped.
 
         Only the jumps are removed. The injected code stays, since a thread may be executing it.
         """
-        for place, (original, _) in image().functions.items():
-            self._write(place, original)
+        for offset, (original, _) in image().functions.items():
+            self._write(offset, original)
 
     def read(self) -> Read | None:
         """Return the record of the program's clock reads, or None if its clock is not patched."""
-        of = image()
-        place, (_, jump) = next(iter(of.functions.items()))
-        if self._read(place, len(jump)) != jump:
+        vdso = image()
+        offset, (_, jump) = next(iter(vdso.functions.items()))
+        if self._read(offset, len(jump)) != jump:
             return None
-        return Read(*_WORDS.unpack(self._read(of.room, _WORDS.size))[-4:])
+        *_, reads, last_ns, ahead_ns, true_reads = _WORDS.unpack(self._read(vdso.room, _WORDS.size))
+        return Read(reads, last_ns, ahead_ns, true_reads)
 
-    def _read(self, place: int, size: int) -> bytes:
+    def _read(self, offset: int, size: int) -> bytes:
         memory = os.open(f"/proc/{self.pid}/mem", os.O_RDONLY)
         try:
-            return os.pread(memory, size, self.at + place)
+            return os.pread(memory, size, self.at + offset)
         finally:
             os.close(memory)
 
-    def _write(self, place: int, data: bytes) -> None:
+    def _write(self, offset: int, data: bytes) -> None:
         memory = os.open(f"/proc/{self.pid}/mem", os.O_RDWR)
         try:
-            os.pwrite(memory, data, self.at + place)
+            os.pwrite(memory, data, self.at + offset)
         finally:
             os.close(memory)
 
 
 def words(jump_ns: int, since_ns: int, share: float, mapping: int, size: int, period_ns: int = 0) -> bytes:
     """Pack the clock's parameters and zeroed counters, which precede the injected code in memory."""
-    first = (jump_ns, since_ns, round(share * 2**32), period_ns, mapping, size)
-    return _WORDS.pack(*first, 0, 0, 0, 0, 0).ljust(CODE_AT, b"\0")
+    parameters = (jump_ns, since_ns, round(share * 2**32), period_ns, mapping, size)
+    return _WORDS.pack(*parameters, 0, 0, 0, 0, 0).ljust(CODE_AT, b"\0")
 
 
 @cache
 def code() -> tuple[bytes, dict[str, int]]:
     """Return the machine code to inject, and {label: its offset in the code}."""
-    made = b""
+    machine_code = b""
     labels = {}
     for line in LISTING.strip().splitlines():
         if line.startswith(" "):
-            made += bytes.fromhex(line[:40])
+            machine_code += bytes.fromhex(line[:40])
         else:
-            labels[line.rstrip(":")] = len(made)
-    return made, labels
+            labels[line.rstrip(":")] = len(machine_code)
+    return machine_code, labels
 
 
 @cache
@@ -291,26 +309,30 @@ def image() -> Image:
 
 def own() -> bytes:
     """Read the vDSO of this process."""
-    found = re.search(r"^(\w+)-(\w+) .*\[vdso\]$", Path("/proc/self/maps").read_text(), re.MULTILINE)
-    if found is None:
+    mapping = re.search(r"^(\w+)-(\w+) .*\[vdso\]$", Path("/proc/self/maps").read_text(), re.MULTILINE)
+    if mapping is None:
         raise ClusterError("wall clock faults need a kernel with a vDSO; start Linux without vdso=0")
-    start, end = (int(address, 16) for address in found.groups())
+    start, end = (int(address, 16) for address in mapping.groups())
     return ctypes.string_at(start, end - start)
 
 
 def parse(elf: bytes) -> Image:
     """Find the clock functions in a vDSO, and free space for our code. Raises ClusterError if either is missing."""
-    (segments,) = struct.unpack_from("<Q", elf, 32)
-    loaded = [struct.unpack_from("<IIQQQQ", elf, segments + 56 * n) for n in range(elf[56])]
-    end = max(offset + size for kind, _, offset, _, _, size in loaded if kind == 1)
-    room = -(-end // CODE_AT) * CODE_AT
-    made, labels = code()
+    segments_at, _, segment_count, _ = _ELF_HEADER.unpack_from(elf)
+    segments = [
+        _SEGMENT.unpack_from(elf, segments_at + _SEGMENT.size * index) for index in range(segment_count)
+    ]
+    loaded_end = max(offset + size for kind, offset, size in segments if kind == _PT_LOAD)
+    room = (loaded_end + CODE_AT - 1) // CODE_AT * CODE_AT  # rounded up
+
+    machine_code, labels = code()
     functions = {}
-    for name, place in _symbols(elf).items():
+    for name, address in _symbols(elf).items():
         if name in FUNCTIONS:
-            jump = room + CODE_AT + labels[FUNCTIONS[name]] - (place + _JUMP.size)
-            functions[place] = elf[place : place + _JUMP.size], _JUMP.pack(0xE9, jump)
-    if len(functions) < len(FUNCTIONS) or room + CODE_AT + len(made) > len(elf):
+            replacement = room + CODE_AT + labels[FUNCTIONS[name]]
+            jump_end = address + _JUMP.size
+            functions[address] = elf[address:jump_end], _JUMP.pack(_JUMP_OPCODE, replacement - jump_end)
+    if len(functions) < len(FUNCTIONS) or room + CODE_AT + len(machine_code) > len(elf):
         raise ClusterError(
             "wall clock faults need another kernel: this kernel's vDSO lacks a clock function,"
             " or has no room for Crosswind's code"
@@ -320,19 +342,23 @@ def parse(elf: bytes) -> Image:
 
 def _symbols(elf: bytes) -> dict[str, int]:
     """Return {function name: address} from the dynamic symbol table."""
-    (sections,) = struct.unpack_from("<Q", elf, 40)
-    (count,) = struct.unpack_from("<H", elf, 60)
-    headers = [struct.unpack_from("<IIQQQQII", elf, sections + 64 * n) for n in range(count)]
+    _, sections_at, _, section_count = _ELF_HEADER.unpack_from(elf)
+    sections = [
+        _SECTION.unpack_from(elf, sections_at + _SECTION.size * index) for index in range(section_count)
+    ]
     symbols = {}
-    for _, kind, _, _, offset, size, link, _ in headers:
-        if kind == _DYNSYM:
-            for name, _, _, _, value, _ in struct.iter_unpack("<IBBHQQ", elf[offset : offset + size]):
-                text = headers[link][4] + name
-                symbols[elf[text : elf.index(b"\0", text)].decode()] = value
+    for kind, offset, size, link in sections:
+        if kind != _DYNSYM:
+            continue
+        _, names_at, _, _ = sections[link]
+        for name_offset, address in _SYMBOL.iter_unpack(elf[offset : offset + size]):
+            name_start = names_at + name_offset
+            name = elf[name_start : elf.index(b"\0", name_start)].decode()
+            symbols[name] = address
     return symbols
 
 
-def _vdso(pid: int) -> int:
+def _vdso_address(pid: int) -> int:
     """Return the address of a process's vDSO. Raises ProcessLookupError if it has none, for example after it exited."""
     try:
         vector = Path(f"/proc/{pid}/auxv").read_bytes()
@@ -341,7 +367,8 @@ def _vdso(pid: int) -> int:
         if not Path(f"/proc/{pid}/statm").read_text().startswith("0 "):
             raise
         vector = b""
-    for kind, value in struct.iter_unpack("<QQ", vector[: len(vector) // 16 * 16]):
+    whole_bytes = len(vector) - len(vector) % _AUXILIARY.size
+    for kind, value in _AUXILIARY.iter_unpack(vector[:whole_bytes]):
         if kind == _AT_SYSINFO_EHDR:
             return int(value)
     raise ProcessLookupError(f"process {pid} has no vDSO")

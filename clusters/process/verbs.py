@@ -38,8 +38,8 @@ class ProcessVerbs:
 
         Return the command's exit code, or None if it timed out.
         """
-        place = Host(**host) if host else None
-        child = Child(argv, env, Path(directory), (), lambda code: None, host=place, daemons=False)
+        on_host = Host(**host) if host else None
+        child = Child(argv, env, Path(directory), (), lambda code: None, host=on_host, daemons=False)
         try:
             await asyncio.wait([child.gone], timeout=within_s)
             return child.code

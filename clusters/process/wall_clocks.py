@@ -60,7 +60,7 @@ class WallClocks:
 
     def __init__(self, processes: Processes) -> None:
         self._processes = processes
-        self._wrong: dict[str, Wrong] = {}
+        self._faults: dict[str, Wrong] = {}
 
     async def skew(self, name: str, jump_ms: float, share: float, period_ms: float = 0) -> Facts:
         """Make a node's wall clock jump by `jump_ms`, and then run at 1 + `share` times its normal rate.
@@ -68,18 +68,22 @@ class WallClocks:
         period_ms: if not 0, the clock switches between wrong and correct at this interval
         """
         await self.unskew(name)
-        wrong = self._wrong[name] = Wrong(
-            round(jump_ms * 1e6), time.time_ns(), share, period_ns=round(period_ms * 1e6)
+        fault = Wrong(
+            jump_ns=round(jump_ms * 1e6),
+            since_ns=time.time_ns(),
+            share=share,
+            period_ns=round(period_ms * 1e6),
         )
+        self._faults[name] = fault
         try:
-            await self._spread(name, wrong)
+            await self._spread(name, fault)
         except ClusterError:
             with suppress(ClusterError):
                 await self.unskew(name)
-            self._wrong.pop(name, None)
+            self._faults.pop(name, None)
             raise
-        wrong.following = asyncio.ensure_future(self._follow(name, wrong))
-        return {name: {"pids": [pid for pid, _ in wrong.read]}}
+        fault.following = asyncio.ensure_future(self._follow(name, fault))
+        return {name: {"pids": [pid for pid, _ in fault.read]}}
 
     async def unskew(self, name: str) -> Facts:
         """Make a node's clock correct again. Return {name: {"reads", "true_ms", "gained_ms", "true_reads"}}.
@@ -89,67 +93,70 @@ class WallClocks:
         gained_ms:  how far ahead the clock was at the last read
         true_reads: the number of reads at which a flickering clock was correct
         """
-        wrong = self._wrong.get(name)
-        if wrong is None:
+        fault = self._faults.get(name)
+        if fault is None:
             return {}
-        if wrong.following:
-            wrong.following.cancel()
-            await asyncio.wait([wrong.following])
+        if fault.following:
+            fault.following.cancel()
+            await asyncio.wait([fault.following])
 
-        mended = True
+        has_mended = True
 
         async def mend(clock: WallClock) -> None:
-            nonlocal mended
-            if wrong.note(clock) or clock.read():
-                mended = True
+            nonlocal has_mended
+            # `note` also saves the counters. `read` finds a process that has only inherited the wrong clock.
+            if fault.note(clock) or clock.read():
+                has_mended = True
                 await self._change(name, clock, clock.mend)
 
-        while mended:  # a child that was forked meanwhile has inherited the wrong clock
-            mended = False
-            await self._each(name, mend)
-        del self._wrong[name]
-        last = max(wrong.read.values(), key=lambda read: read.last_ns, default=Read(0, 0, 0))
+        while has_mended:  # a child that was forked meanwhile has inherited the wrong clock
+            has_mended = False
+            await self._for_each_clock(name, mend)
+        del self._faults[name]
+
+        last_read = max(fault.read.values(), key=lambda read: read.last_ns, default=Read(0, 0, 0))
         return {
             name: {
-                "reads": sum(read.reads for read in wrong.read.values()),
-                "true_reads": sum(read.true_reads for read in wrong.read.values()),
-                "true_ms": max(0, last.last_ns - wrong.since_ns) / 1e6,
-                "gained_ms": last.ahead_ns / 1e6,
+                "reads": sum(read.reads for read in fault.read.values()),
+                "true_reads": sum(read.true_reads for read in fault.read.values()),
+                "true_ms": max(0, last_read.last_ns - fault.since_ns) / 1e6,
+                "gained_ms": last_read.ahead_ns / 1e6,
             }
         }
 
     def still_wrong(self) -> list[str]:
-        return [f"{name} has a wrong clock" for name in self._wrong]
+        return [f"{name} has a wrong clock" for name in self._faults]
 
-    async def _follow(self, name: str, wrong: Wrong) -> None:
+    async def _follow(self, name: str, fault: Wrong) -> None:
+        """Apply a node's clock fault to its new processes, until cancelled."""
         eager_until_s = 0.0
         while True:
             if not self._processes.pids(name):
                 eager_until_s = time.monotonic() + STARTS_S
             await asyncio.sleep(EAGER_S if time.monotonic() < eager_until_s else FOLLOW_S)
             with suppress(ClusterError):  # the facts show which processes have read the wrong clock
-                await self._spread(name, wrong)
+                await self._spread(name, fault)
 
-    async def _spread(self, name: str, wrong: Wrong) -> None:
+    async def _spread(self, name: str, fault: Wrong) -> None:
         """Apply a node's clock fault to those of its processes that do not have it yet."""
 
         async def skew(clock: WallClock) -> None:
-            if not wrong.note(clock):
+            if not fault.note(clock):
                 await self._change(
                     name,
                     clock,
-                    lambda: clock.skew(wrong.jump_ns, wrong.since_ns, wrong.share, wrong.period_ns),
+                    lambda: clock.skew(fault.jump_ns, fault.since_ns, fault.share, fault.period_ns),
                 )
-                wrong.read[clock.pid, clock.at] = Read(0, 0, 0)
+                fault.read[clock.pid, clock.at] = Read(0, 0, 0)
 
-        await self._each(name, skew)
+        await self._for_each_clock(name, skew)
 
-    async def _each(self, name: str, act: Callable[[WallClock], Awaitable[None]]) -> None:
+    async def _for_each_clock(self, name: str, act: Callable[[WallClock], Awaitable[None]]) -> None:
         """Call `act` with the clock of each process of a node. Raise the first ClusterError only after all calls."""
         errors = []
         for pid in self._processes.pids(name):
             try:
-                with _reaching(name):
+                with _accessing(name):
                     await act(WallClock(pid))
             except ClusterError as error:
                 errors.append(error)
@@ -161,37 +168,40 @@ class WallClocks:
 
         The process' ancestors are stopped too, because some parents stop permanently when they see a child stop.
         """
-        line = _ancestry(clock.pid, self._processes.pids(name))
+        ancestry = _ancestry(clock.pid, self._processes.pids(name))
         try:
-            for wait_s in stopping(lambda: line):
+            for wait_s in stopping(lambda: ancestry):
                 await asyncio.sleep(wait_s)
             deadline_s = time.monotonic() + SIGNAL_OBEYED_S
-            while (state := clock.state()) != "free":
+            while True:
+                state = clock.state()
+                if state == "free":
+                    break
                 if time.monotonic() > deadline_s:
                     raise ClusterError(
                         f"process {clock.pid} of {name} could not be paused in time, so its clock was not changed"
                     )
-                if state == "inside":
+                if state == "inside":  # let the thread run out of the bytes that will be patched
                     os.kill(clock.pid, signal.SIGCONT)
                 await asyncio.sleep(0.001)
                 os.kill(clock.pid, signal.SIGSTOP)
             change()
         finally:
             if not self._processes.is_paused(name):
-                send([clock.pid, *line], signal.SIGCONT)
+                send([clock.pid, *ancestry], signal.SIGCONT)
 
 
 def _ancestry(pid: int, tree: Tree) -> Tree:
     """Return a process, its parent, and so on, in this order."""
-    line = {}
+    ancestry = {}
     while pid in tree:
-        line[pid] = tree[pid]
+        ancestry[pid] = tree[pid]
         pid = tree[pid]
-    return line
+    return ancestry
 
 
 @contextmanager
-def _reaching(name: str) -> Iterator[None]:
+def _accessing(name: str) -> Iterator[None]:
     """Handle errors in a block that accesses a node's process.
 
     The exit of the process is ignored. Raises ClusterError if the kernel refuses the access.
@@ -201,8 +211,8 @@ def _reaching(name: str) -> Iterator[None]:
     except (ProcessLookupError, FileNotFoundError):
         return
     except OSError as error:
-        how = REMEDIES.get(error.errno or 0, REMEDIES[errno.EACCES])
-        raise ClusterError(f"the clock of {name} cannot be changed ({error.strerror}): {how}") from None
+        remedy = REMEDIES.get(error.errno or 0, REMEDIES[errno.EACCES])
+        raise ClusterError(f"the clock of {name} cannot be changed ({error.strerror}): {remedy}") from None
 
 
 @cache
@@ -215,7 +225,7 @@ def check() -> None:
     try:
         assert child.stdout is not None
         child.stdout.readline()  # the program runs: before that, the kernel has not mapped everything
-        with _reaching("a child process"):
+        with _accessing("a child process"):
             clock = WallClock(child.pid)
             clock.skew(0, 0, 0.0)
             if clock.read():

@@ -92,7 +92,7 @@ class Changes(Polls):
     def _is_new_write_answer(self, entry: Mapping[str, Any], request_content: int) -> bool:
         """Record the answer to a call that may write. Tell whether it differs from two equal answers before it."""
         last_two = self._write_answers[entry["source"], request_content, entry["label"]]
-        answer = entry["answer"]
+        answer: int = entry["answer"]
         was_steady = len(last_two) == 2 and last_two[0] == last_two[1]
         is_new = was_steady and answer != last_two[1] and not entry["one_way"]
         last_two.append(answer)

@@ -278,8 +278,9 @@ def _read_headers(stream: Stream, frame: Frame, size: int, decoder: Decoder) -> 
     try:
         while True:
             total_bytes += framing.HEADER_BYTES + size
-            has_headers = isinstance(part, HeadersFrame | PushPromiseFrame | ContinuationFrame)
-            if total_bytes > _MAX_HEADER_BYTES or not has_headers:
+            if total_bytes > _MAX_HEADER_BYTES:
+                raise Unreadable
+            if not isinstance(part, HeadersFrame | PushPromiseFrame | ContinuationFrame):
                 raise Unreadable
             payload = yield from stream.read(size, keep=size)
             part.parse_body(memoryview(payload))

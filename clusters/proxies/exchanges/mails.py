@@ -13,9 +13,9 @@ from email.message import Message
 # A longer mail is cut off, because the proxy parses it while other connections wait.
 MOST_BYTES = 8 * 2**20
 # The length of a header's column, and of the column `text`.
-_MOST_CHARACTERS = 2000
+_MAX_CHARACTERS = 2000
 # Up to this length a text is compared as such, so that masks can cover its ids and times. A longer one has a digest.
-_MOST_TEXT_BYTES = 32 * 1024
+_MAX_TEXT_BYTES = 32 * 1024
 _MARKUP = re.compile(r"<style\b[^<>]*>[^<]*|<[^<>]*>", re.IGNORECASE)
 _LINK = re.compile(r"""\s(?:href|src|action)\s*=\s*(?:"([^"]*)"|'([^']*)'|([^\s>]+))""", re.IGNORECASE)
 _PARAMETER = re.compile(r"[?&#]([^?&#=]+)=([^&#]*)")
@@ -35,9 +35,9 @@ def row_of(recipients: Sequence[str], data: bytes) -> str:
         "id": str(mail.get("message-id", "")),
     }
 
-    row: dict[str, object] = {name: value[:_MOST_CHARACTERS] for name, value in summary.items()}
-    rest = [text[_MOST_CHARACTERS:], *(other for other in other_texts if other != text)]
-    row["more_text"] = [_content(each.encode(errors="replace")) for each in rest if each]
+    row: dict[str, object] = {name: value[:_MAX_CHARACTERS] for name, value in summary.items()}
+    rest = [text[_MAX_CHARACTERS:], *(other for other in other_texts if other != text)]
+    row["more_text"] = [_content(more.encode(errors="replace")) for more in rest if more]
     row["links"] = [_link(url) for part in bodies for url in _urls(part)]
     row["attached"] = [_content(_payload(part)) for part in parts if part not in bodies]
     row["is_cut"] = len(data) >= MOST_BYTES
@@ -70,7 +70,7 @@ def _urls(part: Message) -> list[str]:
     tags = _MARKUP.findall(_decoded(part))
     urls = [html.unescape("".join(spellings)) for tag in tags for spellings in _LINK.findall(tag)]
     # An embedded image has a random `cid`, and is compared as an attachment.
-    return [url[:_MOST_CHARACTERS] for url in urls if not url.startswith("cid:")]
+    return [url[:_MAX_CHARACTERS] for url in urls if not url.startswith("cid:")]
 
 
 def _link(url: str) -> dict[str, object]:
@@ -85,7 +85,7 @@ def _link(url: str) -> dict[str, object]:
 
 
 def _content(data: bytes) -> dict[str, object]:
-    if len(data) <= _MOST_TEXT_BYTES:
+    if len(data) <= _MAX_TEXT_BYTES:
         text = data.decode(errors="replace")
         if "\0" not in text and "\N{REPLACEMENT CHARACTER}" not in text:
             return {"text": text}
