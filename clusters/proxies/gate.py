@@ -13,8 +13,8 @@ import re
 import time
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, field
+from typing import NotRequired, TypedDict
 
-from crosswind.clusters.facts import Facts
 from crosswind.clusters.proxies.exchanges import sql
 from crosswind.clusters.proxies.exchanges.exchange import Exchange, Piece
 from crosswind.clusters.proxies.lock_waits import PROTOCOLS, CannotAsk, LockWaits, is_deadlock, may_block
@@ -56,6 +56,36 @@ class _Request:
     keeps_reply: bool = False
     doubt: str = ""
     since_s: float = field(default_factory=time.monotonic)
+
+
+class RequestReport(TypedDict):
+    """What the schedule learns of a request. The fields without a comment are those of _Request or its Exchange."""
+
+    number: int
+    connection: int  # the same for all requests of one connection
+    source: str  # the caller
+    target: str  # the server
+    protocol: str
+    label: str
+    statement: str
+    outcome: str
+    state: str
+    is_step: bool
+    one_way: bool
+    content: int  # a hash of the server and the request
+    touches: list[int]  # the hashes of its tables or keys
+    script_keys: list[int]  # the hashes of the keys that its Redis scripts declare
+    writes: bool  # whether it may write
+    harmless: bool
+    autocommits: bool  # whether it is an SQL statement outside a transaction
+    is_compound: bool  # whether it may depend on rows that it does not lock
+    calls_function: bool  # whether it seems to call an SQL function that is not built in
+    deadlock: bool  # whether the server has aborted it to end a deadlock
+    doubt: str
+    # Only `Gate.unasked` gives these.
+    age_s: NotRequired[float]  # the time since the latest of the similar requests
+    span_s: NotRequired[float]  # the time from the first of them to the latest
+    awaits_work: NotRequired[bool]  # whether the caller also waits for jobs or pushed messages
 
 
 class Gate:
@@ -240,7 +270,7 @@ class Gate:
                 await self._wait_for_traffic(min(max(_MIN_POLL_S, waited_s / 2), _MAX_POLL_S))
         return False
 
-    def report(self) -> list[Facts]:
+    def report(self) -> list[RequestReport]:
         """Return a description of each request that is a step of the schedule or is blocked, in order of arrival.
 
         An idle worker's wait for a job is such a blocked request. A finished request is reported only once.
@@ -253,7 +283,7 @@ class Gate:
         }
         return list(map(_describe, requests))
 
-    def unasked(self, nodes: Collection[str]) -> list[Facts]:
+    def unasked(self, nodes: Collection[str]) -> list[RequestReport]:
         """Describe the requests that these nodes have sent by themselves: how long ago, and over how long a time."""
         awaiting_work = {
             tap.caller for tap in self._taps.open if tap.listens or (tap.asked and may_block(tap.asked))
@@ -374,7 +404,7 @@ def script_keys(request: bytes) -> list[bytes]:
     return keys
 
 
-def _describe(request: _Request) -> Facts:
+def _describe(request: _Request) -> RequestReport:
     """Describe a request for the schedule. Keys and tables are given as hashes."""
     exchange = request.exchange
     name = exchange.name or ""

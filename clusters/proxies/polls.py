@@ -36,7 +36,7 @@ class Polls:
     def is_repeat(self, entry: Mapping[str, Any]) -> bool:
         """Process the next log entry, and return whether it is a repeated poll."""
         poll_counts = self._seen[entry["source"]]
-        content = entry["content"]
+        content: int = entry["content"]
         is_repeat = poll_counts[content] > 1
         if entry["side"] != "reply" and entry.get("one_way"):
             if not entry["routine"]:
@@ -69,7 +69,7 @@ class Changes(Polls):
 
     def is_repeat(self, entry: Mapping[str, Any]) -> bool:
         answers = self._answers[entry["source"]]
-        content = entry["content"]
+        content: int = entry["content"]
         if entry["side"] == "request" and not entry.get("one_way"):
             self._request_contents[entry["number"]] = content
             _, counting_requests = answers.get(content, (0, 0))
@@ -92,7 +92,7 @@ class Changes(Polls):
     def _is_new_write_answer(self, entry: Mapping[str, Any], request_content: int) -> bool:
         """Record the answer to a call that may write. Tell whether it differs from two equal answers before it."""
         last_two = self._write_answers[entry["source"], request_content, entry["label"]]
-        answer: int = entry["answer"]
+        answer = entry["answer"]
         was_steady = len(last_two) == 2 and last_two[0] == last_two[1]
         is_new = was_steady and answer != last_two[1] and not entry["one_way"]
         last_two.append(answer)

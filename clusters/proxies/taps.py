@@ -17,7 +17,7 @@ from dataclasses import dataclass, field, replace
 from functools import cached_property
 from itertools import islice
 from random import Random
-from typing import TYPE_CHECKING, Literal, Protocol
+from typing import TYPE_CHECKING, Literal, NotRequired, Protocol, TypedDict
 
 from crosswind.clusters.facts import Facts
 from crosswind.clusters.machine.addresses import Pair
@@ -68,6 +68,33 @@ _ERRORS_AT_REPLIES = ("http", "http2", "grpc")
 # What Redis answers when a blocking read ends without data.
 _NO_JOB = (b"*-1\r\n", b"$-1\r\n", b"_\r\n")
 _IN_PARTS = "the message came in parts, and its start had passed before it had a name"
+
+
+class LogEntry(TypedDict):
+    """A request or a reply in the log of exchanges. The fields without a comment are those of its Exchange."""
+
+    index: int  # its position in the log
+    time_s: float  # CLOCK_MONOTONIC
+    source: str  # the caller
+    target: str  # the server
+    side: str  # "request", "reply", or "sent" for the moment after a message that gets no reply
+    label: str | None
+    number: int
+    protocol: str
+    routine: bool
+    fault: str | None  # the kind of the trap that has fired here
+    harmless: bool
+    content: int  # a hash of the server and the request, and of the reply if the exchange is harmless
+    answer: int  # a hash of the reply
+    one_way: bool  # also true for a pushed message
+    error: str  # the name of the transient error that a fault could inject here
+    problem: str
+    note: str
+    statement: str
+    server_error: str
+    mail: str
+    stack: str
+    then_idle: NotRequired[bool]  # whether the connection has no request in flight after this reply
 
 
 class Wire(Protocol):
@@ -128,7 +155,7 @@ class Trap:
     def is_due(self) -> bool:
         return self.after is None or self.after.struck is not None
 
-    def follow(self, entry: Facts) -> None:
+    def follow(self, entry: LogEntry) -> None:
         """Read the log's next entry, and remember it if it only repeats a poll."""
         if self.polls and self.is_due and self.polls.is_repeat(entry):
             self._repeats.add((entry["number"], entry["side"]))
@@ -219,7 +246,7 @@ class Taps:
         self.take_stack: Callable[[Tap, Exchange], None] | None = None
         self.logged = 0
         self._plain_labels: set[tuple[Pair, str | None]] = set()  # the labels so far that have no operation
-        self._log: deque[Facts] = deque(maxlen=KEPT)
+        self._log: deque[LogEntry] = deque(maxlen=KEPT)
 
     @cached_property
     def unasked(self) -> Unasked[Tap]:
@@ -238,7 +265,7 @@ class Taps:
             tap.ask_again()
             tap.go_on()
 
-    def page(self, since: int) -> list[Facts]:
+    def page(self, since: int) -> list[LogEntry]:
         """Return one page of the log's entries, from this index on."""
         oldest_index = self.logged - len(self._log)
         first = max(0, since - oldest_index)
@@ -246,7 +273,7 @@ class Taps:
         characters = 0
         for entry in islice(self._log, first, first + PAGE):
             page.append(entry)
-            characters += sum(len(entry.get(key, "")) for key in ("statement", "stack", "mail"))
+            characters += len(entry["statement"]) + len(entry["stack"]) + len(entry["mail"])
             if characters > _PAGE_CHARACTERS:
                 break
         return page
@@ -266,15 +293,17 @@ class Taps:
             for listener in list(self.listeners):
                 listener(link, piece)
         if trap := self._fire_trap(link, piece):
-            self.amend(piece.exchange, piece.side, fault=trap.kind)
+            entry = self.entry_of(piece.exchange, piece.side)
+            if entry:
+                entry["fault"] = trap.kind
         return trap
 
-    def amend(self, exchange: Exchange, side: Side, **changes: object) -> None:
-        """Change the log's entry of a message."""
+    def entry_of(self, exchange: Exchange, side: Side) -> LogEntry | None:
+        """Return the log's entry of a message, which the caller may change, or None if the log has none."""
         for entry in reversed(self._log):
             if (entry["number"], entry["side"]) == (exchange.number, side):
-                entry.update(changes)
-                break
+                return entry
+        return None
 
     def see_sent(self, link: Pair, piece: Piece) -> Trap | None:
         """Return the trap that fires after a one-way message was sent, or None.
@@ -517,7 +546,9 @@ class Tap:
         If the caller has sent no request since the last reply, log that the connection did not stay open and idle.
         """
         if self.asked and "reply" in self.asked.named and self._taps.asked.get(self.caller) is self.asked:
-            self._taps.amend(self.asked, "reply", then_idle=False)
+            entry = self._taps.entry_of(self.asked, "reply")
+            if entry:
+                entry["then_idle"] = False
 
     def end(self) -> None:
         """Note that the caller has closed the connection, or that it was reset."""
