@@ -6,7 +6,7 @@ import time
 import psutil
 import pytest
 
-from crosswind.clusters.proxies.socket_watch.outside_calls import _names
+from crosswind.clusters.proxies.socket_watch.outside_calls import _mentions
 from crosswind.harness.cli import main
 from crosswind.harness.explore.appfile import roles, shell
 from crosswind.harness.explore.appfile.file import read
@@ -146,9 +146,9 @@ def runs(pid):
 
 def test_the_port_of_a_role_does_not_name_the_same_role_of_another_cluster():
     settings = "serve\0PORT=18000"
-    assert not _names(settings, ("127.77.2.2", 18000))
-    assert _names(settings, ("127.0.0.1", 18000))
-    assert _names("A=127.77.2.2:18000", ("127.77.2.2", 18000))
+    assert not _mentions(settings, ("127.77.2.2", 18000))
+    assert _mentions(settings, ("127.0.0.1", 18000))
+    assert _mentions("A=127.77.2.2:18000", ("127.77.2.2", 18000))
 
 
 def test_new_writes_both_files_or_none(tmp_path):
