@@ -183,6 +183,7 @@ MOVED = {
     "clusters.orchestrator.compose:command": "clusters.container.compose_command:command",
     "clusters.orchestrator.compose:reason": "clusters.container.compose_command:reason",
     "clusters.orchestrator.deployment:free_slot": "clusters.container.leftovers:free_slot",
+    "clusters.orchestrator.launch:Place": "clusters.orchestrator.launch:ProcessLocation",
     "clusters.orchestrator.launch:inherited_environment": "clusters.machine.environment:inherited_environment",
     "clusters.proxies.exchanges.stream:Parser": "clusters.proxies.exchanges.parser:Parser",
     "clusters.user.base:OPERATION_TIMEOUT_S": "clusters.user.options:TIMEOUT_S",

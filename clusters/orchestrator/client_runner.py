@@ -20,12 +20,12 @@ from crosswind.system.orchestrator.client import Client, Refused, Service, Unres
 from crosswind.system.orchestrator.object_client import ObjectClient
 from crosswind.system.orchestrator.tls import Tls, tls_from_env
 
-_TRAVELLERS = (
+_MESSAGE_CLASSES = (
     *(commands.Append, commands.Put, commands.CompareAndSet, commands.Read, commands.Answer),
     *(objects.PutObject, objects.ReplaceObject, objects.GetObject, objects.ObjectAnswer),
 )
 _CLIENTS: dict[Service, type[Any]] = {"control-plane": Client, "workers": ObjectClient}
-_CLASSES: dict[str, type[Any]] = {kind.__name__: kind for kind in _TRAVELLERS}
+_CLASSES: dict[str, type[Any]] = {kind.__name__: kind for kind in _MESSAGE_CLASSES}
 
 
 def pack(thing: Any) -> list[Any]:
@@ -34,7 +34,9 @@ def pack(thing: Any) -> list[Any]:
 
 def unpack(packed: list[Any]) -> Any:
     name, fields = packed
-    return _CLASSES[name](**{k: tuple(v) if isinstance(v, list) else v for k, v in fields.items()})
+    return _CLASSES[name](
+        **{field: tuple(value) if isinstance(value, list) else value for field, value in fields.items()}
+    )
 
 
 class Carrier:
@@ -48,14 +50,14 @@ class Carrier:
     async def open(self, service: Service, client_id: str, deadline_s: float, **how: Any) -> dict[str, Any]:
         """Open a client for a service. Extra keyword arguments are passed to the client's constructor."""
         self._clients[client_id] = _CLIENTS[service](client_id=client_id, tls=self._tls, **how)
-        return await _fate(self._clients[client_id].open(deadline_s))
+        return await _outcome_of(self._clients[client_id].open(deadline_s))
 
     async def submit(self, client_id: str, request: list[Any], ask_twice: bool) -> dict[str, Any]:
         """Submit a client's request, and return a dict with the outcome.
 
         The dict is {"answer": …} on success. Otherwise it has "node", and the reason under "refused" or "unresolved".
         """
-        return await _fate(self._client(client_id).submit(unpack(request), ask_twice=ask_twice))
+        return await _outcome_of(self._client(client_id).submit(unpack(request), ask_twice=ask_twice))
 
     async def close(self, client_id: str) -> None:
         await self._client(client_id).close()
@@ -66,14 +68,17 @@ class Carrier:
         self._observer = Observer(tls=self._tls, **how)
 
     async def serving(self, node: str, within_s: float) -> bool:
-        return await self._looking().serving(node, within_s)
+        return await self._require_observer().serving(node, within_s)
 
     async def status(self, node: str) -> dict[str, Any] | None:
-        return await self._looking().status(node)
+        return await self._require_observer().status(node)
 
     async def get(self, node: str, path: str) -> tuple[int, str] | None:
-        answer = await self._looking().get(node, path)
-        return (answer[0], answer[1].decode("utf-8", "replace")) if answer else None
+        answer = await self._require_observer().get(node, path)
+        if answer is None:
+            return None
+        status, body = answer
+        return status, body.decode("utf-8", "replace")
 
     async def end(self) -> None:
         for client in self._clients.values():
@@ -86,19 +91,19 @@ class Carrier:
             raise ClusterError(f"client {client_id} has not been opened")
         return self._clients[client_id]
 
-    def _looking(self) -> Observer:
+    def _require_observer(self) -> Observer:
         if self._observer is None:
             raise ClusterError("`observe` must be called first")
         return self._observer
 
 
-async def _fate(work: Any) -> dict[str, Any]:
+async def _outcome_of(call: Any) -> dict[str, Any]:
     try:
-        answer = await work
-    except Refused as refused:
-        return {"refused": str(refused), "node": refused.node}
-    except Unresolved as doubt:
-        return {"unresolved": str(doubt), "node": doubt.node}
+        answer = await call
+    except Refused as error:
+        return {"refused": str(error), "node": error.node}
+    except Unresolved as error:
+        return {"unresolved": str(error), "node": error.node}
     return {"answer": None if answer is None else pack(answer)}
 
 
@@ -113,9 +118,9 @@ async def _credentials() -> Tls | None:
 async def main() -> None:
     carrier = Carrier(await _credentials())
     try:
-        requests, tell = await pipe.standard_streams()
-        tell({"ready": True})
-        await pipe.serve(requests, carrier, tell)
+        requests, send = await pipe.standard_streams()
+        send({"ready": True})
+        await pipe.serve(requests, carrier, send)
     finally:
         await carrier.end()
 

@@ -24,7 +24,8 @@ GATEWAY = "gateway"
 STORE = "minio"
 SERVICES = (GATEWAY, STORE)
 CLIENTS = "clients"
-# User ids in the clients' container: traffic of each is routed as from that cloud. The observer has its own.
+# The user ids in the clients' container. The traffic of each user is routed as if it came from that cloud.
+# The observer has a user id of its own.
 CLIENT_UIDS = {"aws": 2001, "gcp": 2002, "azure": 2003}
 OBSERVER_UID = 2000
 NODE_UID = 10001
@@ -67,13 +68,14 @@ def environment(slot: int) -> dict[str, str]:
         "SUBNET": str(slot),
         "OWNER": slots.OWNER,
         "NAME_PREFIX": f"crosswind-{slot}-",
-        **dict.fromkeys(ports, "0"),  # any that is free
+        **dict.fromkeys(ports, "0"),  # Port 0 means any free port.
     }
 
 
 def exec_command(container: str, argv: Sequence[str], *, user: str = "") -> list[str]:
     """Return a `docker exec` command that runs `argv` in a container, connected to the caller's stdin and stdout."""
-    return ["docker", "exec", "-i", *(["-u", user] if user else []), container, *argv]
+    user_option = ["-u", user] if user else []
+    return ["docker", "exec", "-i", *user_option, container, *argv]
 
 
 def check_checkout() -> None:
@@ -89,16 +91,16 @@ def check_images() -> None:
 
     With older images, a run would test another version of the system.
     """
-    asked = subprocess.run(
+    result = subprocess.run(
         [sys.executable, "-m", "compose.commands", "current"],
         cwd=FILE.parents[1],
         capture_output=True,
         text=True,
         check=False,
     )
-    if asked.returncode != 0:
+    if result.returncode != 0:
         raise ClusterError(
-            asked.stderr.strip() or "cannot find out whether the images are current; run `make build`"
+            result.stderr.strip() or "cannot find out whether the images are current; run `make build`"
         )
 
 
@@ -133,7 +135,10 @@ async def create(project: str, env: Mapping[str, str], *, realtime: bool, more: 
     realtime: whether the Docker engine lets the gateway use real-time scheduling
     more:     additional Compose files
     """
-    files = [FILE, *([REALTIME] if realtime else []), *more]
+    files = [FILE]
+    if realtime:
+        files.append(REALTIME)
+    files += more
     options = ["--env-file", os.devnull, "--profile", "harness"]
     await run(files, [*options, "-p", project, "create"], env)
 

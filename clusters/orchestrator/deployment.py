@@ -1,5 +1,4 @@
-"""A running Docker cluster: its containers, the connections to them, and the measurement of this host's
-lag."""
+"""A running Docker cluster: its containers, the connections to them, and the measurement of this host's lag."""
 
 from __future__ import annotations
 
@@ -25,7 +24,13 @@ START_TIMEOUT_S = 60.0
 
 
 class Deployment:
-    """A running Docker cluster. `nodes` and `workers` name the containers that have gRPC services."""
+    """A running Docker cluster. `nodes` and `workers` name the containers that have gRPC services.
+
+    carriers:   {cloud: the pipe to the process that runs the clients of that cloud}
+    cut_from:   {link: its counters of (dropped, passed) bytes when it was cut}, the baseline of a cut's evidence
+    taken_over: whether this run has taken over an existing cluster, which it must heal at its end
+    failure:    gets the first error that neither the system under test nor a fault has caused
+    """
 
     def __init__(
         self, engine: Engine, slot: Slot, data_dir: Path, nodes: Sequence[str], workers: Sequence[str]
@@ -34,7 +39,7 @@ class Deployment:
         self.slot = slot
         self.cluster_id = ""
         self._ports = dict.fromkeys(nodes, compose.GRPC_PORT) | dict.fromkeys(workers, compose.WORKER_PORT)
-        self.containers = Containers(engine, self.container, self._started, self._ending)
+        self.containers = Containers(engine, self.container, self._on_started, self._on_ending)
         self.firewall = Firewall(engine, compose.homes(slot.number), self.container)
         self.shaping = Shaping()
         self.carriers: dict[str, Pipe] = {}
@@ -52,15 +57,15 @@ class Deployment:
     async def watch_host(self, *, own: bool) -> None:
         self._supervision = await host.watch(self._data_dir, slot=self.slot, own=own, on_end=self.fail)
 
-    async def _observe(self) -> None:
+    async def _start_client_runners(self) -> None:
         """Start the processes in the clients' container: one for each cloud's clients, and one observer."""
         command = ["python", "-m", "crosswind.clusters.orchestrator.client_runner"]
         uids = [*compose.CLIENT_UIDS.values(), compose.OBSERVER_UID]
-        *carriers, looking = await asyncio.gather(
-            *(self._pipe(compose.CLIENTS, command, user=str(uid)) for uid in uids)
+        *carriers, observer_pipe = await asyncio.gather(
+            *(self._start_process(compose.CLIENTS, command, user=str(uid)) for uid in uids)
         )
         self.carriers = dict(zip(compose.CLIENT_UIDS, carriers, strict=True))
-        await looking.ask(
+        await observer_pipe.ask(
             "observe",
             timeout_s=START_TIMEOUT_S,
             cluster_id=self.cluster_id,
@@ -68,7 +73,7 @@ class Deployment:
             http_addresses={name: f"{name}:{compose.HTTP_PORT}" for name in self._ports}
             | {compose.STORE: f"{compose.STORE}:{compose.STORE_PORT}"},
         )
-        self.observer = RemoteObserver(looking)
+        self.observer = RemoteObserver(observer_pipe)
 
     async def serves(self, name: str) -> bool:
         """Return whether a node, a worker or the store is ready for use."""
@@ -76,7 +81,10 @@ class Deployment:
         if name != compose.STORE:
             return await self.observer.serving(name, timeout_s=0.5)
         answer = await self.observer.get(name, "/")
-        return answer is not None and answer[0] < 500
+        if answer is None:
+            return False
+        status, _ = answer
+        return status < 500
 
     async def close(self) -> None:
         await asyncio.gather(*(pipe.close(ended_within_s=1.0) for pipe in self._pipes))
@@ -85,16 +93,16 @@ class Deployment:
         self.slot.release()
         self.engine.close()
 
-    async def _started(self, site: str, condition: Condition) -> None:
+    async def _on_started(self, site: str, condition: Condition) -> None:
         if site in self._ports:
             await self.firewall.prepare(site, condition)
         if site == compose.CLIENTS:
-            await self._observe()
+            await self._start_client_runners()
         if site == compose.GATEWAY:
             command = ["python", "-m", "compose.gateway.control"]
-            await self.shaping.use(await self._pipe(compose.GATEWAY, command, user="root"))
+            await self.shaping.use(await self._start_process(compose.GATEWAY, command, user="root"))
 
-    async def _ending(self, site: str) -> None:
+    async def _on_ending(self, site: str) -> None:
         await self._keep_counts(site)
         self.firewall.gone(site)
         if site == compose.GATEWAY:
@@ -103,7 +111,9 @@ class Deployment:
     async def _keep_counts(self, site: str) -> None:
         """Save the byte counters of the cut links to a site, because the counters are lost when its container exits."""
         with contextlib.suppress(ClusterError):
-            counts = await self.firewall.counts([link for link in self.cut_from if link[1] == site])
+            incoming_links = [(src, dst) for src, dst in self.cut_from if dst == site]
+            counts = await self.firewall.counts(incoming_links)
+            # The new counters will start at 0, so the baseline is lowered by what was counted until now.
             for link, (held_bytes, passed_bytes) in counts.items():
                 held_before, passed_before = self.cut_from[link]
                 self.cut_from[link] = held_before - held_bytes, passed_before - passed_bytes
@@ -112,7 +122,7 @@ class Deployment:
         if not self.failure.done():
             self.failure.set_result(error)
 
-    async def _pipe(self, site: str, argv: Sequence[str], user: str) -> Pipe:
+    async def _start_process(self, site: str, argv: Sequence[str], user: str) -> Pipe:
         """Start a process in the site's container; return the pipe to it."""
         log = self._data_dir / f"{site}-{user}.log"
         with log.open("ab") as errors:
@@ -128,7 +138,8 @@ class Deployment:
             process,
             f"{argv[-1]} in {site}",
             last_words=lambda: last_lines(log),
-            ended=self.fail if site == compose.CLIENTS else lambda error: None,  # no fault stops the clients
+            # No fault stops the clients' container, so the end of a process there is a failure.
+            ended=self.fail if site == compose.CLIENTS else lambda error: None,
         )
         self._pipes.append(pipe)
         return pipe

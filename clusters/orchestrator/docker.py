@@ -97,7 +97,7 @@ class DockerCluster(Observed, HasDisks):
         self.starts: dict[str, int] = {}
         self.exits: list[Facts] = []
         self._attach = attach
-        # The object store of `make sim-up` still has the objects of other runs.
+        # The object store of `make sim-up` still has the objects of other runs, so our keys get a unique prefix.
         self._prefix = f"{time.time_ns():x}/" if attach else ""
         self._up: Deployment | None = None
         self._disks = Disks(private=False) if disks else None
@@ -122,73 +122,93 @@ class DockerCluster(Observed, HasDisks):
             raise ClusterError("the cluster has already been started")
         engine = await asyncio.to_thread(Engine)
         slot = slots.attach() if self._attach else await asyncio.to_thread(free_slot, engine)
-        self._up = up = Deployment(engine, slot, self._data_dir, self.nodes, self.workers)
+        deployment = Deployment(engine, slot, self._data_dir, self.nodes, self.workers)
+        self._up = deployment
         if self._disks:
-            up.containers.disks = self._disks
-            self._disks.look = up.containers.note_crash
-        self.starts = up.containers.starts
-        self.exits = up.containers.exits
+            deployment.containers.disks = self._disks
+            self._disks.look = deployment.containers.note_crash
+        self.starts = deployment.containers.starts
+        self.exits = deployment.containers.exits
+
         try:
-            await up.watch_host(own=not self._attach)
-            await (self._take_over(up) if self._attach else self._create(up))
-            up.cluster_id = self.cluster_id
-            await up.containers.start([*self.services, *self.nodes, compose.CLIENTS])
+            await deployment.watch_host(own=not self._attach)
+            if self._attach:
+                await self._take_over(deployment)
+            else:
+                await self._create(deployment)
+            deployment.cluster_id = self.cluster_id
+            await deployment.containers.start([*self.services, *self.nodes, compose.CLIENTS])
             await self._until_serving([*self.nodes, compose.STORE])
-            await up.containers.start(self.workers)  # one of them creates the store's bucket
+            # The workers start after the store, because one of them creates its bucket.
+            await deployment.containers.start(self.workers)
             if self._disks:
-                await self._disks.sync()  # the directories of the logs are old when the faults begin
+                # The directories of the logs must be durable before the faults begin.
+                await self._disks.sync()
         except BaseException:
             await self.stop()
             raise
 
     async def stop(self) -> None:
-        """Remove every container, network and volume. If attached, only heal the cluster and remove the
-        clients' container. Idempotent."""
-        up = self._up
+        """Remove every container, network and volume. Idempotent.
+
+        If attached, only heal the cluster and remove the clients' container.
+        """
+        deployment = self._up
         self._up = None
-        if up is None:
+        if deployment is None:
             return
         try:
             if not self._attach:
-                await asyncio.to_thread(up.engine.remove_project, up.slot.project)
-            elif up.taken_over:
-                await self._let_go(up)
+                await asyncio.to_thread(deployment.engine.remove_project, deployment.slot.project)
+            elif deployment.taken_over:
+                await self._heal_and_detach(deployment)
         finally:
             if self._disks:
                 await self._disks.unmount()
-            await up.close()
+            await deployment.close()
 
     async def failure(self) -> ClusterError:
         """Wait for a failure that neither the system under test nor a fault has caused, and return it as an error."""
-        up = self._running("failure")
-        tasks = [asyncio.create_task(it.failure()) for it in (self._disks, up.containers) if it]
+        deployment = self._running("failure")
+        tasks = [asyncio.create_task(part.failure()) for part in (self._disks, deployment.containers) if part]
+
+        def pass_on(task: asyncio.Task[ClusterError]) -> None:
+            if not task.cancelled():
+                deployment.fail(task.result())
+
         for task in tasks:
-            task.add_done_callback(lambda task: None if task.cancelled() else up.fail(task.result()))
+            task.add_done_callback(pass_on)
         try:
-            return await asyncio.shield(up.failure)
+            return await asyncio.shield(deployment.failure)
         finally:
             for task in tasks:
                 task.cancel()
 
     async def save_logs(self, into: Path) -> None:
-        """Copy the nodes' files as LocalCluster.save_logs does, with all nodes paused. Copies nothing if
-        the cluster does not run."""
+        """Copy the nodes' files as LocalCluster.save_logs does, with all nodes paused.
+
+        Copy nothing if the cluster does not run.
+        """
         into.mkdir(parents=True, exist_ok=True)
-        if self._up is not None and not self._up.failure.done():  # as in LocalCluster
+        # After a failure, the nodes may have ended at different times, and their logs would not fit together.
+        if self._up is not None and not self._up.failure.done():
             await self._save_nodes(self._up, into)
         host.save_records(self._data_dir, into, self.exits)
 
-    async def _save_nodes(self, up: Deployment, into: Path) -> None:
+    async def _save_nodes(self, deployment: Deployment, into: Path) -> None:
         names = [*self.nodes, *self.workers]
         metrics = await asyncio.gather(*(self.metrics(name) for name in names))
-        await up.containers.note_exits()
-        await up.containers.pause(names)
+        await deployment.containers.note_exits()
+        await deployment.containers.pause(names)
         try:
             await asyncio.gather(
-                *(_save(up, name, into / name, text) for name, text in zip(names, metrics, strict=True))
+                *(
+                    _save(deployment, name, into / name, text)
+                    for name, text in zip(names, metrics, strict=True)
+                )
             )
         finally:
-            await up.containers.resume(names)
+            await deployment.containers.resume(names)
 
     # Addresses and state.
 
@@ -210,22 +230,24 @@ class DockerCluster(Observed, HasDisks):
         service: Service = "control-plane",
     ) -> RemoteClient:
         """Return a client at this site, in the clients' container."""
-        how: Facts = {"cluster_id": self.cluster_id, "pinned": pinned}
+        arguments: Facts = {"cluster_id": self.cluster_id, "pinned": pinned}
         if service == "workers":
-            how |= {"addresses": self.worker_addresses(site), "prefix": self._prefix}
+            arguments |= {"addresses": self.worker_addresses(site), "prefix": self._prefix}
         else:
-            how |= {"addresses": self.addresses(site), "retry": retry}
-        return RemoteClient(self._running("client").carriers[sites.cloud(site)], service, client_id, how)
+            arguments |= {"addresses": self.addresses(site), "retry": retry}
+        return RemoteClient(
+            self._running("client").carriers[sites.cloud(site)], service, client_id, arguments
+        )
 
-    def _look(self) -> RemoteObserver | None:
+    def _observer_or_none(self) -> RemoteObserver | None:
         return self._up.observer if self._up else None
 
     async def still_harmed(self) -> list[str]:
-        up = self._running("still_harmed")
+        deployment = self._running("still_harmed")
         return [
-            *await up.firewall.still_cut(),
-            *await up.shaping.still_harmed(),
-            *await up.containers.still_frozen([*self.services, *self.nodes, *self.workers]),
+            *await deployment.firewall.still_cut(),
+            *await deployment.shaping.still_harmed(),
+            *await deployment.containers.still_frozen([*self.services, *self.nodes, *self.workers]),
             *await self.harmed_disks(),
         ]
 
@@ -235,12 +257,12 @@ class DockerCluster(Observed, HasDisks):
         """Drop all packets on these links. Raises ClusterError if `kind` is not "packets"."""
         if kind != "packets":
             raise ClusterError(f"the Docker cluster cannot cut {kind}, only packets")
-        up = self._running("cut")
-        await up.firewall.cut(links)
-        up.cut_from |= await up.firewall.counts([*links, *_reversed(links)])
+        deployment = self._running("cut")
+        await deployment.firewall.cut(links)
+        deployment.cut_from |= await deployment.firewall.counts([*links, *_reversed(links)])
 
-        def are_held(facts: Facts) -> bool:
-            return all(facts[f"{a}->{b}"]["held_bytes"] for a, b in links)
+        def are_held(evidence: Facts) -> bool:
+            return all(evidence[f"{a}->{b}"]["held_bytes"] for a, b in links)
 
         return await until(
             lambda: self.link_evidence(links),
@@ -251,22 +273,22 @@ class DockerCluster(Observed, HasDisks):
         )
 
     async def mend(self, links: Sequence[Pair]) -> Facts:
-        facts = await self.link_evidence(links)
+        evidence = await self.link_evidence(links)
         await self._running("mend").firewall.mend(links)
-        return facts
+        return evidence
 
     async def link_evidence(self, links: Sequence[Pair]) -> Facts:
         """Return how many bytes each link has dropped and passed since it was cut. Packets of every type count."""
-        up = self._running("link_evidence")
-        counts = await up.firewall.counts([*links, *_reversed(links)])
-        facts = {}
+        deployment = self._running("link_evidence")
+        counts = await deployment.firewall.counts([*links, *_reversed(links)])
+        evidence = {}
         for (a, b), (held_bytes, passed_bytes) in counts.items():
-            held_before, passed_before = up.cut_from.get((a, b), (0, 0))
-            facts[f"{a}->{b}"] = {
+            held_before, passed_before = deployment.cut_from.get((a, b), (0, 0))
+            evidence[f"{a}->{b}"] = {
                 "held_bytes": max(0, held_bytes - held_before),
                 "passed_bytes": max(0, passed_bytes - passed_before),
             }
-        return facts
+        return evidence
 
     async def delay(self, links: Sequence[Pair], extra_ms: float, jitter_ms: float) -> Facts:
         return await self._running("delay").shaping.delay(links, extra_ms, jitter_ms)
@@ -295,66 +317,69 @@ class DockerCluster(Observed, HasDisks):
         return await self._running("stop_nodes").containers.stop(nodes)
 
     async def start_nodes(self, nodes: Sequence[str]) -> Facts:
-        facts = await self._running("start_nodes").containers.start(nodes)
+        reports = await self._running("start_nodes").containers.start(nodes)
         await self._until_serving([node for node in nodes if node != compose.GATEWAY])
-        return facts
+        return reports
 
-    # Inside.
+    # Private methods.
 
     async def _runs(self, node: str) -> bool:
-        up = self._running("start_nodes")
-        return (await up.engine.condition(up.container(node))).runs
+        deployment = self._running("start_nodes")
+        return (await deployment.engine.condition(deployment.container(node))).runs
 
     async def _start_node(self, name: str) -> Facts:
         return await self._running("start_nodes").containers.start([name])
 
     @property
-    def _all(self) -> list[str]:
+    def _container_names(self) -> list[str]:
         return [*self.services, *self.nodes, *self.workers]
 
-    async def _create(self, up: Deployment) -> None:
-        env = compose.environment(up.slot.number) | self._env
-        realtime = await up.engine.has_realtime(compose.GATEWAY_IMAGE, compose.REALTIME_US)
-        more = []
+    async def _create(self, deployment: Deployment) -> None:
+        env = compose.environment(deployment.slot.number) | self._env
+        realtime = await deployment.engine.has_realtime(compose.GATEWAY_IMAGE, compose.REALTIME_US)
+        override_files = []
         if self._disks:
             await self._disks.mount({node: self._data_dir / node for node in self.nodes})
-            # Directories on the disks: the engine refuses them if it cannot see the disks.
+            # Each log gets a directory on its disk. The engine refuses the directory if it cannot see the disk.
             logs = {node: self._data_dir / node / "log" for node in self.nodes}
             for directory in logs.values():
                 directory.mkdir()
                 os.chown(directory, compose.NODE_UID, compose.NODE_UID)
-            more.append(compose.on_disks(logs, self._data_dir))
-        await compose.create(up.slot.project, env, realtime=realtime, more=more)
+            override_files.append(compose.on_disks(logs, self._data_dir))
+        await compose.create(deployment.slot.project, env, realtime=realtime, more=override_files)
 
-    async def _take_over(self, up: Deployment) -> None:
+    async def _take_over(self, deployment: Deployment) -> None:
         """Wipe the control plane of a running cluster, and heal faults that a killed run has left."""
-        there = await up.engine.services(up.slot.project)
-        if missing := [name for name in self._all if name not in there]:
+        containers = await deployment.engine.services(deployment.slot.project)
+        if missing := [name for name in self._container_names if name not in containers]:
             raise ClusterError(
                 f"there is no complete cluster to attach to ({missing[0]} is missing): run `make sim-up`"
             )
-        old = [name for name in self._all if not await up.engine.is_current(there[name])]
-        if old:
-            raise ClusterError(f"{old[0]} runs an outdated image: run `make sim-down sim-up`")
-        up.taken_over = True
-        self.cluster_id = await up.engine.variable(there[self.nodes[0]], "CLUSTER_ID")
-        await compose.add_clients(up.slot.project)
-        await up.containers.resume(self._all)
-        await up.containers.kill(self.nodes)
-        await asyncio.gather(*(up.engine.wipe(there[node], DATA) for node in self.nodes))
+        outdated = [
+            name for name in self._container_names if not await deployment.engine.is_current(containers[name])
+        ]
+        if outdated:
+            raise ClusterError(f"{outdated[0]} runs an outdated image: run `make sim-down sim-up`")
 
-    async def _let_go(self, up: Deployment) -> None:
-        await up.containers.resume(self._all)
-        await up.containers.start(self._all)
-        await up.shaping.clear()
-        await up.firewall.open()
-        clients = (await up.engine.services(up.slot.project)).get(compose.CLIENTS)
+        deployment.taken_over = True
+        self.cluster_id = await deployment.engine.variable(containers[self.nodes[0]], "CLUSTER_ID")
+        await compose.add_clients(deployment.slot.project)
+        await deployment.containers.resume(self._container_names)
+        await deployment.containers.kill(self.nodes)
+        await asyncio.gather(*(deployment.engine.wipe(containers[node], DATA) for node in self.nodes))
+
+    async def _heal_and_detach(self, deployment: Deployment) -> None:
+        await deployment.containers.resume(self._container_names)
+        await deployment.containers.start(self._container_names)
+        await deployment.shaping.clear()
+        await deployment.firewall.open()
+        clients = (await deployment.engine.services(deployment.slot.project)).get(compose.CLIENTS)
         if clients is not None:
-            await up.engine.remove(clients)
+            await deployment.engine.remove(clients)
 
-    def _running(self, verb: str) -> Deployment:
+    def _running(self, method: str) -> Deployment:
         if self._up is None:
-            raise ClusterError(f"`{verb}` needs a running cluster")
+            raise ClusterError(f"`{method}` needs a running cluster")
         return self._up
 
     async def _until_serving(self, names: Sequence[str]) -> None:
@@ -362,15 +387,17 @@ class DockerCluster(Observed, HasDisks):
 
     async def _until_one_serves(self, name: str) -> None:
         """Wait until a node serves. Raises ClusterError if its container ends or does not serve in time."""
-        up = self._running("start")
+        deployment = self._running("start")
         deadline_s = time.monotonic() + START_TIMEOUT_S
-        while not await up.serves(name):
-            condition = await up.engine.condition(up.container(name))
+        while not await deployment.serves(name):
+            condition = await deployment.engine.condition(deployment.container(name))
             if not condition.runs or time.monotonic() > deadline_s:
-                went = f"ended with code {condition.exit_code} while starting"
-                late = f"did not answer within {START_TIMEOUT_S:g} s"
-                last = await up.engine.last_lines(up.container(name))
-                raise ClusterError(f"{name} {late if condition.runs else went}{last}")
+                if condition.runs:
+                    problem = f"did not answer within {START_TIMEOUT_S:g} s"
+                else:
+                    problem = f"ended with code {condition.exit_code} while starting"
+                last_lines = await deployment.engine.last_lines(deployment.container(name))
+                raise ClusterError(f"{name} {problem}{last_lines}")
             await asyncio.sleep(POLL_S)
 
 
@@ -378,5 +405,5 @@ def _reversed(links: Sequence[Pair]) -> list[Pair]:
     return [(b, a) for a, b in links]
 
 
-async def _save(up: Deployment, name: str, into: Path, metrics: bytes | None) -> None:
-    await asyncio.to_thread(node_files.save_files, await up.containers.files(name), into, metrics)
+async def _save(deployment: Deployment, name: str, into: Path, metrics: bytes | None) -> None:
+    await asyncio.to_thread(node_files.save_files, await deployment.containers.files(name), into, metrics)

@@ -45,11 +45,12 @@ class Firewall:
         """
         async with self._locks[site]:
             self._conditions[site] = condition
-            rules = [f"-A {CHAIN} -s {self._homes[a]} -j DROP" for a in self._cuts[site]]
+            rules = [f"-A {CHAIN} -s {self._homes[source]} -j DROP" for source in self._cuts[site]]
             rules += [f"-A {CHAIN} -s {home}" for other, home in self._homes.items() if other != site]
             await self._restore(site, [f":{CHAIN} - [0:0]", *rules])
-            jumps = await self._run(site, ["iptables", "-w", "-S", "INPUT"])
-            if f"-A INPUT -j {CHAIN}" not in jumps.splitlines():  # others' names may begin like this one
+            input_rules = await self._run(site, ["iptables", "-w", "-S", "INPUT"])
+            # Whole lines are compared, because the name of another chain may begin like ours.
+            if f"-A INPUT -j {CHAIN}" not in input_rules.splitlines():
                 await self._run(site, ["iptables", "-w", "-I", "INPUT", "-j", CHAIN])
 
     def gone(self, site: str) -> None:
@@ -76,52 +77,65 @@ class Firewall:
         The counts are (0, 0) if the destination is not running.
         """
         sites = list(dict.fromkeys(b for _, b in links))
-        listed = dict(zip(sites, await asyncio.gather(*map(self._list, sites)), strict=True))
-        return {(a, b): listed[b].get(self._homes[a], (0, 0)) for a, b in links}
+        counters = dict(zip(sites, await asyncio.gather(*map(self._read_counters, sites)), strict=True))
+        return {(a, b): counters[b].get(self._homes[a], (0, 0)) for a, b in links}
 
     async def still_cut(self) -> list[str]:
         """Return the links that are still cut, according to the rules of all running sites."""
         sites = list(self._conditions)
-        listed = await asyncio.gather(*(self._run(site, ["iptables", "-w", "-S", CHAIN]) for site in sites))
+        listings = await asyncio.gather(*(self._run(site, ["iptables", "-w", "-S", CHAIN]) for site in sites))
         names = {home: site for site, home in self._homes.items()}
-        return [
-            f"{names.get(source, source)}->{site} is still harmed: cut"
-            for site, rules in zip(sites, listed, strict=True)
-            for source in _dropped(rules)
-        ]
+        descriptions = []
+        for site, rules in zip(sites, listings, strict=True):
+            for source in _dropped_sources(rules):
+                descriptions.append(f"{names.get(source, source)}->{site} is still harmed: cut")
+        return descriptions
 
     async def _change(self, links: Sequence[Pair], *, cut: bool) -> None:
         sources: defaultdict[str, list[str]] = defaultdict(list)
         for a, b in dict.fromkeys(links):
             sources[b].append(a)
         # If the caller is cancelled, the change goes on, and the next one at this site waits for it.
-        changes = (self._change_at(site, of, cut=cut) for site, of in sources.items())
+        changes = (self._change_at(site, site_sources, cut=cut) for site, site_sources in sources.items())
         await asyncio.gather(*map(asyncio.shield, changes))
 
     async def _change_at(self, site: str, sources: Sequence[str], *, cut: bool) -> None:
         async with self._locks[site]:
-            there = self._cuts[site]
-            changed = [a for a in sources if (a in there) != cut]
+            cut_sources = self._cuts[site]
+            if cut:
+                changed = [source for source in sources if source not in cut_sources]
+            else:
+                changed = [source for source in sources if source in cut_sources]
             if not changed:
                 return
-            how = "-I" if cut else "-D"
-            await self._restore(site, [f"{how} {CHAIN} -s {self._homes[a]} -j DROP" for a in changed])
-            for a in changed:
-                (there.append if cut else there.remove)(a)
 
-    async def _list(self, site: str) -> dict[str, tuple[int, int]]:
+            action = "-I" if cut else "-D"  # Insert or delete the rule.
+            await self._restore(
+                site, [f"{action} {CHAIN} -s {self._homes[source]} -j DROP" for source in changed]
+            )
+            for source in changed:
+                if cut:
+                    cut_sources.append(source)
+                else:
+                    cut_sources.remove(source)
+
+    async def _read_counters(self, site: str) -> dict[str, tuple[int, int]]:
         """Return a site's counters as {source address: (bytes dropped, bytes passed)}."""
         async with self._locks[site]:
-            listed = await self._run(site, ["iptables", "-w", "-nvxL", CHAIN])
-        found: dict[str, tuple[int, int]] = {}
-        for line in listed.splitlines()[2:]:
-            words = line.split()
-            drops = "DROP" in words
-            source = words[-2].removesuffix("/32")
-            dropped, passed = found.get(source, (0, 0))
-            amount = int(words[1])
-            found[source] = (dropped + amount, passed) if drops else (dropped, passed + amount)
-        return found
+            listing = await self._run(site, ["iptables", "-w", "-nvxL", CHAIN])
+        counters: dict[str, tuple[int, int]] = {}
+        # After two lines of headings, each line is one rule: packets, bytes, ..., source, destination.
+        for line in listing.splitlines()[2:]:
+            columns = line.split()
+            size_bytes = int(columns[1])
+            source = columns[-2].removesuffix("/32")
+            dropped, passed = counters.get(source, (0, 0))
+            if "DROP" in columns:
+                dropped += size_bytes
+            else:
+                passed += size_bytes
+            counters[source] = dropped, passed
+        return counters
 
     async def _restore(self, site: str, rules: Sequence[str]) -> None:
         text = "\n".join(["*filter", *rules, "COMMIT", ""])
@@ -140,8 +154,9 @@ class Firewall:
                 return await _on_host(site, condition.pid, argv, text)
             return await self._in_container(site, argv, text)
         except ClusterError:
-            now = await self._engine.condition(self._container(site))
-            if self._conditions.get(site) is condition and now.pid == condition.pid:
+            current = await self._engine.condition(self._container(site))
+            is_same_process = self._conditions.get(site) is condition and current.pid == condition.pid
+            if is_same_process:
                 raise
             return ""
 
@@ -150,10 +165,10 @@ class Firewall:
         return await self._engine.run(self._container(site), ["sh", "-c", command])
 
 
-def _dropped(rules: str) -> list[str]:
+def _dropped_sources(rules: str) -> list[str]:
     """Return the source addresses of rules such as `-A CHAIN -s 10.0.0.1/32 -j DROP`."""
-    words = [rule.split() for rule in rules.splitlines()]
-    return [rule[rule.index("-s") + 1].removesuffix("/32") for rule in words if rule[-1:] == ["DROP"]]
+    split_rules = [rule.split() for rule in rules.splitlines()]
+    return [rule[rule.index("-s") + 1].removesuffix("/32") for rule in split_rules if rule[-1:] == ["DROP"]]
 
 
 async def _on_host(site: str, pid: int, argv: Sequence[str], text: str) -> str:
@@ -165,9 +180,9 @@ async def _on_host(site: str, pid: int, argv: Sequence[str], text: str) -> str:
     )
     output, errors = await process.communicate(text.encode())
     if process.returncode != 0:
-        said = errors.decode("utf-8", "replace").strip()
+        reason = errors.decode("utf-8", "replace").strip()
         raise ClusterError(
-            f"`{' '.join(argv)}` for {site} failed with exit code {process.returncode}: {said}"
+            f"`{' '.join(argv)}` for {site} failed with exit code {process.returncode}: {reason}"
         )
     return output.decode("utf-8", "replace")
 
@@ -178,11 +193,11 @@ def _at_hand(condition: Condition) -> bool:
         os.geteuid() == 0
         and shutil.which("nsenter") is not None
         and shutil.which("iptables-restore") is not None
-        and _belongs(condition)
+        and _is_on_this_host(condition)
     )
 
 
-def _belongs(condition: Condition) -> bool:
+def _is_on_this_host(condition: Condition) -> bool:
     try:
         return condition.id in Path(f"/proc/{condition.pid}/cgroup").read_text()
     except OSError:

@@ -15,7 +15,7 @@ from crosswind.system.orchestrator.tls import Tls, tls_from_env
 
 
 @dataclass(frozen=True, slots=True)
-class Place:
+class ProcessLocation:
     """The addresses and the directory of one process.
 
     book: the addresses at which this process reaches the control-plane nodes, as "id=ip:port,…"
@@ -37,7 +37,7 @@ def node_command(mutant: str | None) -> list[str]:
     return [sys.executable, "-m", "crosswind.system.orchestrator.control_plane"]
 
 
-def worker_environment(name: str, cluster_id: str, seed: int, place: Place) -> dict[str, str]:
+def worker_environment(name: str, cluster_id: str, seed: int, place: ProcessLocation) -> dict[str, str]:
     return {
         "WORKER_ID": name,
         "CLUSTER_ID": cluster_id,
@@ -50,7 +50,7 @@ def worker_environment(name: str, cluster_id: str, seed: int, place: Place) -> d
     }
 
 
-def node_environment(name: str, cluster_id: str, seed: int, place: Place) -> dict[str, str]:
+def node_environment(name: str, cluster_id: str, seed: int, place: ProcessLocation) -> dict[str, str]:
     return {
         "NODE_ID": name,
         "CLUSTER_ID": cluster_id,

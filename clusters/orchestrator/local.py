@@ -20,7 +20,7 @@ from crosswind.clusters.machine.clock import HostClock
 from crosswind.clusters.machine.environment import inherited_environment
 from crosswind.clusters.machine.supervisor_client import last_lines, python_env
 from crosswind.clusters.orchestrator import launch, node_files, object_store, sites
-from crosswind.clusters.orchestrator.launch import Place
+from crosswind.clusters.orchestrator.launch import ProcessLocation
 from crosswind.clusters.orchestrator.observer import Observed, Observer
 from crosswind.clusters.process.supervised import Supervised
 from crosswind.clusters.proxies.links import CutKind
@@ -51,7 +51,7 @@ class LocalCluster(Observed, Supervised):
 
     name = "local"
     node_counts = (1, 3, 5)
-    # Of one with a store.
+    # These are the capabilities of a cluster that has an object store.
     capabilities = Supervised.capabilities | {"cut-messages", "elections", object_store.NAME}
     roles = sites.ROLES
     zones = sites.ZONES
@@ -73,23 +73,28 @@ class LocalCluster(Observed, Supervised):
         self.nodes = sites.control_plane(nodes)
         self.workers = sites.WORKERS if workers else ()
         self.services = tuple(sites.SERVICES) if store else ()
-        self.capabilities = type(self).capabilities - frozenset(sites.SERVICES) | frozenset(self.services)
+        absent_services = frozenset(sites.SERVICES) - frozenset(self.services)
+        self.capabilities = (type(self).capabilities - absent_services) | frozenset(self.services)
         self.client_sites = sites.CLIENT_SITES
         self.cluster_id = f"local-{seed}"
         self.starts: dict[str, int] = {}
         self.exits: list[Facts] = []
+
         self._seed = seed
-        self._dials = sites.dials(self.nodes, self.workers, self.services)
-        self._delays_ms = dict.fromkeys(sites.cross_cloud(self._dials), cross_cloud_ms) | dict(
-            delays_ms or {}
-        )
+        # The pairs (source, destination) in which the source opens connections.
+        self._connections = sites.dials(self.nodes, self.workers, self.services)
+        self._delays_ms = dict.fromkeys(sites.cross_cloud(self._connections), cross_cloud_ms)
+        self._delays_ms.update(delays_ms or {})
         self._data_dir = data_dir.absolute()
         self._mutant = mutant
         self._env = dict(env or {})
         self._disks = Disks() if disks else None
         self._tls = launch.client_tls(self._env)
         if self._tls is not None:
+            # The links cannot recognise messages in encrypted traffic.
             self.capabilities -= {"cut-messages", "hold"}
+
+        # These are set at the start: the observer, the number of the cluster's address block, and its addresses.
         self._observer: Observer | None = None
         self._block = 0
         self._grpc: dict[str, str] = {}
@@ -144,13 +149,14 @@ class LocalCluster(Observed, Supervised):
         of other nodes' logs, and a correct system would appear to have a bug.
         """
         if self._supervision is not None and self._failure.done():
-            return  # nodes that ended at different times would make a correct system look guilty
+            return  # The nodes have ended at different times, so their logs would suggest a bug that is not there.
         nodes = [*self.nodes, *self.workers]
         metrics = dict(zip(nodes, await asyncio.gather(*map(self.metrics, nodes)), strict=True))
         names = [*nodes, *self.services]
-        still = [name for name in names if name in self.starts] if self._supervision else []
+        started_names = [name for name in names if name in self.starts] if self._supervision else []
+
         with contextlib.suppress(ClusterError):  # if the supervisor has ended, so have all nodes
-            await self._ask("pause", names=still)
+            await self._ask("pause", names=started_names)
         try:
             for name in names:
                 await asyncio.to_thread(
@@ -160,14 +166,14 @@ class LocalCluster(Observed, Supervised):
                     await self._disks.copy(name, node_files.LOG, into / name)
         finally:
             with contextlib.suppress(ClusterError):
-                await self._ask("resume", names=still)
+                await self._ask("resume", names=started_names)
         host.save_records(self._data_dir, into, self.exits)
 
     # Addresses and state.
 
     def addresses(self, site: str) -> dict[str, str]:
         """Return {control-plane node: "ip:port"} for connections from a site, through its links."""
-        return self._dialled(site, self.nodes)
+        return self._link_addresses(site, self.nodes)
 
     def client(
         self,
@@ -195,7 +201,7 @@ class LocalCluster(Observed, Supervised):
 
     def worker_addresses(self, site: str) -> dict[str, str]:
         """Return {worker: "ip:port"} for connections from a site."""
-        return self._dialled(site, self.workers)
+        return self._link_addresses(site, self.workers)
 
     def grpc_address(self, node: str) -> str:
         """Return a node's direct gRPC address. It bypasses the links, so use it only to observe the node."""
@@ -204,7 +210,7 @@ class LocalCluster(Observed, Supervised):
     def http_address(self, node: str) -> str:
         return self._http[node]
 
-    def _look(self) -> Observer | None:
+    def _observer_or_none(self) -> Observer | None:
         return self._observer
 
     async def cut(self, links: Sequence[Pair], kind: CutKind) -> Facts:
@@ -222,38 +228,39 @@ class LocalCluster(Observed, Supervised):
     async def start_nodes(self, nodes: Sequence[str]) -> Facts:
         return await self._start_all(nodes, until_serving=nodes)
 
-    # Inside.
+    # Private methods.
 
     async def _open(self) -> None:
         await self._supervise()
-        book = await self._ask(
+        addresses = await self._ask(
             "open",
             nodes=[*self.nodes, *self.workers],
             stores=list(self.services),
-            dials=self._dials,
+            dials=self._connections,
             delays_s=[[a, b, delay_ms / 1e3] for (a, b), delay_ms in self._delays_ms.items()],
             seed=self._seed,
         )
-        self._block = book["block"]
-        self._grpc = book["grpc"]
-        self._http = book["http"]
-        self._links = {(a, b): address for a, b, address in book["links"]}
+        self._block = addresses["block"]
+        self._grpc = addresses["grpc"]
+        self._http = addresses["http"]
+        self._links = {(a, b): address for a, b, address in addresses["links"]}
         self._observer = Observer(self.cluster_id, self._grpc, self._http, self._tls)
         if self._disks:
             await self._disks.mount({name: self._directory(name) / "disk" for name in self.nodes})
 
     async def _start_node(self, name: str) -> Facts:
+        """Start a worker, the store or a control-plane node, unless it runs. Return its "pid" and "was_pid"."""
         if name in self.workers:
-            env = launch.worker_environment(name, self.cluster_id, self._seed, self._place(name))
+            env = launch.worker_environment(name, self.cluster_id, self._seed, self._location(name))
             for service in self.services:
                 env |= object_store.worker_environment(self._links[name, service])
-            facts = await self._spawn(name, self.worker_command(), env)
+            report = await self._spawn(name, self.worker_command(), env)
         elif name in self.services:
-            facts = await self._spawn(
+            report = await self._spawn(
                 name, self.store_command(), object_store.environment(self._directory(name))
             )
         else:
-            env = launch.node_environment(name, self.cluster_id, self._seed, self._place(name))
+            env = launch.node_environment(name, self.cluster_id, self._seed, self._location(name))
             command = self.node_command()
             if self._disks:
                 env |= {
@@ -261,22 +268,22 @@ class LocalCluster(Observed, Supervised):
                     "EVENT_DIR": str(self._directory(name)),
                 }
                 command = await self._disks.command(name, command)
-            facts = await self._spawn(name, command, env)
-        if facts["pid"] != facts["was_pid"]:
+            report = await self._spawn(name, command, env)
+        if report["pid"] != report["was_pid"]:
             self.starts[name] = self.starts.get(name, 0) + 1
-        return facts
+        return report
 
-    async def _spawn(self, name: str, argv: Sequence[str], own: Mapping[str, str]) -> Facts:
+    async def _spawn(self, name: str, argv: Sequence[str], variables: Mapping[str, str]) -> Facts:
         inherited = inherited_environment()
         if name in self.services:
             inherited = {key: value for key, value in inherited.items() if not object_store.is_setting(key)}
-        env = {**python_env(inherited), **own, **self._env}
+        env = {**python_env(inherited), **variables, **self._env}
         directory = str(self._directory(name))
         return await self._ask("spawn", name=name, argv=argv, env=env, directory=directory)
 
-    def _place(self, name: str) -> Place:
-        book = ",".join(f"{node}={address}" for node, address in self.addresses(name).items())
-        return Place(self._grpc[name], self._http[name], book, self._directory(name))
+    def _location(self, name: str) -> ProcessLocation:
+        peers = ",".join(f"{node}={address}" for node, address in self.addresses(name).items())
+        return ProcessLocation(self._grpc[name], self._http[name], peers, self._directory(name))
 
     # The command of each process. Tests override these.
 
@@ -296,33 +303,33 @@ class LocalCluster(Observed, Supervised):
 
         Raises ClusterError if one of the started processes ends before that.
         """
-        ended = len(self.exits)
+        earlier_exit_count = len(self.exits)
         deadline_s = time.monotonic() + START_TIMEOUT_S
-        started = await asyncio.gather(*map(self._start_node, names))
+        reports = await asyncio.gather(*map(self._start_node, names))
         await asyncio.gather(
-            *(self._until_one_serves(name, names, ended, deadline_s) for name in until_serving)
+            *(self._until_one_serves(name, names, earlier_exit_count, deadline_s) for name in until_serving)
         )
-        return dict(zip(names, started, strict=True))
+        return dict(zip(names, reports, strict=True))
 
     async def _until_one_serves(
-        self, name: str, started: Sequence[str], ended: int, deadline_s: float
+        self, name: str, started: Sequence[str], earlier_exit_count: int, deadline_s: float
     ) -> None:
         """Wait until `name` serves. Raises ClusterError if one of `started` ends, or time is up.
 
-        ended: the number of exits before the start; earlier exits do not count
+        earlier_exit_count: the number of exits before the start; those do not count
         """
         while not await self._serves(name):
             self._expect_no_failure()
-            for facts in self.exits[ended:]:
-                if facts["node"] in started:
-                    code = facts["code"]
-                    node = facts["node"]
+            for node_exit in self.exits[earlier_exit_count:]:
+                if node_exit["node"] in started:
+                    code = node_exit["code"]
+                    node = node_exit["node"]
                     raise ClusterError(
-                        f"{node} ended with code {code} while starting{self._last_words(node)}"
+                        f"{node} ended with code {code} while starting{self._last_log_lines(node)}"
                     )
             if time.monotonic() > deadline_s:
                 raise ClusterError(
-                    f"{name} did not answer within {START_TIMEOUT_S:g} s{self._last_words(name)}"
+                    f"{name} did not answer within {START_TIMEOUT_S:g} s{self._last_log_lines(name)}"
                 )
 
     async def _serves(self, name: str) -> bool:
@@ -334,15 +341,17 @@ class LocalCluster(Observed, Supervised):
             await asyncio.sleep(0.05)
         return serving
 
-    def _last_words(self, name: str) -> str:
+    def _last_log_lines(self, name: str) -> str:
         directory = self._directory(name)
         return last_lines(directory / "stdout.log", directory / "stderr.log")
 
-    def _dialled(self, site: str, names: Sequence[str]) -> dict[str, str]:
-        dialled = {node: self._links[site, node] for node in names if (site, node) in self._links}
-        if not dialled and names not in ((), (site,)):
+    def _link_addresses(self, site: str, names: Sequence[str]) -> dict[str, str]:
+        """Return {name: the address of the link to it} for those of `names` to which the site connects."""
+        addresses = {node: self._links[site, node] for node in names if (site, node) in self._links}
+        expects_links = names not in ((), (site,))
+        if expects_links and not addresses:
             raise ClusterError(f"there is no site {site}, or the cluster has not been started")
-        return dialled
+        return addresses
 
     def _directory(self, name: str) -> Path:
         return self._data_dir / name

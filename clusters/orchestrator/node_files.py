@@ -8,13 +8,13 @@ from fnmatch import fnmatch
 from pathlib import Path
 
 LOG = ("wal.jsonl", "wal.synced")
-_KEPT = ("stdout.log", "stderr.log", *LOG, "events-*.jsonl")
+_SAVED_PATTERNS = ("stdout.log", "stderr.log", *LOG, "events-*.jsonl")
 
 
 def save_node(directory: Path, into: Path, metrics: bytes | None) -> None:
     """Copy a node's logs, WAL and event logs, and write its metrics, if there are any."""
     into.mkdir(parents=True, exist_ok=True)
-    for pattern in _KEPT:
+    for pattern in _SAVED_PATTERNS:
         for path in sorted(directory.glob(pattern)):
             shutil.copy2(path, into / path.name)
     if metrics is not None:
@@ -25,7 +25,7 @@ def save_files(files: Mapping[str, bytes], into: Path, metrics: bytes | None) ->
     """Save a node's files as `save_node` does, but take them from {file name: content} instead of a directory."""
     into.mkdir(parents=True, exist_ok=True)
     for name, content in files.items():
-        if any(fnmatch(name, pattern) for pattern in _KEPT):
+        if any(fnmatch(name, pattern) for pattern in _SAVED_PATTERNS):
             (into / name).write_bytes(content)
     if metrics is not None:
         (into / "metrics.prom").write_bytes(metrics)

@@ -100,13 +100,13 @@ class Observed:
 
     nodes: tuple[str, ...]
 
-    def _look(self) -> Look | None:
+    def _observer_or_none(self) -> Look | None:
         raise NotImplementedError
 
     async def status(self, node: str) -> dict[str, Any] | None:
         """Return the node's status (Observer.status), or None without an answer."""
-        look = self._look()
-        return await look.status(node) if look else None
+        observer = self._observer_or_none()
+        return await observer.status(node) if observer else None
 
     async def statuses(self) -> dict[str, dict[str, Any]]:
         """Return the status of each node that answers."""
@@ -123,22 +123,32 @@ class Observed:
 
     async def worker_states(self) -> dict[str, Any] | None:
         """Return {"node": the leader, "workers": {id: status}} from the leader's /cluster-state."""
-        look = self._look()
-        leads = await self.leader()
-        answer = await look.get(leads, "/cluster-state") if look and leads else None
-        if answer is None or answer[0] != 200:
+        observer = self._observer_or_none()
+        leader_name = await self.leader()
+        if observer is None or not leader_name:
             return None
-        return {"node": leads, "workers": {view["id"]: view["status"] for view in json.loads(answer[1])}}
+        body = await _get_body(observer, leader_name, "/cluster-state")
+        if body is None:
+            return None
+        return {"node": leader_name, "workers": {view["id"]: view["status"] for view in json.loads(body)}}
 
     async def metrics(self, name: str) -> bytes | None:
         """Return a node's metrics in Prometheus format, or None without an answer."""
-        look = self._look()
-        answer = await look.get(name, "/metrics") if look else None
-        return answer[1] if answer and answer[0] == 200 else None
+        observer = self._observer_or_none()
+        return await _get_body(observer, name, "/metrics") if observer else None
+
+
+async def _get_body(observer: Look, node: str, path: str) -> bytes | None:
+    """Return the body of the answer to an HTTP GET, or None unless its status is 200."""
+    answer = await observer.get(node, path)
+    if answer is None:
+        return None
+    status, body = answer
+    return body if status == 200 else None
 
 
 def leader(answers: Mapping[str, dict[str, Any]]) -> str | None:
     """Return the node with the highest term among those that report being leader, or None."""
     leaders = [answer for answer in answers.values() if answer["role"] == "leader"]
-    best = max(leaders, key=lambda answer: int(answer["term"]), default=None)
-    return str(best["node"]) if best else None
+    newest = max(leaders, key=lambda answer: int(answer["term"]), default=None)
+    return str(newest["node"]) if newest else None

@@ -22,61 +22,62 @@ class RemoteClient:
     """
 
     def __init__(self, carrier: Pipe, service: Service, client_id: str, how: Mapping[str, Any]) -> None:
-        self._carrier = carrier
+        self._pipe = carrier
         self._service = service
         self._client_id = client_id
-        self._how = how
+        self._client_arguments = how
 
     async def open(self, deadline_s: float) -> None:
-        _answer(
-            await self._carrier.ask(
+        _answer_or_raise(
+            await self._pipe.ask(
                 "open",
                 timeout_s=deadline_s + SLACK_S,
                 service=self._service,
                 client_id=self._client_id,
                 deadline_s=deadline_s,
-                **self._how,
+                **self._client_arguments,
             )
         )
 
     async def submit(self, request: Any, *, ask_twice: bool = False) -> Any:
-        fate = await self._carrier.ask(
+        outcome = await self._pipe.ask(
             "submit",
             timeout_s=SUBMIT_S + SLACK_S,
             client_id=self._client_id,
             request=pack(request),
             ask_twice=ask_twice,
         )
-        return unpack(_answer(fate))
+        return unpack(_answer_or_raise(outcome))
 
     async def close(self) -> None:
-        await self._carrier.ask("close", client_id=self._client_id)
+        await self._pipe.ask("close", client_id=self._client_id)
 
 
-def _answer(fate: dict[str, Any]) -> Any:
-    if "refused" in fate:
-        raise Refused(fate["refused"], fate["node"])
-    if "unresolved" in fate:
-        raise Unresolved(fate["unresolved"], fate["node"])
-    return fate["answer"]
+def _answer_or_raise(outcome: dict[str, Any]) -> Any:
+    if "refused" in outcome:
+        raise Refused(outcome["refused"], outcome["node"])
+    if "unresolved" in outcome:
+        raise Unresolved(outcome["unresolved"], outcome["node"])
+    return outcome["answer"]
 
 
 class RemoteObserver:
     """An Observer that runs in a container."""
 
     def __init__(self, carrier: Pipe) -> None:
-        self._carrier = carrier
+        self._pipe = carrier
 
     async def serving(self, node: str, timeout_s: float) -> bool:
-        answer = await self._carrier.ask(
-            "serving", timeout_s=timeout_s + SLACK_S, node=node, within_s=timeout_s
-        )
+        answer = await self._pipe.ask("serving", timeout_s=timeout_s + SLACK_S, node=node, within_s=timeout_s)
         return bool(answer)
 
     async def status(self, node: str) -> dict[str, Any] | None:
-        answer: dict[str, Any] | None = await self._carrier.ask("status", timeout_s=SLACK_S, node=node)
+        answer: dict[str, Any] | None = await self._pipe.ask("status", timeout_s=SLACK_S, node=node)
         return answer
 
     async def get(self, node: str, path: str) -> tuple[int, bytes] | None:
-        answer = await self._carrier.ask("get", timeout_s=SLACK_S, node=node, path=path)
-        return (answer[0], answer[1].encode()) if answer else None
+        answer = await self._pipe.ask("get", timeout_s=SLACK_S, node=node, path=path)
+        if answer is None:
+            return None
+        status, body = answer
+        return status, body.encode()

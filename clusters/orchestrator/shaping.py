@@ -38,7 +38,7 @@ class Shaping:
     def __init__(self) -> None:
         self._pipe: Pipe | None = None
         # {(link, option): the counts when the option was last set}
-        self._since: dict[tuple[Pair, str], dict[str, Any]] = {}
+        self._baselines: dict[tuple[Pair, str], dict[str, Any]] = {}
         self._in_force: dict[Pair, dict[str, float]] = {}
 
     async def use(self, pipe: Pipe) -> None:
@@ -51,7 +51,7 @@ class Shaping:
     def gone(self) -> None:
         """Record that the gateway has exited, and that its counters are lost."""
         self._pipe = None
-        self._since.clear()
+        self._baselines.clear()
 
     async def clear(self) -> None:
         """End all packet faults and delays on all links."""
@@ -61,10 +61,10 @@ class Shaping:
     async def delay(self, links: Sequence[Pair], extra_ms: float, jitter_ms: float) -> Facts:
         """Add a one-way delay with jitter to links. Return {"a->b": {"rtt_before_ms", "rtt_ms"}}."""
         how = {"delay_ms": extra_ms, "jitter_ms": jitter_ms}
-        return await self._change_delay(links, self._put(links, how))
+        return await self._change_delay(links, self._add_faults(links, how))
 
     async def undelay(self, links: Sequence[Pair]) -> Facts:
-        return await self._change_delay(links, self._take(links, ["delay_ms", "jitter_ms"]))
+        return await self._change_delay(links, self._remove_faults(links, ["delay_ms", "jitter_ms"]))
 
     async def shape(self, links: Sequence[Pair], how: Mapping[str, float]) -> Facts:
         """Start packet faults on links, and wait up to 2 s until each fault has affected a packet on some link.
@@ -72,93 +72,101 @@ class Shaping:
         Return the counters since the faults began:
         {"a->b": {"packets", "dropped", "duplicated", "reordered", "corrupted", "queued"}}.
         """
-        before = await self._counts(links)
-        self._since |= {(link, kind): before[link] for link in before for kind in how}
-        await self._put(links, how)
-        kinds = [COUNTED[kind] for kind in how if kind in COUNTED]
+        counts_before = await self._counts(links)
+        for link, counts in counts_before.items():
+            for kind in how:
+                self._baselines[link, kind] = counts
+        await self._add_faults(links, how)
 
-        def are_seen(facts: Facts) -> bool:
-            return all(any(counts[kind] for counts in facts.values()) for kind in kinds)
+        counters = [COUNTED[kind] for kind in how if kind in COUNTED]
+        first_kind = next(iter(how))
+
+        def all_took_effect(evidence: Facts) -> bool:
+            return all(any(counts[counter] for counts in evidence.values()) for counter in counters)
 
         return await until(
-            lambda: self._counted(links, next(iter(how))),
+            lambda: self._counts_since_fault(links, first_kind),
             SEEN_WITHIN_S,
             POLL_S,
-            are_seen,
+            all_took_effect,
             what="packets that meet the fault",
         )
 
     async def unshape(self, links: Sequence[Pair], which: Sequence[str]) -> Facts:
         """End the packet faults in `which`, and return their counters as `shape` does. Idempotent."""
-        await self._take(links, which)
-        return await self._counted(links, which[0])
+        await self._remove_faults(links, which)
+        return await self._counts_since_fault(links, which[0])
 
     async def still_harmed(self) -> list[str]:
         """Return a message for each link that still has a fault in the gateway, or [] if the gateway is down."""
-        left = await self._ask("in_force") or {}
-        return [f"{link} is still harmed: {', '.join(how)}" for link, how in left.items()]
+        active_faults = await self._ask("in_force") or {}
+        return [f"{link} is still harmed: {', '.join(faults)}" for link, faults in active_faults.items()]
 
-    async def _put(self, links: Sequence[Pair], how: Mapping[str, float]) -> None:
+    async def _add_faults(self, links: Sequence[Pair], faults: Mapping[str, float]) -> None:
         for link in links:
-            self._in_force[link] = {**self._in_force.get(link, {}), **how}
-        await self._ask("shape", links=list(links), how=dict(how))
+            self._in_force[link] = {**self._in_force.get(link, {}), **faults}
+        await self._ask("shape", links=list(links), how=dict(faults))
 
-    async def _take(self, links: Sequence[Pair], which: Sequence[str]) -> None:
+    async def _remove_faults(self, links: Sequence[Pair], kinds: Sequence[str]) -> None:
         for link in links:
-            kept = {kind: much for kind, much in self._in_force.get(link, {}).items() if kind not in which}
-            self._in_force[link] = kept
-        await self._ask("unshape", links=list(links), which=list(which))
+            remaining = {
+                kind: amount for kind, amount in self._in_force.get(link, {}).items() if kind not in kinds
+            }
+            self._in_force[link] = remaining
+        await self._ask("unshape", links=list(links), which=list(kinds))
 
-    async def _counted(self, links: Sequence[Pair], kind: str) -> Facts:
+    async def _counts_since_fault(self, links: Sequence[Pair], kind: str) -> Facts:
         """Return the packet counters of these links since the fault `kind` began."""
-        now = await self._counts(links)
-        since = {link: self._since.get((link, kind), {}) for link in now}
+        current = await self._counts(links)
+        baselines = {link: self._baselines.get((link, kind), {}) for link in current}
         return {
             f"{a}->{b}": {
-                what: now[a, b].get(what, 0) - since[a, b].get(what, 0)
-                for what in ("packets", *COUNTED.values())
+                counter: current[a, b].get(counter, 0) - baselines[a, b].get(counter, 0)
+                for counter in ("packets", *COUNTED.values())
             }
             for a, b in links
         }
 
     async def _change_delay(self, links: Sequence[Pair], change: Coroutine[Any, Any, None]) -> Facts:
-        both = list(dict.fromkeys(way for a, b in links for way in ((a, b), (b, a))))
-        before = await self._held_ms(both)
+        """Await `change`, and return each link's round-trip time before and after it."""
+        directions = list(dict.fromkeys(pair for a, b in links for pair in ((a, b), (b, a))))
+        before = await self._delays_ms(directions)
         await change
+        # A delay is known only once a packet has passed since the change.
         after: dict[Pair, float | None] = await until(
-            lambda: self._held_ms(both),
+            lambda: self._delays_ms(directions),
             SEEN_WITHIN_S,
             POLL_S,
-            lambda ms: None not in ms.values(),
+            lambda delays_ms: None not in delays_ms.values(),
             what="delayed packets",
         )
         return {
             f"{a}->{b}": {
-                "rtt_before_ms": _sum(before[a, b], before[b, a]),
-                "rtt_ms": _sum(after[a, b], after[b, a]),
+                "rtt_before_ms": _round_trip_ms(before[a, b], before[b, a]),
+                "rtt_ms": _round_trip_ms(after[a, b], after[b, a]),
             }
             for a, b in links
         }
 
-    async def _held_ms(self, links: Sequence[Pair]) -> dict[Pair, float | None]:
+    async def _delays_ms(self, links: Sequence[Pair]) -> dict[Pair, float | None]:
         return {link: counts.get("dwell_ms") for link, counts in (await self._counts(links)).items()}
 
     async def _counts(self, links: Sequence[Pair]) -> dict[Pair, dict[str, Any]]:
         counts = await self._ask("counts", links=list(links)) or {}
         return {(a, b): counts.get(f"{a}->{b}", {}) for a, b in links}
 
-    async def _ask(self, verb: str, **arguments: Any) -> Any:
+    async def _ask(self, request: str, **arguments: Any) -> Any:
         """Send a request to the gateway; return None if it does not run or ends meanwhile."""
         pipe = self._pipe
         if pipe is None:
             return None
         try:
-            return await pipe.ask(verb, **arguments)
+            return await pipe.ask(request, **arguments)
         except ClusterError:
             if self._pipe is pipe:
                 raise
             return None
 
 
-def _sum(there_ms: float | None, back_ms: float | None) -> float | None:
+def _round_trip_ms(there_ms: float | None, back_ms: float | None) -> float | None:
     return None if there_ms is None or back_ms is None else round(there_ms + back_ms, 3)

@@ -40,16 +40,20 @@ SEEN_WITHIN_S = 2.0
 # How long a majority without faults may leave a command unanswered, if the range of election timeouts is
 # wide.
 PROGRESS_NS = 6_000 * MS
+# The interval of the periodic checks.
 LOOK_NS = 250 * MS
 # How often workers send heartbeats, and how soon they try again after a failed call, its time included.
 HEARTBEAT_S = 5.0
 RETRY_S = 3.0
 # After one in so many runs, a node's state machine gets entries for which a run is too short.
 LONG_LIFE_EVERY = 16
+# A range of election timeouts counts as wide from this width on. In a narrow range, votes split more often.
 WIDE_MS = 200
 # A majority must make progress although this share of the packets is disturbed.
 NOISE = 0.06
+# The trace is hashed with the constants of the 64-bit FNV-1a hash.
 FNV = 0x100000001B3
+_FNV_OFFSET_BASIS = 0xCBF29CE484222325
 MASK = (1 << 64) - 1
 
 
@@ -96,22 +100,30 @@ class SimCluster(Harms):
         self.workers = sites.WORKERS if workers else ()
         self.cluster_id = f"sim-{seed}"
         self.keeps_events = keeps_events
+
+        # {node or worker: how often it has started}
         self.starts: dict[str, int] = {}
         self.exits: list[Facts] = []
-        self.trace_hash = 0xCBF29CE484222325
+        self.trace_hash = _FNV_OFFSET_BASIS
         self.steps: list[tuple[int, int, int, int]] | None = [] if keeps_events else None
+
         self.network = Network(self.loop, seed, knobs, cross_cloud_ms)
         self._nodes: dict[str, SimNode] = {}
+        # The observer must exist before the nodes, because each node passes it to its checks.
         self.watching = watch(self.nodes, self._term_at, self._terms) if watch is not None else None
-        host = ShellNode if knobs.shell else SimNode
-        self._nodes |= {name: host(self, name, number, seed, knobs) for number, name in enumerate(self.nodes)}
+        node_class = ShellNode if knobs.shell else SimNode
+        for number, name in enumerate(self.nodes):
+            self._nodes[name] = node_class(self, name, number, seed, knobs)
+
         self._draws = Draws(seed, "cluster")
         self._stubs: dict[Pair, SimStub] = {}
         self._agents: dict[str, asyncio.Task[None]] = {}
-        self._worked_since_ns: dict[str, int] = {}
-        self._asked_to_end: set[str] = set()
-        self._calm_ns = 0
-        self._healthy = 0
+        self._worker_started_ns: dict[str, int] = {}
+        # The nodes that a fault has stopped. Their exit is expected.
+        self._stopped_on_purpose: set[str] = set()
+        # When a fault last began or ended, and the size of the largest healthy group of nodes since then.
+        self._faults_changed_ns = 0
+        self._healthy_count = 0
         self._stopped = False
 
     clock = VirtualClock
@@ -130,29 +142,31 @@ class SimCluster(Harms):
             self._boot(name)
         for worker in self.workers:
             self._start_worker(worker)
-        self._changed()
+        self._end_period()
         if self.watching is not None:
-            self._look()
+            self._run_periodic_checks()
 
-    def _look(self) -> None:
+    def _run_periodic_checks(self) -> None:
         """Run the periodic checks of all nodes and workers, and schedule the next round until the cluster stops."""
         if not self._stopped:
             for node in self._nodes.values():
                 if node.checks is not None:
                     node.checks.looks()
             for worker in self._agents:
-                self._look_at_worker(worker)
-            self.loop.at(self.loop.now_ns + LOOK_NS, self._look)
+                self._check_worker(worker)
+            self.loop.at(self.loop.now_ns + LOOK_NS, self._run_periodic_checks)
 
-    def _look_at_worker(self, worker: str) -> None:
+    def _check_worker(self, worker: str) -> None:
         """Check that a worker keeps sending heartbeats, and retries soon after a heartbeat fails."""
         assert self.watching is not None
-        last = max((self._stub(worker, node) for node in self.nodes), key=lambda stub: stub.called_ns)
-        since_ns = max(last.called_ns, self._worked_since_ns[worker])
+        stubs = (self._stub(worker, node) for node in self.nodes)
+        last_used_stub = max(stubs, key=lambda stub: stub.called_ns)
+        since_ns = max(last_used_stub.called_ns, self._worker_started_ns[worker])
         quiet_s = (self.loop.now_ns - since_ns) / 1e9
-        if quiet_s > (HEARTBEAT_S if last.has_succeeded else 0) + RETRY_S:
-            said = f"has sent no heartbeat for {quiet_s:.1f} s"
-            self.watching.object("silent-worker", said, self.loop.now_ns, worker)
+        allowed_s = HEARTBEAT_S + RETRY_S if last_used_stub.has_succeeded else RETRY_S
+        if quiet_s > allowed_s:
+            message = f"has sent no heartbeat for {quiet_s:.1f} s"
+            self.watching.object("silent-worker", message, self.loop.now_ns, worker)
 
     async def stop(self) -> None:
         """Stop all workers and nodes, and run their final checks. Idempotent."""
@@ -163,13 +177,14 @@ class SimCluster(Harms):
         self._agents.clear()
         for node in self._nodes.values():
             node.close()
-        is_over = not (was_stopped or self.loop.is_halted)
-        if self.watching is not None and self.seed % LONG_LIFE_EVERY == 0 and is_over:
-            checks = [
-                n.checks for n in self._nodes.values() if n.applied_index == self.watching.told and n.checks
-            ]
-            if checks:
-                checks[0].lives_on()
+
+        has_just_completed = not (was_stopped or self.loop.is_halted)
+        if self.watching is not None and self.seed % LONG_LIFE_EVERY == 0 and has_just_completed:
+            # The first node that is up to date gets the entries for which the run was too short.
+            for node in self._nodes.values():
+                if node.applied_index == self.watching.told and node.checks:
+                    node.checks.lives_on()
+                    break
 
     async def save_logs(self, into: Path) -> None:
         """Write the same log files as the local cluster, plus trace.jsonl, which lists every step.
@@ -185,16 +200,21 @@ class SimCluster(Harms):
             if node.disk.exists:
                 (directory / "wal.jsonl").write_bytes(node.disk.data())
         (into / "lag.jsonl").write_text("")
-        (into / "exits.jsonl").write_text("".join(json.dumps(facts) + "\n" for facts in self.exits))
+        (into / "exits.jsonl").write_text("".join(json.dumps(node_exit) + "\n" for node_exit in self.exits))
         with (into / "trace.jsonl").open("w") as file:
-            file.writelines(f"[{t},{node},{what},{number}]\n" for t, node, what, number in self.steps or ())
+            file.writelines(
+                f"[{time_ns},{node},{kind},{number}]\n" for time_ns, node, kind, number in self.steps or ()
+            )
 
     # What happens inside.
 
     def trace(self, node: int, what: int, number: int) -> None:
         """Add one step of a node to the trace and to its hash.
 
-        what: 1 to 4 for a message, 5 for a request, 6 for a sync, 7 for a timer, and 9 for a kill
+        node:   the node's number
+        what:   the kind of step: 1 to 4 or 8 for a message, 5 for a request, 6 for a sync, 7 for a timer, 9 for a
+                kill, and 10 for a snapshot
+        number: a detail of the step, such as the term of a message
         """
         now_ns = self.loop.now_ns
         step = (now_ns << 8) + (node << 4) + what + (number << 20)
@@ -212,13 +232,13 @@ class SimCluster(Harms):
 
     def ended(self, node: SimNode, why: str) -> None:
         """Note that a node ended by itself."""
-        self._changed()
-        if node.name not in self._asked_to_end:
+        self._end_period()
+        if node.name not in self._stopped_on_purpose:
             self.exits.append({"node": node.name, "time_ns": self.loop.now_ns, "code": 4, "why": why})
 
     def finish(self) -> None:
         """Check that the cluster has made progress since a fault last began or ended."""
-        self._changed()
+        self._end_period()
 
     def _term_at(self, node: str, index: int) -> int | None:
         return ledger_term(self._nodes[node], index)
@@ -226,39 +246,38 @@ class SimCluster(Harms):
     def _terms(self, node: str) -> list[int | None]:
         return terms(self._nodes[node])
 
-    def _changed(self) -> None:
-        """Note that a fault begins or ends, and check that a healthy majority has made progress until now."""
-        watching = self.watching
+    def _end_period(self) -> None:
+        """Note that a fault begins or ends, and check that a healthy majority made progress since the last change."""
         now_ns = self.loop.now_ns
-        if watching is not None:
+        if self.watching is not None:
             bound_ns = self._progress_bound_ns()
-            watching.calm(self._calm_ns, now_ns, self._healthy, bound_ns)
-        self._calm_ns = now_ns
-        self._healthy = self._largest_healthy()
+            self.watching.calm(self._faults_changed_ns, now_ns, self._healthy_count, bound_ns)
+        self._faults_changed_ns = now_ns
+        self._healthy_count = self._largest_healthy_group()
 
-    def _harmed(self) -> None:
+    def _count_healthy(self) -> None:
         """Record the size of the largest healthy group of nodes. If it is a majority, it must make progress."""
-        self._healthy = self._largest_healthy()
+        self._healthy_count = self._largest_healthy_group()
 
     def _progress_bound_ns(self) -> int:
         low, high = self.knobs.election_ms
         return PROGRESS_NS if high - low >= WIDE_MS else 10 * PROGRESS_NS
 
-    def _largest_healthy(self) -> int:
+    def _largest_healthy_group(self) -> int:
         """Return the size of the largest group of nodes that run and are all well connected."""
         nodes = self._nodes.items()
-        up = [name for name, n in nodes if n.listens and not n.paused and n.disk.slow <= 1]
-        for size in range(len(up), 0, -1):
-            for group in combinations(up, size):
+        running = [name for name, node in nodes if node.listens and not node.paused and node.disk.slow <= 1]
+        for size in range(len(running), 0, -1):
+            for group in combinations(running, size):
                 if all(self.network.is_good(a, b, NOISE) for a in group for b in group if a != b):
                     return size
         return 0
 
     def _boot(self, name: str) -> None:
         """Start a node, after a short delay. It stays down if its log is damaged."""
-        self.loop.at(self.loop.now_ns + self._draws.between(*BOOT_NS), self._come_up, name)
+        self.loop.at(self.loop.now_ns + self._draws.between(*BOOT_NS), self._start_node, name)
 
-    def _come_up(self, name: str) -> None:
+    def _start_node(self, name: str) -> None:
         node = self._nodes[name]
         if node.listens:
             return
@@ -266,14 +285,14 @@ class SimCluster(Harms):
             node.start()
         except WalError as error:
             if name in self._flipped:
-                return  # correct: it must not start from that log
+                return  # The node is right to refuse a log that a fault has damaged.
             self.exits.append({"node": name, "time_ns": self.loop.now_ns, "code": 3, "why": str(error)})
             if self.watching is not None:
-                said = f"it does not start, though nothing damaged its log: {error}"
-                self.watching.object("log-refused", said, self.loop.now_ns, name)
+                message = f"it does not start, though nothing damaged its log: {error}"
+                self.watching.object("log-refused", message, self.loop.now_ns, name)
             return
         self.starts[name] = self.starts.get(name, 0) + 1
-        self._changed()
+        self._end_period()
 
     # Addresses and state.
 
@@ -314,8 +333,8 @@ class SimCluster(Harms):
         return self._nodes[node].status()
 
     async def statuses(self) -> dict[str, dict[str, Any]]:
-        answers = {name: node.status() for name, node in self._nodes.items()}
-        return {name: answer for name, answer in answers.items() if answer is not None}
+        statuses = {name: node.status() for name, node in self._nodes.items()}
+        return {name: status for name, status in statuses.items() if status is not None}
 
     async def leader(self) -> str | None:
         return observer.leader(await self.statuses())
@@ -326,55 +345,58 @@ class SimCluster(Harms):
             return None
         replica = self._nodes[leader].replica
         if self.knobs.shares_silence and not (replica and replica.is_current):
-            return None  # /cluster-state waits for that too
+            return None  # The route /cluster-state also waits until the leader is current.
         views = self._nodes[leader].registry.views()
-        return {"node": leader, "workers": {v.id: "online" if v.online else "offline" for v in views}}
+        return {
+            "node": leader,
+            "workers": {view.id: "online" if view.online else "offline" for view in views},
+        }
 
     async def still_harmed(self) -> list[str]:
         flipped = [f"{node} has a flipped bit in its files" for node in sorted(self._flipped)]
         triggers = [f"a trigger waits for {trigger.kind}" for trigger in self._triggers.values()]
-        of_nodes = [said for node in self._nodes.values() for said in node.still_harmed()]
-        return [*self.network.still_harmed(), *of_nodes, *flipped, *triggers]
+        node_faults = [fault for node in self._nodes.values() for fault in node.still_harmed()]
+        return [*self.network.still_harmed(), *node_faults, *flipped, *triggers]
 
     # Links.
 
     async def cut(self, links: Sequence[Pair], kind: str) -> Facts:
-        self._changed()
+        self._end_period()
         self.network.cut(links, kind)
-        self._harmed()
+        self._count_healthy()
         await self._until_held(links)
         return self.network.bytes(links)
 
     async def mend(self, links: Sequence[Pair]) -> Facts:
-        facts = self.network.bytes(links)
+        traffic = self.network.bytes(links)
         self.network.mend(links)
-        self._changed()
-        return facts
+        self._end_period()
+        return traffic
 
     async def shape(self, links: Sequence[Pair], how: Mapping[str, float]) -> Facts:
-        self._changed()
+        self._end_period()
         self.network.shape(links, how)
-        self._harmed()
+        self._count_healthy()
         return self.network.packets(links, next(iter(how)))
 
     async def unshape(self, links: Sequence[Pair], which: Sequence[str]) -> Facts:
-        facts = self.network.packets(links, which[0])
+        packet_counts = self.network.packets(links, which[0])
         self.network.unshape(links, which)
-        self._changed()
-        return facts
+        self._end_period()
+        return packet_counts
 
     async def delay(self, links: Sequence[Pair], extra_ms: float, jitter_ms: float) -> Facts:
         before = self._round_trips(links)
-        self._changed()
+        self._end_period()
         self.network.delay(links, extra_ms, jitter_ms)
-        self._harmed()
-        return _trips(before, self._round_trips(links))
+        self._count_healthy()
+        return _round_trip_report(before, self._round_trips(links))
 
     async def undelay(self, links: Sequence[Pair]) -> Facts:
         before = self._round_trips(links)
         self.network.undelay(links)
-        self._changed()
-        return _trips(before, self._round_trips(links))
+        self._end_period()
+        return _round_trip_report(before, self._round_trips(links))
 
     async def _until_held(self, links: Sequence[Pair]) -> None:
         """Wait until each link has held back some bytes, but at most 2 s."""
@@ -388,14 +410,14 @@ class SimCluster(Harms):
     # Processes.
 
     async def pause(self, nodes: Sequence[str]) -> Facts:
-        self._changed()
+        self._end_period()
         for name in nodes:
             if name in self._nodes:
                 self._nodes[name].pause()
             else:
                 self._stop_worker(name)
-        self._harmed()
-        return {name: {"pid": self._pid(name), "state": self._state(name)} for name in nodes}
+        self._count_healthy()
+        return {name: {"pid": self._pid(name), "state": self._process_state(name)} for name in nodes}
 
     async def resume(self, nodes: Sequence[str]) -> Facts:
         for name in nodes:
@@ -403,41 +425,42 @@ class SimCluster(Harms):
                 self._nodes[name].resume()
             elif name not in self._agents:
                 self._start_worker(name)
-        self._changed()
-        return {name: {"pid": self._pid(name), "state": self._state(name)} for name in nodes}
+        self._end_period()
+        return {name: {"pid": self._pid(name), "state": self._process_state(name)} for name in nodes}
 
     async def kill(self, nodes: Sequence[str], *, lose_unsynced: bool) -> Facts:
-        self._changed()
-        facts = {name: self._end(name, {}, lose_unsynced=lose_unsynced) for name in nodes}
-        self._harmed()
-        return facts
+        self._end_period()
+        reports = {name: self._kill(name, {}, lose_unsynced=lose_unsynced) for name in nodes}
+        self._count_healthy()
+        return reports
 
     async def stop_nodes(self, nodes: Sequence[str]) -> Facts:
-        self._changed()
-        facts = {name: self._end(name, {"exit_code": 0}, lose_unsynced=False) for name in nodes}
-        self._harmed()
-        return facts
+        self._end_period()
+        reports = {name: self._kill(name, {"exit_code": 0}, lose_unsynced=False) for name in nodes}
+        self._count_healthy()
+        return reports
 
     async def start_nodes(self, nodes: Sequence[str]) -> Facts:
-        facts = {name: {"was_pid": self._pid(name)} for name in nodes}
+        old_pids = {name: {"was_pid": self._pid(name)} for name in nodes}
         for name in nodes:
-            self._asked_to_end.discard(name)
+            self._stopped_on_purpose.discard(name)
             if name in self._nodes:
                 self._boot(name)
             elif name not in self._agents:
                 self._start_worker(name)
-        await asyncio.sleep((BOOT_NS[1] + MS) / 1e9)
-        return {name: {"pid": self._pid(name), **facts[name]} for name in nodes}
+        await asyncio.sleep((BOOT_NS[1] + MS) / 1e9)  # This is longer than the longest boot.
+        return {name: {"pid": self._pid(name), **old_pids[name]} for name in nodes}
 
-    def _end(self, name: str, more: Facts, *, lose_unsynced: bool) -> Facts:
+    def _kill(self, name: str, details: Facts, *, lose_unsynced: bool) -> Facts:
+        """Kill a node or a worker, and return the report of it, to which `details` are added."""
         pid = self._pid(name)
         lost_bytes = 0
         if name in self._nodes:
-            self._asked_to_end.add(name)
+            self._stopped_on_purpose.add(name)
             lost_bytes = self._nodes[name].crash(lose_unsynced=lose_unsynced)
         else:
             self._stop_worker(name)
-        return {"pid": pid, "gone": True, "lost_bytes": lost_bytes, **more}
+        return {"pid": pid, "gone": True, "lost_bytes": lost_bytes, **details}
 
     def _pid(self, name: str) -> int:
         """Return a number that changes with every boot, since simulated nodes have no pid."""
@@ -445,7 +468,8 @@ class SimCluster(Harms):
             return 1000 * (self._nodes[name].number + 1) + self._nodes[name].boot
         return 100_000 + self.starts.get(name, 0)
 
-    def _state(self, name: str) -> str:
+    def _process_state(self, name: str) -> str:
+        """Return the state as `ps` would show it: "T" for a stopped process, and "S" for a sleeping one."""
         if name in self._nodes:
             return "T" if self._nodes[name].paused else "S"
         return "S" if name in self._agents else "T"
@@ -453,8 +477,9 @@ class SimCluster(Harms):
     # Workers: the real agent, on the virtual loop.
 
     def _start_worker(self, name: str) -> None:
+        """Run a worker's agent as a task, with stubs that call the nodes through the simulated network."""
         self.starts[name] = self.starts.get(name, 0) + 1
-        self._worked_since_ns[name] = self.loop.now_ns
+        self._worker_started_ns[name] = self.loop.now_ns
         config = Config(
             worker_id=name,
             cluster_id=self.cluster_id,
@@ -478,5 +503,5 @@ class SimCluster(Harms):
             agent.cancel()
 
 
-def _trips(before: Mapping[Pair, float], now: Mapping[Pair, float]) -> Facts:
+def _round_trip_report(before: Mapping[Pair, float], now: Mapping[Pair, float]) -> Facts:
     return {f"{a}->{b}": {"rtt_before_ms": ms, "rtt_ms": now[a, b]} for (a, b), ms in before.items()}

@@ -10,7 +10,7 @@ from crosswind.clusters.machine.addresses import Pair
 _NODES = ("cp-aws-1", "cp-gcp-1", "cp-azure-1", "cp-aws-2", "cp-gcp-2")
 WORKERS = ("worker-aws-1", "worker-aws-2", "worker-gcp-1", "worker-azure-1")
 CLIENT_SITES = ("client-aws", "client-gcp", "client-azure")
-# Those that run in one of the clouds.
+# The services that run in one of the clouds.
 SERVICES = ("minio",)
 ROLES = {**dict.fromkeys(_NODES, "control-plane"), **dict.fromkeys(WORKERS, "worker")}
 # {site: its cloud}
@@ -44,4 +44,8 @@ def dials(nodes: Sequence[str], workers: Sequence[str], services: Sequence[str] 
 
 def cross_cloud(pairs: Sequence[Pair]) -> list[Pair]:
     """Return the pairs whose two sites are in different clouds, each in both directions."""
-    return [p for a, b in pairs if cloud(a) != cloud(b) for p in ((a, b), (b, a))]
+    crossing: list[Pair] = []
+    for a, b in pairs:
+        if cloud(a) != cloud(b):
+            crossing += [(a, b), (b, a)]
+    return crossing

@@ -13,6 +13,7 @@ from crosswind.clusters.orchestrator.simulation.log_checks import Claims
 from crosswind.clusters.orchestrator.simulation.probes import Probes
 from crosswind.clusters.orchestrator.simulation.watching import Watched, Watching
 from crosswind.system.orchestrator.control_plane.replica import NotLeader, Outcome, ReadDone, ReadOutcome
+from crosswind.system.orchestrator.control_plane.state_machine import StateMachine
 from crosswind.system.orchestrator.pb.orchestrator_pb2 import (
     AppendResponse,
     CompareAndSetResponse,
@@ -44,9 +45,9 @@ class Checks:
         self._knobs = knobs
         self._probes = Probes(node, watching, knobs.election_ms, self.has_read)
         self._handling = Handling(node, watching, knobs.election_ms[0] * MS)
-        self._begin_anew()
-        # Whether the event log has lines that it has not passed on.
-        self._holds_back = False
+        self._reset_for_boot()
+        # Whether the event log has lines that it has not flushed yet.
+        self._has_unflushed_events = False
         self._deposed_ns = -SECOND_NS
 
     def object(self, kind: str, message: str) -> None:
@@ -59,13 +60,13 @@ class Checks:
 
     # Starting and stopping.
 
-    def _begin_anew(self) -> None:
+    def _reset_for_boot(self) -> None:
         self._duties = Duties(self._node, self._watching, self._knobs.election_ms)
         self._claims = Claims(self._node, self._watching)
 
     def starts(self) -> None:
         """Reset the checks after the node has booted and read its files back."""
-        self._begin_anew()
+        self._reset_for_boot()
         self._watching.recovers(self._node.name, self._node.disk.unsynced)
 
     def resumed(self) -> None:
@@ -82,39 +83,44 @@ class Checks:
         asked_ns: when the oldest unanswered request arrived
         """
         node = self._node
-        replica = self._node.replica
+        replica = node.replica
         if replica is None:
             return
-        state = Snapshot(replica.applied_index, replica.applied_term, replica.machine.freeze()())
+        state = Snapshot(replica.applied_index, replica.applied_term, _encoded(replica.machine))
         self._watching.stands_at(node.name, self._now_ns, state.index, state.term, state.digest, state.data)
         if node.paused or node.loop.is_halted:
             return
-        # It was a whole run, so hardly anything is pending.
+
+        # The run has reached its regular end, so the node should have hardly anything pending.
         snapshot = replica.node.snapshot
-        since = replica.applied_index - (snapshot.index if snapshot else 0)
-        if since >= self._knobs.snapshot_entries and not node.disk.saves:
-            due = f"one is due after {self._knobs.snapshot_entries}"
-            self.object("log-grows", f"has applied {since} entries since its last snapshot; {due}")
-        for of in (replica, replica.node):
-            for name, held in vars(of).items():
-                if isinstance(held, (list, dict, set, deque)) and len(held) > MOST_HELD:
-                    what = f"{len(held)} items in {type(of).__name__}.{name}"
-                    self.object("memory-leak", f"still holds {what} when hardly anything is pending")
+        entry_count = replica.applied_index - (snapshot.index if snapshot else 0)
+        if entry_count >= self._knobs.snapshot_entries and not node.disk.saves:
+            limit = f"one is due after {self._knobs.snapshot_entries}"
+            self.object("log-grows", f"has applied {entry_count} entries since its last snapshot; {limit}")
+        self._check_for_leaks(replica)
+        self._check_for_leaks(replica.node)
         if asked_ns is not None:
             self._watching.still_owes(node.name, self._now_ns, asked_ns)
+
+    def _check_for_leaks(self, owner: Any) -> None:
+        """Report each attribute of `owner` that is a collection of more than MOST_HELD items."""
+        for name, value in vars(owner).items():
+            if isinstance(value, (list, dict, set, deque)) and len(value) > MOST_HELD:
+                items = f"{len(value)} items in {type(owner).__name__}.{name}"
+                self.object("memory-leak", f"still holds {items} when hardly anything is pending")
 
     def lives_on(self) -> None:
         """After the run, keep running a copy of the state machine, to check behaviour that appears only later."""
         replica = self._node.replica
         assert replica is not None
-        machine = replica.machine.restored(replica.machine.freeze()())
+        machine = replica.machine.restored(_encoded(replica.machine))
 
         def apply(index: int, kind: str, command: str) -> tuple[str, dict[str, Any]]:
             applied = machine.apply(LogEntry(index, replica.applied_term, EntryKind(kind), command.encode()))
             return applied.outcome, applied.result
 
         def restored() -> bytes:
-            return machine.restored(machine.freeze()()).freeze()()
+            return _encoded(machine.restored(_encoded(machine)))
 
         self._watching.lives_on(self._node.name, self._now_ns, apply, restored)
 
@@ -134,7 +140,7 @@ class Checks:
         self._duties.ends(src, message)
 
     def sends(self, to: str, message: Message) -> None:
-        self._check_told("sent a message")
+        self._check_events_flushed("sent a message")
         self._handling.sends(to, message)
         self._duties.sends(to, message)
         self._claims.sends(to, message)
@@ -142,7 +148,10 @@ class Checks:
             if message.success:
                 self._probes.acknowledges(message.term, message.match_index)
         elif isinstance(message, RequestVoteReply) and not message.pre_vote:
-            (self._probes.votes if message.vote_granted else self._probes.refuses)(message.term, to)
+            if message.vote_granted:
+                self._probes.votes(message.term, to)
+            else:
+                self._probes.refuses(message.term, to)
 
     def timer_fired(self) -> None:
         """Check the node after it has handled a timer event and flushed its replica's outputs."""
@@ -154,30 +163,37 @@ class Checks:
         """Run the periodic checks: that the node has done its duties, and that it reports its true status."""
         self._duties.looks()
         replica = self._node.replica
-        if replica is not None and not self._node.paused:
-            said = replica.status()
-            leads = said.role is State.LEADER
-            at = said.term, said.last_log_index, said.commit_index
-            if problem := self._watching.tells(self._node.name, *at):
-                self.object("status-differs", f"tells others {problem}")
-            elif leads != (self._node.led_since_ns is not None):
-                self.object(
-                    "status-differs", f"tells others that it is the {said.role.value}; its event log differs"
-                )
+        if replica is None or self._node.paused:
+            return
+        status = replica.status()
+        problem = self._watching.tells(
+            self._node.name, status.term, status.last_log_index, status.commit_index
+        )
+        leads_by_status = status.role is State.LEADER
+        leads_by_event_log = self._node.led_since_ns is not None
+        if problem:
+            self.object("status-differs", f"tells others {problem}")
+        elif leads_by_status != leads_by_event_log:
+            self.object(
+                "status-differs", f"tells others that it is the {status.role.value}; its event log differs"
+            )
 
     def did(self) -> None:
         """Check that the node has answered every read that it can answer. Call this after each input and its flush."""
         replica = self._node.replica
         if replica is None:
             return
-        late = [index for index, read in replica._confirmed_reads if read in replica._reads]
-        if late and min(late) <= replica.applied_index:
-            said = f"though it has applied entry {min(late)}, for which the read waits, and a majority has confirmed it"
-            self.object("unanswered", f"does not answer a read, {said}")
+        awaited_indices = [index for index, read in replica._confirmed_reads if read in replica._reads]
+        if awaited_indices and min(awaited_indices) <= replica.applied_index:
+            reason = (
+                f"though it has applied entry {min(awaited_indices)}, for which the read waits,"
+                " and a majority has confirmed it"
+            )
+            self.object("unanswered", f"does not answer a read, {reason}")
 
     def writes(self, event: str, fields: dict[str, Any]) -> None:
         """Note a line that the node writes to its event log."""
-        self._holds_back = True
+        self._has_unflushed_events = True
         self._watching.note(self._node.name, self._now_ns, event, fields)
         if event == "role":
             self._probes.changed_role(fields["role"])
@@ -186,11 +202,11 @@ class Checks:
 
     def flushed(self) -> None:
         """Note that the event log has flushed its lines."""
-        self._holds_back = False
+        self._has_unflushed_events = False
 
-    def _check_told(self, deed: str) -> None:
-        if self._holds_back:
-            self.object("untold", f"{deed} before its event log had the lines that explain it")
+    def _check_events_flushed(self, action: str) -> None:
+        if self._has_unflushed_events:
+            self.object("untold", f"{action} before its event log had the lines that explain it")
 
     # The disk.
 
@@ -224,37 +240,39 @@ class Checks:
 
     def decides(self, outcome: Outcome | ReadOutcome, was_appended: bool) -> None:
         """Check the replica's result for a client request. `was_appended` says whether the request is in the log."""
-        self._check_told("answered a client")
+        self._check_events_flushed("answered a client")
         replica = self._node.replica
         assert replica is not None
+
         if isinstance(outcome, ReadDone) and outcome.applied_index != replica.applied_index:
-            has = f"it has applied {replica.applied_index}"
-            self.object(
-                "wrong-answer", f"says that a read shows the state after entry {outcome.applied_index}; {has}"
+            message = (
+                f"says that a read shows the state after entry {outcome.applied_index};"
+                f" it has applied {replica.applied_index}"
             )
+            self.object("wrong-answer", message)
         elif isinstance(outcome, NotLeader):
             if was_appended:
-                said = "answered that a command had no effect, though it is in its log and may still be committed"
-                self.object("wrong-answer", said)
+                message = "answered that a command had no effect, though it is in its log and may still be committed"
+                self.object("wrong-answer", message)
             term = replica.node.current_term
             leader = self._watching.leader_of(term)
             if leader and outcome.leader_id not in (None, leader):
-                self.object(
-                    "wrong-answer", f"names {outcome.leader_id} as the leader of term {term}; it is {leader}"
-                )
+                message = f"names {outcome.leader_id} as the leader of term {term}; it is {leader}"
+                self.object("wrong-answer", message)
 
     def answers(self, request: Any, response: Any, asked_ns: int, committed: int) -> None:
         """Check a response to a client against the entries that nodes have applied.
 
-        committed: the index of the last committed entry at the time when the request arrived
+        asked_ns:  when the request arrived
+        committed: the index of the last committed entry at that time
         """
         self.answered()
         name = self._node.name
         now_ns = self._now_ns
         if isinstance(response, ReadResponse):
             value = response.value if response.HasField("value") else None
-            seen = value, tuple(response.items)
-            self._watching.shows(name, now_ns, request.key, response.applied_index, seen)
+            content = value, tuple(response.items)
+            self._watching.shows(name, now_ns, request.key, response.applied_index, content)
             self.has_read(asked_ns, response.applied_index, committed)
         elif isinstance(response, (AppendResponse, PutResponse, CompareAndSetResponse)):
             answer = {"index": response.index}
@@ -279,3 +297,9 @@ class Checks:
         """
         self._watching.has_read(self._node.name, self._now_ns, applied_index, committed)
         self._handling.answers_read(asked_ns)
+
+
+def _encoded(machine: StateMachine) -> bytes:
+    """Return the state of a state machine as a snapshot stores it."""
+    encode = machine.freeze()
+    return encode()

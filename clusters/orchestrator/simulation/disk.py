@@ -15,11 +15,12 @@ from crosswind.system.orchestrator.control_plane.wal_format import encode_frame,
 from crosswind.system.orchestrator.raft.records import Record, Recovered, Rewrite, Snapshot
 
 Synced = Callable[[int], None]
+# One sync in SLOW_EVERY takes SLOW_TIMES as long as usual.
 SLOW_EVERY = 50
+SLOW_TIMES = 10
 # An undamaged log is converted to bytes and read back at one boot in so many. At the others its records are
 # used directly, which is faster.
 READ_EVERY = 4
-SLOW_TIMES = 10
 # The longest sync on a disk that a fault makes slow.
 SLOWEST_NS = 1_500 * MS
 # One save of a snapshot in so many is slow, and takes up to this much longer.
@@ -37,6 +38,8 @@ class Frame:
 
 @dataclass(slots=True)
 class _Batch:
+    """The records that one sync makes durable. `mark` is the write position of the last one."""
+
     records: list[Record] = field(default_factory=list)
     mark: int = 0
 
@@ -47,6 +50,7 @@ class SimDisk:
     As in the real log, all writes that are queued during a sync are made durable together by the next sync.
     Records are encoded only when the log is read back. The code that reads real logs then parses them.
 
+    synced:     how many of the `frames` are synced
     slow:       the factor by which syncs are slower than normal
     slow_syncs: how many syncs were slow
     fails:      whether the next sync fails
@@ -69,21 +73,22 @@ class SimDisk:
         self.saves = False
         self.unsynced: Sequence[Record] = ()
         self.on_named: Callable[[], None] = lambda: None
-        # The snapshot whose name survives the machine: the last one while the directory is not synced yet.
-        self._named: Snapshot | None = None
+        # The snapshot that would survive a power failure. It is the previous one until the directory is synced.
+        self._durable_snapshot: Snapshot | None = None
         # The frames of the log that is being replaced, until the new one's name is synced.
-        self._replaced: list[Frame] | None = None
+        self._replaced_frames: list[Frame] | None = None
         self._loop = loop
         self._cluster = cluster
         self._draws = Draws(seed, "disk", node)
-        self._saves = Draws(seed, "saves", node)
+        self._save_draws = Draws(seed, "saves", node)
         self._sync_ns = int(knobs.sync_ms * MS)
         self._samples_ns = [int(ms * MS) for ms in knobs.sync_samples_ms]
-        self._tail = b""
+        self._torn_tail = b""
         self._flipped = False
+        # This changes at each crash and start, so that the events of an earlier process can be ignored.
         self._boot = 0
         self._queue = _Batch()
-        self._busy = False
+        self._is_syncing = False
         self._on_synced: Synced | None = None
         self._on_records: Callable[[Sequence[Record]], None] | None = None
         self._on_failure: Callable[[], None] | None = None
@@ -111,8 +116,8 @@ class SimDisk:
     def write(self, records: Sequence[Record], mark: int) -> None:
         self._queue.records.extend(records)
         self._queue.mark = mark
-        if not self._busy:
-            self._begin()
+        if not self._is_syncing:
+            self._begin_sync()
 
     def save(self, index: int, term: int, encode: Callable[[], bytes]) -> None:
         """Save a snapshot as the real disk does: write and sync the file, rename it, and sync the directory.
@@ -121,11 +126,14 @@ class SimDisk:
         are made slow, to imitate a large state.
         """
         self.saves = True
-        drawn = self._saves.bits()
-        at_ns = self._loop.now_ns + self._sync_takes_ns()
-        if drawn % SLOW_SAVE_EVERY == 0:
-            at_ns += (drawn >> 32) * SLOWEST_SAVE_NS >> 32
-        if drawn & 1:
+        # One draw of 64 bits decides whether the save is slow, how slow, and when the state is encoded.
+        random_bits = self._save_draws.bits()
+        at_ns = self._loop.now_ns + self._draw_sync_ns()
+        if random_bits % SLOW_SAVE_EVERY == 0:
+            # The upper 32 bits are a fraction of the longest delay.
+            at_ns += ((random_bits >> 32) * SLOWEST_SAVE_NS) >> 32
+        encodes_at_once = random_bits & 1
+        if encodes_at_once:
             data = encode()
             encode = partial(bytes, data)
         self._loop.at(at_ns, self._write_snapshot, self._boot, index, term, encode)
@@ -136,18 +144,17 @@ class SimDisk:
 
     def _rename(self, boot: int, snapshot: Snapshot) -> None:
         self.snapshot = snapshot
-        self._loop.at(self._loop.now_ns + self._sync_takes_ns(), self._finish, boot, snapshot)
+        self._loop.at(self._loop.now_ns + self._draw_sync_ns(), self._finish_save, boot, snapshot)
         self.on_named()
 
-    def _finish(self, boot: int, snapshot: Snapshot) -> None:
+    def _finish_save(self, boot: int, snapshot: Snapshot) -> None:
         if boot != self._boot:
             return
-        assert self._on_snapshot
-        assert self._on_failure
+        assert self._on_snapshot and self._on_failure
         if self.fails:
             self._on_failure()
             return
-        self._named = snapshot
+        self._durable_snapshot = snapshot
         self.saves = False
         self._on_snapshot(snapshot)
 
@@ -158,24 +165,33 @@ class SimDisk:
         """
         self._boot += 1
         path = PurePath(self.node, "wal.jsonl")
-        if self._is_whole and self._draws.below(READ_EVERY):
-            recovered = self._remembered()
+        # Parsing is slow, so an undamaged log is parsed at only one boot in READ_EVERY.
+        if self._is_undamaged and self._draws.below(READ_EVERY) != 0:
+            recovered = self._replay_frames()
             torn = ""
         else:
-            data = self.data() if self.exists else None
-            found = wal.recover(path, data, self.promised_bytes(), self._cluster, self.node, self.snapshot)
-            if found is None:
-                self.create()
-            recovered, torn = (found.recovered, found.torn) if found else (Recovered(), "")
-            self._tail = b""
+            recovered, torn = self._parse_file(path)
+
         # The real log syncs what it has read back.
         self.synced = len(self.frames)
-        self._named = self.snapshot
+        self._durable_snapshot = self.snapshot
+
+        # If the log does not fit the snapshot, it is replaced by one that does.
         rewrite = wal.settle(path, recovered, self.snapshot)
         if rewrite is not None:
             self.frames = [Frame([rewrite])]
             self.synced = 1
         return recovered, torn
+
+    def _parse_file(self, path: PurePath) -> tuple[Recovered, str]:
+        """Do the work of `recover` with the real log's parser, which also removes a torn write from the end."""
+        data = self.data() if self.exists else None
+        parsed = wal.recover(path, data, self.promised_bytes(), self._cluster, self.node, self.snapshot)
+        self._torn_tail = b""
+        if parsed is None:
+            self.create()
+            return Recovered(), ""
+        return parsed.recovered, parsed.torn
 
     def restart_problem(self) -> str:
         """Return what would go wrong if the node restarted now, or "" if nothing would.
@@ -185,31 +201,37 @@ class SimDisk:
         snapshot = self.snapshot
         assert snapshot is not None
         try:
-            in_memory, on_disk = self._read_back(), self._read_back()
-            contains = on_disk.log.term_at(snapshot.index) == snapshot.term
-            last = on_disk.log.last_index if contains else snapshot.index
+            # Imitate a restart on two copies of the log: one becomes the node's memory, the other its disk.
+            in_memory = self._read_back()
+            on_disk = self._read_back()
+            log_continues_snapshot = on_disk.log.term_at(snapshot.index) == snapshot.term
+            expected_last = on_disk.log.last_index if log_continues_snapshot else snapshot.index
             rewrite = wal.settle(PurePath(self.node, "wal.jsonl"), in_memory, snapshot)
             if rewrite is not None:
                 restore(on_disk, rewrite)
-        except Exception as error:  # whatever it is, it would end the node
+        except Exception as error:  # Any exception would end the node.
             return f"it would end with: {error}"
+
         if in_memory.state != on_disk.state:
             return f"its disk would have {on_disk.state}, not {in_memory.state}"
-        for log, where in ((in_memory.log, "its log"), (on_disk.log, "the log on its disk")):
-            if log.last_index != last or log.term_at(snapshot.index) != snapshot.term:
-                return f"{where} would end with entry {log.last_index} of term {log.last_term}, not with entry {last}"
+        for log, label in ((in_memory.log, "its log"), (on_disk.log, "the log on its disk")):
+            if log.last_index != expected_last or log.term_at(snapshot.index) != snapshot.term:
+                return (
+                    f"{label} would end with entry {log.last_index} of term {log.last_term},"
+                    f" not with entry {expected_last}"
+                )
         return ""
 
     def _read_back(self) -> Recovered:
         """Return what the log contains now, without the snapshot."""
-        return self._remembered()
+        return self._replay_frames()
 
     @property
-    def _is_whole(self) -> bool:
+    def _is_undamaged(self) -> bool:
         """Tell whether the log file exists, and has neither a torn end nor a flipped bit."""
-        return self.exists and not self._tail and not self._flipped
+        return self.exists and not self._torn_tail and not self._flipped
 
-    def _remembered(self) -> Recovered:
+    def _replay_frames(self) -> Recovered:
         """Return the state that recovery would produce. Use the records in memory instead of parsing the log file."""
         recovered = Recovered()
         for frame in self.frames:
@@ -229,39 +251,53 @@ class SimDisk:
 
     def crash(self, *, lose_unsynced: bool) -> int:
         """Simulate a process crash, or a power failure if `lose_unsynced` is true. Return the number of lost bytes."""
-        replaced = self._replaced
-        self._forget()
+        replaced_frames = self._replaced_frames
+        self._drop_pending_work()
         if not lose_unsynced:
             return 0
+
         if not self.directory_is_synced:
+            # The names of the files were never durable, so everything is lost.
             lost_bytes = len(self.data())
             self.exists = False
             self.frames = []
             self.synced = 0
-            self._tail = b""
-            self.snapshot = self._named = None
+            self._torn_tail = b""
+            self.snapshot = self._durable_snapshot = None
             return lost_bytes
-        if self.snapshot is not self._named and self._draws.below(2):
-            self.snapshot = self._named
-        if replaced is not None and self._draws.below(2):
-            self.frames = replaced
-            self.synced = len(replaced)
-        lost = self.frames[self.synced :]
-        kept = self._draws.below(len(lost) + 1) if lost else 0
-        del self.frames[self.synced + kept :]
-        lost_bytes = sum(len(self._bytes_of(frame, self.synced + n)) for n, frame in enumerate(lost[kept:]))
-        if lost[kept:]:
-            torn = self._bytes_of(lost[kept], self.synced + kept)
-            self._tail = torn[: self._draws.below(len(torn))]
+
+        # A rename that is not synced yet is undone in half of the cases.
+        if self.snapshot is not self._durable_snapshot and self._draws.below(2):
+            self.snapshot = self._durable_snapshot
+        if replaced_frames is not None and self._draws.below(2):
+            self.frames = replaced_frames
+            self.synced = len(replaced_frames)
+        return self._lose_unsynced_frames()
+
+    def _lose_unsynced_frames(self) -> int:
+        """Cut the log at a random byte of its unsynced frames. Return the size of the frames that are lost."""
+        unsynced_count = len(self.frames[self.synced :])
+        surviving_count = self._draws.below(unsynced_count + 1) if unsynced_count else 0
+        first_lost = self.synced + surviving_count
+        lost_frames = self.frames[first_lost:]
+        del self.frames[first_lost:]
+
+        lost_bytes = sum(
+            len(self._bytes_of(frame, number)) for number, frame in enumerate(lost_frames, start=self.synced)
+        )
+        if lost_frames:
+            # The beginning of the first lost frame stays, as a torn write.
+            torn = self._bytes_of(lost_frames[0], first_lost)
+            self._torn_tail = torn[: self._draws.below(len(torn))]
         return lost_bytes
 
-    def _forget(self) -> None:
+    def _drop_pending_work(self) -> None:
         """Forget the process's queue and its pending sync."""
         self._queue = _Batch()
-        self._busy = False
-        self._boot = self._boot + 1
+        self._is_syncing = False
+        self._boot += 1
         self.fails = self.saves = False
-        self._replaced = None
+        self._replaced_frames = None
 
     def close(self) -> None:
         """Release the disk's resources. Idempotent."""
@@ -270,17 +306,17 @@ class SimDisk:
         """Flip one bit of a synced record. Return the frame's number, or None if nothing is synced."""
         if not self.synced:
             return None
-        at = int(pick * self.synced)
-        data = bytearray(self._bytes_of(self.frames[at], at))
-        data[self._place(data)] ^= 1
-        self.frames[at].data = bytes(data)
+        index = int(pick * self.synced)
+        data = bytearray(self._bytes_of(self.frames[index], index))
+        data[self._byte_to_flip(data)] ^= 1
+        self.frames[index].data = bytes(data)
         self._flipped = True
-        return at + 1
+        return index + 1
 
-    def _place(self, data: bytearray) -> int:
+    def _byte_to_flip(self, data: bytearray) -> int:
         """Return the index of the byte to corrupt. It is usually a digit, so that the records can still be parsed."""
         start = max(0, data.find(b'"records"'))
-        digits = [place for place in range(start, len(data)) if chr(data[place]).isdigit()]
+        digits = [offset for offset in range(start, len(data)) if chr(data[offset]).isdigit()]
         if digits and self._draws.below(READ_EVERY):
             return digits[self._draws.below(len(digits))]
         return self._draws.between(start, len(data) - 3)
@@ -294,7 +330,7 @@ class SimDisk:
     def data(self) -> bytes:
         """Return the file's bytes."""
         frames = [self._bytes_of(frame, number) for number, frame in enumerate(self.frames)]
-        return b"".join([encode_header(self._cluster, self.node), *frames, self._tail])
+        return b"".join([encode_header(self._cluster, self.node), *frames, self._torn_tail])
 
     def promised_bytes(self) -> int:
         """Return how many bytes of the file are synced."""
@@ -304,40 +340,38 @@ class SimDisk:
         header = len(encode_header(self._cluster, self.node))
         return header + sum(len(self._bytes_of(frame, number)) for number, frame in enumerate(frames))
 
-    def _begin(self) -> None:
+    def _begin_sync(self) -> None:
         """Write the queued records and start a sync."""
         batch = self._queue
         self._queue = _Batch()
-        self._busy = True
+        self._is_syncing = True
         self.unsynced = batch.records
-        batch.mark = self._put(batch.records, batch.mark)
-        self._loop.at(self._loop.now_ns + self._sync_takes_ns(), self._end, self._boot, batch)
+        batch.mark = self._write_records(batch.records, batch.mark)
+        self._loop.at(self._loop.now_ns + self._draw_sync_ns(), self._end_sync, self._boot, batch)
 
-    def _end(self, boot: int, batch: _Batch) -> None:
+    def _end_sync(self, boot: int, batch: _Batch) -> None:
         if boot != self._boot:
             return
-        assert self._on_synced
-        assert self._on_records
-        assert self._on_failure
+        assert self._on_synced and self._on_records and self._on_failure
         if self.fails:
             self._on_failure()
             return
         self._note_synced()
-        self._busy = False
+        self._is_syncing = False
         self.unsynced = ()
         self._on_records(batch.records)
         if self._queue.records:
-            self._begin()
+            self._begin_sync()
         self._on_synced(batch.mark)
 
-    def _put(self, records: list[Record], mark: int) -> int:
+    def _write_records(self, records: list[Record], mark: int) -> int:
         """Write records to the log file without a sync, and return `mark`, the position of the last record.
 
         A Rewrite record starts a new file, which is synced before it replaces the old file.
         """
-        rewrites = [place for place, record in enumerate(records) if isinstance(record, Rewrite)]
+        rewrites = [index for index, record in enumerate(records) if isinstance(record, Rewrite)]
         if rewrites:
-            self._replaced = self.frames
+            self._replaced_frames = self.frames
             self.frames = [Frame(records[rewrites[-1] :])]
             self.synced = 1
         else:
@@ -347,16 +381,17 @@ class SimDisk:
     def _note_synced(self) -> None:
         """Mark everything in the file as synced."""
         self.synced = len(self.frames)
-        self._replaced = None
+        self._replaced_frames = None
 
-    def _sync_takes_ns(self) -> int:
+    def _draw_sync_ns(self) -> int:
         """Draw the duration of a sync: from half to twice the usual duration, and sometimes ten times as long."""
-        drawn = self._draws.bits()
+        random_bits = self._draws.bits()
         if self._samples_ns:
-            takes_ns = self._samples_ns[drawn % len(self._samples_ns)]
+            takes_ns = self._samples_ns[random_bits % len(self._samples_ns)]
         else:
-            times = SLOW_TIMES if drawn % SLOW_EVERY == 0 else 1.0
-            takes_ns = int(self._sync_ns * times * (0.5 + 1.5 * ((drawn >> 32) / (1 << 32))))
+            factor = SLOW_TIMES if random_bits % SLOW_EVERY == 0 else 1.0
+            fraction = (random_bits >> 32) / (1 << 32)
+            takes_ns = int(self._sync_ns * factor * (0.5 + 1.5 * fraction))
         if self.slow <= 1:
             return takes_ns
         self.slow_syncs += 1

@@ -45,17 +45,18 @@ class Handling:
     def __init__(self, node: Watched, watching: Watching, patience_ns: int) -> None:
         self._node = node
         self._watching = watching
-        self._patience_ns = patience_ns
+        self._election_min_ns = patience_ns
         self._quorum = len(node.nodes) // 2 + 1
-        # What the message that is being handled must not change: the whole state, or only the next election.
-        self._state: tuple[object, ...] | None = None
-        self._due_ns: int | None = None
+        # Set while the node handles a message of an earlier term: its state before, which must not change.
+        self._state_before_stale_message: tuple[object, ...] | None = None
+        # Set while the node handles a vote request: when its next election was due before.
+        self._election_due_before_ns: int | None = None
         # (boot, when it last heard from a leader, on the node's own clock).
-        self._led: tuple[int, int] = (0, 0)
-        # {(candidate, term): whether the node heard from a leader whenever the candidate asked for a pre-vote}
-        self._content: dict[tuple[str, int], bool] = {}
+        self._leader_heard: tuple[int, int] = (0, 0)
+        # {(candidate, term): whether the node had a leader each time that the candidate asked for a pre-vote}
+        self._must_refuse_pre_vote: dict[tuple[str, int], bool] = {}
         # {(leader, term): its newest read round that the node has heard of}
-        self._rounds: dict[tuple[str, int], int] = {}
+        self._heard_rounds: dict[tuple[str, int], int] = {}
         # The last term that the node led.
         self._tenure = _Tenure(0, 0)
 
@@ -64,25 +65,28 @@ class Handling:
         core = self._core
         if core is None:
             return
-        self._state = _state(core, src) if message.term < core.current_term else None
-        self._due_ns = None
+        is_stale = message.term < core.current_term
+        self._state_before_stale_message = _protected_state(core, src) if is_stale else None
+        self._election_due_before_ns = None
+
         if isinstance(message, AppendEntriesReply):
             if message.term == core.current_term and core.state is State.LEADER:
-                of = self._tenure_of(message.term)
-                of.confirmed[src] = max(message.round, of.confirmed.get(src, 0))
+                tenure = self._tenure_of(message.term)
+                tenure.confirmed[src] = max(message.round, tenure.confirmed.get(src, 0))
                 if message.success:
-                    of.acknowledged[src] = max(message.match_index, of.acknowledged.get(src, 0))
+                    tenure.acknowledged[src] = max(message.match_index, tenure.acknowledged.get(src, 0))
         elif isinstance(message, RequestVote):
             if core.state is not State.LEADER:
-                self._due_ns = core.election_due_ns
+                self._election_due_before_ns = core.election_due_ns
             if message.pre_vote:
-                asked = src, message.term
-                self._content[asked] = self._content.get(asked, True) and self._hears_leader(core)
-        elif isinstance(message, (AppendEntries, InstallSnapshot)) and message.term >= core.current_term:
-            self._led = self._node.boot, self._node.local_ns()
+                election = src, message.term
+                had_leader_so_far = self._must_refuse_pre_vote.get(election, True)
+                self._must_refuse_pre_vote[election] = had_leader_so_far and self._hears_leader(core)
+        elif isinstance(message, (AppendEntries, InstallSnapshot)) and not is_stale:
+            self._leader_heard = self._node.boot, self._node.local_ns()
             if isinstance(message, AppendEntries):
-                led = src, message.term
-                self._rounds[led] = max(message.round, self._rounds.get(led, 0))
+                leadership = src, message.term
+                self._heard_rounds[leadership] = max(message.round, self._heard_rounds.get(leadership, 0))
 
     def ends(self, src: str, message: Message) -> None:
         """Check what the message has changed, once the node has handled it."""
@@ -91,18 +95,25 @@ class Handling:
             return
         term = core.current_term
         if message.term > term and not _is_hypothetical(message):
-            self._object("term-ignored", f"it stays in term {term} after a message of term {message.term}")
-        if self._state is not None and self._state != _state(core, src):
-            self._object(
+            self._report("term-ignored", f"it stays in term {term} after a message of term {message.term}")
+
+        state_before = self._state_before_stale_message
+        obeyed_stale_message = state_before is not None and state_before != _protected_state(core, src)
+        moved_election = (
+            self._election_due_before_ns is not None and self._election_due_before_ns != core.election_due_ns
+        )
+        if obeyed_stale_message:
+            self._report(
                 "old-message-obeyed",
                 f"a message of term {message.term} from {src} changes its state, though it is in term {term}",
             )
-        elif self._due_ns not in (None, core.election_due_ns) and not _has_voted(core, src, message):
-            self._object(
+        elif moved_election and not _has_voted(core, src, message):
+            self._report(
                 "election-postponed",
                 f"it waits longer for its next election after it refused to vote for {src}; only its leader, or"
                 " a vote that it grants, may postpone it (Raft, 5.2)",
             )
+
         if isinstance(message, AppendEntriesReply) and core.state is State.LEADER:
             self._check_match(self._tenure_of(term), src, core.progress[src].match_index)
 
@@ -113,20 +124,21 @@ class Handling:
             if core is None or core.state is not State.LEADER or core.current_term != message.term:
                 return
             rounds = self._tenure_of(message.term).rounds
-            if not rounds or rounds[-1][1] < message.round:
+            is_new_round = not rounds or rounds[-1][1] < message.round
+            if is_new_round:
                 rounds.append((self._node.loop.now_ns, message.round))
         elif isinstance(message, AppendEntriesReply):
-            heard = self._rounds.get((to, message.term), 0)
-            if message.round > heard:
-                self._object(
+            heard_round = self._heard_rounds.get((to, message.term), 0)
+            if message.round > heard_round:
+                self._report(
                     "round-differs",
                     f"it confirms read round {message.round} to {to} in term {message.term}, in which it has"
-                    f" heard only of {heard}",
+                    f" heard only of {heard_round}",
                 )
         elif isinstance(message, RequestVoteReply) and message.pre_vote and message.vote_granted:
             self._watching.supports(self._node.name, message.term, to)
-            if self._content.get((to, message.term), False):
-                self._object(
+            if self._must_refuse_pre_vote.get((to, message.term), False):
+                self._report(
                     "needless-pre-vote",
                     f"it supports an election of {to} in term {message.term}, though it heard from a leader"
                     " less than its shortest election timeout ago",
@@ -134,13 +146,16 @@ class Handling:
 
     def answers_read(self, asked_ns: int) -> None:
         """Check that a majority has confirmed the leader after the read arrived (Ongaro's dissertation, 6.4)."""
-        of = self._tenure
-        since = next((number for sent_ns, number in of.rounds if sent_ns >= asked_ns), None)
-        by = [peer for peer, number in of.confirmed.items() if since is not None and number >= since]
-        if len(by) + 1 < self._quorum:
-            self._object(
+        tenure = self._tenure
+        # Only a round that was sent after the read arrived can confirm it.
+        first_round = next((number for sent_ns, number in tenure.rounds if sent_ns >= asked_ns), None)
+        confirming_count = 1  # The leader counts itself.
+        if first_round is not None:
+            confirming_count += sum(number >= first_round for number in tenure.confirmed.values())
+        if confirming_count < self._quorum:
+            self._report(
                 "read-unconfirmed",
-                f"it answers a read, though only {len(by) + 1} of {len(self._node.nodes)} nodes have"
+                f"it answers a read, though only {confirming_count} of {len(self._node.nodes)} nodes have"
                 " confirmed since the read began that it leads",
             )
 
@@ -155,44 +170,50 @@ class Handling:
         return self._tenure
 
     def _hears_leader(self, core: RaftNode) -> bool:
-        boot, led_ns = self._led
-        lately = boot == self._node.boot and self._node.local_ns() - led_ns < self._patience_ns
-        return core.state is State.LEADER or lately
+        boot, heard_ns = self._leader_heard
+        heard_lately = boot == self._node.boot and self._node.local_ns() - heard_ns < self._election_min_ns
+        return core.state is State.LEADER or heard_lately
 
-    def _check_match(self, of: _Tenure, follower: str, match: int) -> None:
+    def _check_match(self, tenure: _Tenure, follower: str, match_index: int) -> None:
         """Check the leader's match index for a follower: the last entry that it believes the follower has."""
-        before = of.matches.get(follower, 0)
-        acknowledged = of.acknowledged.get(follower, 0)
-        of.matches[follower] = match
-        if match < before:
-            message = f"as the leader it takes {follower} to have {match} entries, after it knew of {before}"
-            self._object("match-fell", message)
-        elif match > acknowledged:
-            self._object(
+        previous_index = tenure.matches.get(follower, 0)
+        acknowledged = tenure.acknowledged.get(follower, 0)
+        tenure.matches[follower] = match_index
+        if match_index < previous_index:
+            message = (
+                f"as the leader it takes {follower} to have {match_index} entries,"
+                f" after it knew of {previous_index}"
+            )
+            self._report("match-fell", message)
+        elif match_index > acknowledged:
+            self._report(
                 "match-unheard",
-                f"as the leader of term {of.term} it takes {follower} to have its entries up to {match}, but"
+                f"as the leader of term {tenure.term} it takes {follower} to have its entries up to {match_index}, but"
                 f" {follower} has acknowledged only {acknowledged} in that term",
             )
 
-    def _object(self, kind: str, message: str) -> None:
+    def _report(self, kind: str, message: str) -> None:
         self._watching.object(kind, message, self._node.loop.now_ns, self._node.name)
 
 
-def _state(core: RaftNode, src: str) -> tuple[object, ...]:
+def _protected_state(core: RaftNode, src: str) -> tuple[object, ...]:
     """Return the parts of the node's state that must not change when a message from an earlier term arrives."""
-    log = core.log
-    leads = core.state is State.LEADER
     return (
-        *(core.state, core.current_term, core.voted_for, core.commit_index, log.last_index, log.last_term),
-        core.progress[src].match_index if leads else core.election_due_ns,
+        core.state,
+        core.current_term,
+        core.voted_for,
+        core.commit_index,
+        core.log.last_index,
+        core.log.last_term,
+        core.progress[src].match_index if core.state is State.LEADER else core.election_due_ns,
         len(core.ballot.granted) if core.ballot is not None else 0,
     )
 
 
 def _has_voted(core: RaftNode, candidate: str, message: Message) -> bool:
     """Return whether the node has granted the vote that this message asks for."""
-    is_earnest = isinstance(message, RequestVote) and not message.pre_vote
-    return is_earnest and (core.current_term, core.voted_for) == (message.term, candidate)
+    asks_for_real_vote = isinstance(message, RequestVote) and not message.pre_vote
+    return asks_for_real_vote and (core.current_term, core.voted_for) == (message.term, candidate)
 
 
 def _is_hypothetical(message: Message) -> bool:

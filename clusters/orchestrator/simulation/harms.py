@@ -25,6 +25,7 @@ POLL_S = 0.025
 class Trigger:
     """A fault that crashes a node when it sends a certain kind of message.
 
+    most:  the maximum number of crashes
     fired: {"node", "at_ns", "was_pid", "lost_bytes"} of each crash
     """
 
@@ -46,32 +47,35 @@ class Harms:
     watching: Watching | None
     nodes: tuple[str, ...]
     _nodes: dict[str, SimNode]
-    _asked_to_end: set[str]
+    _stopped_on_purpose: set[str]
 
     def __init__(self) -> None:
         self._triggers: dict[int, Trigger] = {}
-        self._struck: set[str] = set()
+        self._killed_by_trigger: set[str] = set()
+        # The nodes whose files have a flipped bit.
         self._flipped: set[str] = set()
+        # {node: when its clock's skew began, on the loop's clock and on its own}
         self._skewed: dict[str, tuple[int, int]] = {}
+        # (leader, term) of the last election that was won.
         self._elected: tuple[str, int] | None = None
-        self._waiting: list[asyncio.Future[None]] = []
+        self._election_waiters: list[asyncio.Future[None]] = []
 
-    def _changed(self) -> None:
+    def _end_period(self) -> None:
         raise NotImplementedError
 
-    def _harmed(self) -> None:
+    def _count_healthy(self) -> None:
         raise NotImplementedError
 
-    def _come_up(self, name: str) -> None:
+    def _start_node(self, name: str) -> None:
         raise NotImplementedError
 
     def _pid(self, name: str) -> int:
         raise NotImplementedError
 
-    async def _within(self, most_s: float, is_so: Callable[[], bool]) -> None:
-        """Wait until `is_so()` returns True, but at most `most_s` seconds."""
-        until_ns = self.loop.now_ns + int(most_s * 1e9)
-        while not is_so() and self.loop.now_ns < until_ns:
+    async def _wait_until(self, timeout_s: float, condition: Callable[[], bool]) -> None:
+        """Wait until `condition()` returns True, but at most `timeout_s` seconds."""
+        until_ns = self.loop.now_ns + int(timeout_s * 1e9)
+        while not condition() and self.loop.now_ns < until_ns:
             await asyncio.sleep(POLL_S)
 
     # Elections.
@@ -79,22 +83,24 @@ class Harms:
     def leads(self, node: str, term: int) -> None:
         """Note that a node has won an election."""
         self._elected = node, term
-        waiting = self._waiting
-        self._waiting = []
-        for one in waiting:
-            if not one.done():
-                one.set_result(None)
+        waiters = self._election_waiters
+        self._election_waiters = []
+        for waiter in waiters:
+            if not waiter.done():
+                waiter.set_result(None)
 
     async def elected(self, after_term: int, within_s: float) -> tuple[str, int] | None:
         """Return (leader, term) at the moment when a node wins a term after `after_term`; None after the timeout."""
         try:
             async with asyncio.timeout(within_s):
                 while True:
-                    won = self._elected
-                    if won and won[1] > after_term and self._leads(won[0]):
-                        return won
-                    self._waiting.append(self.loop.create_future())
-                    await self._waiting[-1]
+                    if self._elected is not None:
+                        leader, term = self._elected
+                        if term > after_term and self._leads(leader):
+                            return leader, term
+                    next_election = self.loop.create_future()
+                    self._election_waiters.append(next_election)
+                    await next_election
         except TimeoutError:
             return None
 
@@ -106,17 +112,17 @@ class Harms:
 
     async def hold(self, links: Sequence[Pair], kinds: Sequence[str]) -> Facts:
         """Hold back only the messages of these types (node.KINDS). The result has the same format as that of `cut`."""
-        self._changed()
+        self._end_period()
         self.network.hold(links, kinds)
-        self._harmed()
+        self._count_healthy()
         return self.network.bytes(links)
 
     async def release(self, links: Sequence[Pair], kinds: Sequence[str]) -> Facts:
         """Deliver the held messages. The result has the same format as that of `mend`."""
-        facts = self.network.bytes(links)
+        traffic = self.network.bytes(links)
         self.network.release(links, kinds)
-        self._changed()
-        return facts
+        self._end_period()
+        return traffic
 
     # Crashes at a message.
 
@@ -135,64 +141,66 @@ class Harms:
         Facts: {"fired": [{"node", "at_ns", "was_pid", "pid" (now), "lost_bytes"}]}.
         """
         trigger = self._triggers[number]
-        await self._within(SEEN_WITHIN_S, lambda: bool(trigger.fired))
+        await self._wait_until(SEEN_WITHIN_S, lambda: bool(trigger.fired))
         del self._triggers[number]
-        if any(fact["node"] in self._struck for fact in trigger.fired):
+        if any(crash["node"] in self._killed_by_trigger for crash in trigger.fired):
             await asyncio.sleep(trigger.down_ms / 1e3 + POLL_S)
-        return {"fired": [{**fact, "pid": self._pid(fact["node"])} for fact in trigger.fired]}
+        return {"fired": [{**crash, "pid": self._pid(crash["node"])} for crash in trigger.fired]}
 
     def sends(self, node: SimNode, to: str, kind: str, message: Message) -> None:
         """Crash the node if its message, which has just left, matches a trigger."""
-        if _in_earnest(message):
-            self._pull(node, kind)
+        if _can_fire_trigger(message):
+            self._fire_triggers(node, kind)
 
     def saves(self, node: SimNode) -> None:
         """Crash a node that has just renamed its new snapshot file, if a trigger of the kind "save" is set."""
-        self._pull(node, "save")
+        self._fire_triggers(node, "save")
 
-    def _pull(self, node: SimNode, kind: str) -> None:
+    def _fire_triggers(self, node: SimNode, kind: str) -> None:
+        """Schedule a crash of the node for each trigger of this kind that may still fire."""
         for trigger in self._triggers.values():
             if kind != trigger.kind or len(trigger.fired) >= trigger.most:
                 continue
-            if node.name in self._struck or 2 * (len(self._struck) + 1) >= len(self.nodes):
+            would_lose_majority = 2 * (len(self._killed_by_trigger) + 1) >= len(self.nodes)
+            if node.name in self._killed_by_trigger or would_lose_majority:
                 continue
-            self._struck.add(node.name)
-            fact = {"node": node.name, "at_ns": self.loop.now_ns, "was_pid": self._pid(node.name)}
-            trigger.fired.append(fact)
-            self.loop.at(self.loop.now_ns, self._strike, node, trigger, fact)
+            self._killed_by_trigger.add(node.name)
+            crash = {"node": node.name, "at_ns": self.loop.now_ns, "was_pid": self._pid(node.name)}
+            trigger.fired.append(crash)
+            self.loop.at(self.loop.now_ns, self._kill_by_trigger, node, trigger, crash)
 
-    def _strike(self, node: SimNode, trigger: Trigger, fact: Facts) -> None:
+    def _kill_by_trigger(self, node: SimNode, trigger: Trigger, crash: Facts) -> None:
         """Kill a node, right after the step that sent the message."""
-        self._changed()
-        fact["lost_bytes"] = node.crash(lose_unsynced=trigger.lose_unsynced)
-        self._harmed()
-        self.loop.at(self.loop.now_ns + int(trigger.down_ms * MS), self._rise, node.name)
+        self._end_period()
+        crash["lost_bytes"] = node.crash(lose_unsynced=trigger.lose_unsynced)
+        self._count_healthy()
+        self.loop.at(self.loop.now_ns + int(trigger.down_ms * MS), self._restart, node.name)
 
-    def _rise(self, name: str) -> None:
+    def _restart(self, name: str) -> None:
         """Restart a node that a trigger has killed, unless another fault has also killed it and will restart it."""
-        self._struck.discard(name)
-        if name not in self._asked_to_end:
-            self._come_up(name)
+        self._killed_by_trigger.discard(name)
+        if name not in self._stopped_on_purpose:
+            self._start_node(name)
 
     # Disks.
 
     async def slow_disk(self, node: str, times: float) -> Facts:
         """Multiply the duration of the node's disk syncs by `times`."""
-        self._changed()
+        self._end_period()
         disk = self._nodes[node].disk
         disk.slow = times
         disk.slow_syncs = 0
-        self._harmed()
+        self._count_healthy()
         return {node: {"slow_syncs": 0}}
 
     async def fail_sync(self, node: str) -> Facts:
         """Make the next sync fail, which ends the node. Return when it has ended, or after 2 s."""
-        self._changed()
+        self._end_period()
         pid = self._pid(node)
-        self._asked_to_end.add(node)
+        self._stopped_on_purpose.add(node)
         self._nodes[node].disk.fails = True
-        self._harmed()
-        await self._within(SEEN_WITHIN_S, lambda: not self._nodes[node].listens)
+        self._count_healthy()
+        await self._wait_until(SEEN_WITHIN_S, lambda: not self._nodes[node].listens)
         return {node: {"pid": pid, "gone": not self._nodes[node].listens}}
 
     async def mend_disk(self, node: str) -> Facts:
@@ -200,7 +208,7 @@ class Harms:
         disk = self._nodes[node].disk
         disk.slow = 1.0
         disk.fails = False
-        self._changed()
+        self._end_period()
         return {node: {"slow_syncs": disk.slow_syncs}}
 
     async def flip_bit(self, node: str, pick: float) -> Facts:
@@ -223,30 +231,30 @@ class Harms:
     def recovered(self, name: str) -> None:
         """Report a violation if a node has started although a bit of its log or snapshot was flipped."""
         if self.watching is not None and name in self._flipped:
-            said = "started although a bit of its log or snapshot was flipped"
-            self.watching.object("corrupt-log", said, self.loop.now_ns, name)
+            message = "started although a bit of its log or snapshot was flipped"
+            self.watching.object("corrupt-log", message, self.loop.now_ns, name)
 
     # Clocks.
 
     async def skew(self, node: str, share: float) -> Facts:
         """Multiply the rate of a node's monotonic clock by 1 + `share`. The clock never jumps backwards."""
-        of = self._nodes[node]
-        of.skew(share)
-        self._skewed[node] = self.loop.now_ns, of.local_ns()
+        sim_node = self._nodes[node]
+        sim_node.skew(share)
+        self._skewed[node] = self.loop.now_ns, sim_node.local_ns()
         return {node: {"share": share}}
 
     async def unskew(self, node: str) -> Facts:
         """End a node's clock skew. Return how long the skew lasted, and how much time the clock gained."""
-        of = self._nodes[node]
-        since_ns, local_ns = self._skewed.pop(node)
-        true_ns = self.loop.now_ns - since_ns
-        went_ns = of.local_ns() - local_ns
-        of.skew(0.0)
-        usual_ns = true_ns * of.usual_rate
-        return {node: {"true_ms": round(true_ns / MS, 3), "gained_ms": round((went_ns - usual_ns) / MS, 3)}}
+        sim_node = self._nodes[node]
+        began_ns, began_local_ns = self._skewed.pop(node)
+        true_ns = self.loop.now_ns - began_ns
+        skewed_ns = sim_node.local_ns() - began_local_ns
+        sim_node.skew(0.0)
+        gained_ns = skewed_ns - true_ns * sim_node.usual_rate
+        return {node: {"true_ms": round(true_ns / MS, 3), "gained_ms": round(gained_ns / MS, 3)}}
 
 
-def _in_earnest(message: Message) -> bool:
+def _can_fire_trigger(message: Message) -> bool:
     """Return False for pre-vote messages and refused votes, and True for all other messages."""
     if isinstance(message, RequestVoteReply):
         return message.vote_granted and not message.pre_vote

@@ -23,13 +23,13 @@ SNAPSHOTS = (4, 25, 50_000, 50_000)
 INFLIGHT = (2, 64)
 BATCH_BYTES = (40, 1 << 20, 1 << 20)
 TICK_MS = 2_000
-# The share of clusters with correct clocks, where events that coincide once go on doing so.
+# The share of clusters whose clocks do not drift. In them, periodic events that coincide once keep coinciding.
 STEADY = 0.35
 # One in this many clusters runs the real asyncio shell around its replicas. It is odd, so that all
 # properties that alternate with the seed meet it.
 SHELL_EVERY = 31
-# {knob: the range of its numbers}. Other knobs: from 0 to LONGEST_MS.
 LONGEST_MS = 60_000
+# {knob: the range of its numbers}. Other knobs range from 0 to LONGEST_MS.
 BOUNDS = {
     "max_batch": (1, 100_000),
     "max_batch_bytes": (1, 1 << 30),
@@ -97,11 +97,18 @@ def drawn(seed: int, nodes: Sequence[str]) -> Knobs:
     """
     rng = Random(f"{seed}/knobs")
     low, high = SYNC_MS
+    # The order of the draws must not change, or each seed would give another cluster.
+    max_batch = rng.choice(BATCHES)
+    election_ms = FASTEST_ELECTION_MS, rng.choice(SLOWEST_ELECTION_MS)
+    sync_ms = round(low * (high / low) ** rng.random(), 3)  # This is uniform on a logarithmic scale.
+    drift: tuple[float, ...] = ()
+    if rng.random() >= STEADY:
+        drift = tuple(round(rng.uniform(-DRIFT, DRIFT), 4) for _ in nodes)
     return Knobs(
-        max_batch=rng.choice(BATCHES),
-        election_ms=(FASTEST_ELECTION_MS, rng.choice(SLOWEST_ELECTION_MS)),
-        sync_ms=round(low * (high / low) ** rng.random(), 3),
-        drift=() if rng.random() < STEADY else tuple(round(rng.uniform(-DRIFT, DRIFT), 4) for _ in nodes),
+        max_batch=max_batch,
+        election_ms=election_ms,
+        sync_ms=sync_ms,
+        drift=drift,
         jitter_ms=rng.choice((0.2, 1.0, 5.0)),
         keys=rng.choice(KEYS),
         snapshot_entries=rng.choice(SNAPSHOTS),
@@ -113,20 +120,23 @@ def drawn(seed: int, nodes: Sequence[str]) -> Knobs:
 
 
 def from_json(said: Any) -> Knobs:
-    """Read what Knobs.to_json returned. Raises KnobError."""
+    """Read the knobs from `said`, a value that Knobs.to_json returned. Raises KnobError."""
     if not isinstance(said, Mapping) or not set(said) <= set(_DEFAULTS):
         raise KnobError(f"knobs are {said!r}; expected an object with some of {', '.join(_DEFAULTS)}")
     values = {name: tuple(value) if isinstance(value, list) else value for name, value in said.items()}
     for name, value in values.items():
-        if not _is_like(value, _DEFAULTS[name]):
+        if not _has_type_of(value, _DEFAULTS[name]):
             raise KnobError(f"knob {name} is {said[name]!r}; expected a value such as {_DEFAULTS[name]!r}")
-        if not _is_possible(name, value):
+        if not _is_in_range(name, value):
             raise KnobError(f"knob {name} is {said[name]!r}, which is out of range")
-    made: Any = {"shares_silence": False} | values if values else {}
-    return Knobs(**made)
+    if not values:
+        return Knobs()
+    # Knobs that were saved without `shares_silence` are from a time before it, and must replay without it.
+    arguments: Any = {"shares_silence": False} | values
+    return Knobs(**arguments)
 
 
-def _is_possible(name: str, value: Any) -> bool:
+def _is_in_range(name: str, value: Any) -> bool:
     numbers = value if isinstance(value, tuple) else (value,)
     low, high = BOUNDS.get(name, (0, LONGEST_MS))
     if not all(low <= number <= high for number in numbers):
@@ -136,11 +146,11 @@ def _is_possible(name: str, value: Any) -> bool:
     return isinstance(value, int) or not isinstance(_DEFAULTS[name], int)
 
 
-def _is_like(value: Any, default: Any) -> bool:
+def _has_type_of(value: Any, default: Any) -> bool:
     if isinstance(default, bool):
         return isinstance(value, bool)
     if isinstance(default, tuple):
-        return isinstance(value, tuple) and all(_is_like(one, 0.0) for one in value)
+        return isinstance(value, tuple) and all(_has_type_of(number, 0.0) for number in value)
     return isinstance(value, (int, float)) and not isinstance(value, bool)
 
 

@@ -15,9 +15,10 @@ from crosswind.clusters.orchestrator.sites import cloud
 Pair = tuple[str, str]
 Deliver = Callable[..., None]
 
+# The delay within one cloud.
 NEAR_NS = 200_000
 # gRPC's keepalive: a few bytes pass this often on every working link. They are not simulated, only counted
-# when the facts are read.
+# when the traffic is reported.
 KEEPALIVE_NS = 500 * MS
 KEEPALIVE_BYTES = 17
 # If packets are cut in one direction, the other stops after this time, since it gets no acknowledgements.
@@ -26,7 +27,9 @@ SILENT_NS = 500 * MS
 HELD = 64
 # The largest delay of a reordered message.
 LATE_NS = 400 * MS
+# {kind of packet fault: its counter in Packets}
 HARMS = {"loss": "dropped", "duplicate": "duplicated", "reorder": "reordered", "corrupt": "corrupted"}
+# One draw of 64 bits serves as four numbers of 16 bits, each from 0 up to SCALE.
 _MASK16 = SCALE - 1
 
 
@@ -55,9 +58,16 @@ class Packets:
 class Link:
     """A one-way link between two sites.
 
+    key:       the key of the link's random numbers
+    number:    how many numbers the link has drawn
+    free_ns:   when the last message arrives; no later message may arrive before it
     cut:       the number of active faults that cut the link
     stalls_ns: the time at which the link stops delivering, because the opposite direction drops packets
+    extra:     (delay, jitter) of each active delay fault, in nanoseconds
     harms:     {kind of packet fault: the probability of each active fault of that kind, in units of 1/65,536}
+    harmed:    whether any packet fault is active
+    holds:     the types of messages that are being held back
+    held:      (type, function that delivers it, arguments) of each message that is held back
     since:     {kind of packet fault: the packet counters when such a fault last began}
     """
 
@@ -86,7 +96,7 @@ class Network:
     def __init__(self, loop: VirtualLoop, seed: int, knobs: Knobs, cross_cloud_ms: float) -> None:
         self._loop = loop
         self._seed = seed
-        self._far_ns = int(cross_cloud_ms * MS)
+        self._cross_cloud_ns = int(cross_cloud_ms * MS)
         self._jitter_ns = int(knobs.jitter_ms * MS)
         self._samples_ns = [int(ms * MS) for ms in knobs.link_samples_ms]
         self._links: dict[Pair, Link] = {}
@@ -94,7 +104,7 @@ class Network:
     def link(self, src: str, dst: str) -> Link:
         link = self._links.get((src, dst))
         if link is None:
-            base_ns = NEAR_NS if cloud(src) == cloud(dst) else self._far_ns
+            base_ns = NEAR_NS if cloud(src) == cloud(dst) else self._cross_cloud_ns
             link = self._links[src, dst] = Link(key(self._seed, "link", src, dst), base_ns, self._jitter_ns)
         return link
 
@@ -104,57 +114,81 @@ class Network:
         Messages on one link arrive in order, unless a fault reorders them.
         kind: the message's type, for faults that hold back only some types
         """
+        # This runs for every message, so it calls `link` only to create one.
         link = self._links.get((src, dst)) or self.link(src, dst)
         now_ns = self._loop.now_ns
-        number = link.number = link.number + 1
-        drawn = bits(link.key, number)
-        if link.cut or (link.stalls_ns is not None and now_ns >= link.stalls_ns) or kind in link.holds:
+        link.number += 1
+        random_bits = bits(link.key, link.number)
+
+        is_stalled = link.stalls_ns is not None and now_ns >= link.stalls_ns
+        if link.cut or is_stalled or kind in link.holds:
             link.traffic.held_bytes += size_bytes
             self._hold(link, kind, deliver, args)
             return
         link.packets.packets += 1
+
         delay_ns = link.base_ns
         if self._samples_ns:
-            delay_ns += self._samples_ns[drawn % len(self._samples_ns)]
+            delay_ns += self._samples_ns[random_bits % len(self._samples_ns)]
         else:
-            delay_ns += (link.jitter_ns * (drawn & _MASK16)) >> 16
+            # The lowest 16 bits are a fraction of the link's jitter.
+            delay_ns += (link.jitter_ns * (random_bits & _MASK16)) >> 16
         for extra_ns, jitter_ns in link.extra:
-            delay_ns += extra_ns + (((drawn >> 16) & _MASK16) - SCALE // 2) * jitter_ns // (SCALE // 2)
-        if link.harmed and self._harm(link, delay_ns, size_bytes, deliver, args):
-            return
+            # The next 16 bits choose a deviation from -jitter_ns to +jitter_ns.
+            deviation = ((random_bits >> 16) & _MASK16) - SCALE // 2
+            delay_ns += extra_ns + deviation * jitter_ns // (SCALE // 2)
+
+        if link.harmed:
+            was_lost_or_reordered = self._apply_packet_faults(link, delay_ns, size_bytes, deliver, args)
+            if was_lost_or_reordered:
+                return
+
         traffic = link.traffic
         traffic.passed_messages += 1
         traffic.passed_bytes += size_bytes
         link.passed_ns = now_ns
-        at_ns = link.free_ns = max(now_ns + delay_ns, link.free_ns)
-        self._loop.at(at_ns, deliver, *args)
+        # A message does not overtake the one before it.
+        link.free_ns = max(now_ns + delay_ns, link.free_ns)
+        self._loop.at(link.free_ns, deliver, *args)
 
-    def _harm(
+    def _apply_packet_faults(
         self, link: Link, delay_ns: int, size_bytes: int, deliver: Deliver, args: tuple[Any, ...]
     ) -> bool:
         """Apply a link's packet faults to a message.
 
         Return True if the message was lost or reordered. The caller must then not deliver it.
         """
-        drawn = bits(link.key, -link.number)
-        harms = link.harms
+        # The negative position gives bits that are independent of those which chose the message's delay.
+        # Each of the four faults gets 16 of them, and the bits for corruption also say how late a late message is.
+        random_bits = bits(link.key, -link.number)
+        loss_draw = random_bits & _MASK16
+        corrupt_draw = (random_bits >> 16) & _MASK16
+        duplicate_draw = (random_bits >> 32) & _MASK16
+        reorder_draw = random_bits >> 48
+        faults = link.harms
         counts = link.packets
         now_ns = self._loop.now_ns
-        for harm in ("loss", "corrupt"):  # a checksum detects a corrupt message, which is dropped
-            if _falls(harms.get(harm), drawn):
-                setattr(counts, HARMS[harm], getattr(counts, HARMS[harm]) + 1)
-                return True
-            drawn = (drawn >> 16) | (drawn << 48) & 0xFFFFFFFFFFFFFFFF
-        late_ns = LATE_NS * (drawn >> 48) // SCALE
-        if _falls(harms.get("duplicate"), drawn):
-            counts.duplicated += 1
-            self._loop.at(now_ns + delay_ns + late_ns, deliver, *args)
-        if _falls(harms.get("reorder"), drawn >> 16):
-            counts.reordered += 1
-            self._loop.at(now_ns + delay_ns + late_ns, deliver, *args)
+
+        if _hits(faults.get("loss"), loss_draw):
+            counts.dropped += 1
             return True
-        if rates := harms.get("rate_bytes_s"):
-            counts.queued += link.free_ns > now_ns
+        if _hits(faults.get("corrupt"), corrupt_draw):
+            # A checksum detects a corrupt message, which is then dropped.
+            counts.corrupted += 1
+            return True
+
+        late_arrival_ns = now_ns + delay_ns + LATE_NS * corrupt_draw // SCALE
+        if _hits(faults.get("duplicate"), duplicate_draw):
+            counts.duplicated += 1
+            self._loop.at(late_arrival_ns, deliver, *args)
+        if _hits(faults.get("reorder"), reorder_draw):
+            counts.reordered += 1
+            self._loop.at(late_arrival_ns, deliver, *args)
+            return True
+
+        if rates := faults.get("rate_bytes_s"):
+            if link.free_ns > now_ns:
+                counts.queued += 1
             link.free_ns = max(link.free_ns, now_ns) + int(size_bytes / min(rates) * 1e9)
         return False
 
@@ -163,16 +197,18 @@ class Network:
         if len(link.held) > HELD:
             del link.held[0]
 
-    def _let_go(self, link: Link) -> None:
+    def _release_or_drop(self, link: Link) -> None:
         """Choose at random whether to deliver a link's held messages late, or to drop them like a connection reset."""
         held = link.held
         link.held = []
         link.number += 1
-        drawn = bits(link.key, link.number)
-        if drawn & 1:
+        random_bits = bits(link.key, link.number)
+        drops_messages = random_bits & 1
+        reorders_messages = random_bits & 2
+        if drops_messages:
             return
         for number, (_, deliver, args) in enumerate(held):
-            late_ns = LATE_NS * (bits(drawn, number) & _MASK16) // SCALE if drawn & 2 else 0
+            late_ns = LATE_NS * (bits(random_bits, number) & _MASK16) // SCALE if reorders_messages else 0
             self._loop.at(self._loop.now_ns + link.base_ns + late_ns + number, deliver, *args)
 
     # Faults.
@@ -180,25 +216,24 @@ class Network:
     def cut(self, links: Sequence[Pair], kind: str) -> None:
         for src, dst in links:
             link = self.link(src, dst)
-            self._reset(link)
+            self._reset_traffic(link)
             link.cut += 1
             link.cut_ns = self._loop.now_ns
             back = self.link(dst, src)
             if (dst, src) not in links:
-                self._reset(back)
+                self._reset_traffic(back)
             if kind == "packets":
                 back.stalls_ns = self._loop.now_ns + SILENT_NS
 
     def mend(self, links: Sequence[Pair]) -> None:
         for src, dst in links:
-            link = self.link(src, dst)
-            back = self.link(dst, src)
+            link, back = self.link(src, dst), self.link(dst, src)
             link.cut = max(0, link.cut - 1)
             if not link.cut:
                 back.stalls_ns = None
-                for one in (link, back):
-                    if not one.cut and one.stalls_ns is None:
-                        self._let_go(one)
+                for direction in (link, back):
+                    if not direction.cut and direction.stalls_ns is None:
+                        self._release_or_drop(direction)
 
     def hold(self, links: Sequence[Pair], kinds: Iterable[str]) -> None:
         """Hold back messages of these types, and no others."""
@@ -213,9 +248,9 @@ class Network:
             link = self.link(*pair)
             for kind in kinds:
                 link.holds.remove(kind)
-            held = [one for one in link.held if one[0] in kinds]
-            link.held = [one for one in link.held if one[0] not in kinds]
-            for number, (_, deliver, args) in enumerate(held):
+            released = [(deliver, args) for kind, deliver, args in link.held if kind in kinds]
+            link.held = [(kind, deliver, args) for kind, deliver, args in link.held if kind not in kinds]
+            for number, (deliver, args) in enumerate(released):
                 self._loop.at(self._loop.now_ns + link.base_ns + number, deliver, *args)
 
     def delay(self, links: Sequence[Pair], extra_ms: float, jitter_ms: float) -> None:
@@ -231,17 +266,17 @@ class Network:
     def shape(self, links: Sequence[Pair], how: Mapping[str, float]) -> None:
         for pair in links:
             link = self.link(*pair)
-            for harm, amount in how.items():
-                share = amount if harm == "rate_bytes_s" else amount * SCALE
-                link.harms.setdefault(harm, []).append(share)
-                link.since[harm] = replace(link.packets)
+            for fault, amount in how.items():
+                scaled_amount = amount if fault == "rate_bytes_s" else amount * SCALE
+                link.harms.setdefault(fault, []).append(scaled_amount)
+                link.since[fault] = replace(link.packets)
             link.harmed = True
 
     def unshape(self, links: Sequence[Pair], which: Sequence[str]) -> None:
         for pair in links:
             link = self.link(*pair)
-            for harm in which:
-                del link.harms.get(harm, [])[:1]
+            for fault in which:
+                del link.harms.get(fault, [])[:1]
             link.harmed = any(link.harms.values())
 
     # Counters and state.
@@ -262,47 +297,46 @@ class Network:
         return sum(share for shares in link.harms.values() for share in shares) <= noise * SCALE
 
     def still_harmed(self) -> list[str]:
-        said = []
+        descriptions = []
         for (src, dst), link in self._links.items():
-            harms = {
+            is_active = {
                 "cut": bool(link.cut),
                 "silent": link.stalls_ns is not None,
                 "slow": bool(link.extra),
                 "held": bool(link.holds),
             }
-            harms |= {harm: bool(shares) for harm, shares in link.harms.items()}
-            if left := [harm for harm, lasts in harms.items() if lasts]:
-                said.append(f"{src}->{dst} is still harmed: {', '.join(left)}")
-        return said
+            is_active |= {fault: bool(shares) for fault, shares in link.harms.items()}
+            if active_faults := [fault for fault, active in is_active.items() if active]:
+                descriptions.append(f"{src}->{dst} is still harmed: {', '.join(active_faults)}")
+        return descriptions
 
     def bytes(self, links: Sequence[Pair]) -> Facts:
         """Return the traffic counters of each link and its reverse, in the result format of CanCut.cut."""
-        both = dict.fromkeys(way for a, b in links for way in ((a, b), (b, a)))
-        return {f"{a}->{b}": self._bytes(self.link(a, b)) for a, b in both}
+        directions = dict.fromkeys(pair for a, b in links for pair in ((a, b), (b, a)))
+        return {f"{a}->{b}": self._traffic_report(self.link(a, b)) for a, b in directions}
 
     def held_bytes(self, src: str, dst: str) -> int:
         """Return the number of bytes that a cut has held back since it began."""
         link = self.link(src, dst)
-        return link.traffic.held_bytes + (self._pings_bytes(link) if self._is_silent(link) else 0)
+        return link.traffic.held_bytes + (self._keepalive_bytes(link) if self._is_silent(link) else 0)
 
     def packets(self, links: Sequence[Pair], harm: str) -> Facts:
         """Return each link's packet counts since the fault `harm` last began, in the format of CanShape.shape."""
-        return {f"{a}->{b}": _counted(self.link(a, b), harm) for a, b in links}
+        return {f"{a}->{b}": _packet_counts(self.link(a, b), harm) for a, b in links}
 
     def round_trip_ms(self, a: str, b: str) -> float:
-        there = self.link(a, b)
-        back = self.link(b, a)
+        there, back = self.link(a, b), self.link(b, a)
         extra_ns = sum(extra for extra, _ in there.extra + back.extra)
         return (there.base_ns + back.base_ns + extra_ns) / MS
 
-    def _reset(self, link: Link) -> None:
+    def _reset_traffic(self, link: Link) -> None:
         if not link.cut:
             link.traffic = Traffic()
             link.cut_ns = link.passed_ns = self._loop.now_ns
 
-    def _bytes(self, link: Link) -> Facts:
+    def _traffic_report(self, link: Link) -> Facts:
         traffic = link.traffic
-        pings_bytes = self._pings_bytes(link)
+        pings_bytes = self._keepalive_bytes(link)
         silent = self._is_silent(link)
         return {
             "held_bytes": traffic.held_bytes + (pings_bytes if silent else 0),
@@ -314,16 +348,16 @@ class Network:
     def _is_silent(self, link: Link) -> bool:
         return link.cut > 0 or (link.stalls_ns is not None and self._loop.now_ns >= link.stalls_ns)
 
-    def _pings_bytes(self, link: Link) -> int:
+    def _keepalive_bytes(self, link: Link) -> int:
         return KEEPALIVE_BYTES * ((self._loop.now_ns - link.cut_ns) // KEEPALIVE_NS)
 
 
-def _counted(link: Link, harm: str) -> dict[str, int]:
-    since = link.since.get(harm, Packets())
+def _packet_counts(link: Link, fault: str) -> dict[str, int]:
+    since = link.since.get(fault, Packets())
     names = ("packets", *HARMS.values(), "queued")
     return {name: getattr(link.packets, name) - getattr(since, name) for name in names}
 
 
-def _falls(shares: list[float] | None, drawn: int) -> bool:
-    """Return whether a fault hits a message. It does if the low 16 bits of `drawn` are less than max(shares)."""
-    return shares is not None and len(shares) > 0 and (drawn & _MASK16) < max(shares)
+def _hits(shares: list[float] | None, draw: int) -> bool:
+    """Return whether a fault hits a message. `draw` and the probabilities in `shares` range from 0 to SCALE."""
+    return shares is not None and len(shares) > 0 and draw < max(shares)

@@ -45,8 +45,19 @@ KINDS = {
     AppendEntriesReply: "append-reply",
     InstallSnapshot: "snapshot",
 }
-# The messages' numbers in the trace.
-_NUMBERS = {RequestVote: 1, RequestVoteReply: 2, AppendEntries: 3, AppendEntriesReply: 4, InstallSnapshot: 8}
+# The numbers that stand for the kinds of steps in the trace.
+_MESSAGE_STEPS = {
+    RequestVote: 1,
+    RequestVoteReply: 2,
+    AppendEntries: 3,
+    AppendEntriesReply: 4,
+    InstallSnapshot: 8,
+}
+_REQUEST_STEP = 5
+_SYNC_STEP = 6
+TIMER_STEP = 7
+_KILL_STEP = 9
+_SNAPSHOT_STEP = 10
 NEVER = 1 << 62
 # The most requests, messages and the like that a node may remember when a run ends. A run has about a hundred.
 MOST_HELD = 40
@@ -92,20 +103,24 @@ class SimNode:
         self.events: list[list[dict[str, Any]]] = []
         self._seed = seed
         self._knobs = knobs
+
         self.usual_rate = 1.0 + (knobs.drift[number] if number < len(knobs.drift) else 0.0)
         self._rate = self.usual_rate
         # The time of the last change of the clock's rate, on the loop's clock and on the node's own.
-        self._rated_ns = self._rated_local_ns = 0
+        self._rate_changed_ns = self._rate_changed_local_ns = 0
         self._lags_ns = [int(ms * MS) for ms in knobs.lag_samples_ms]
         self._draws = Draws(seed, "node", name)
+
         self._peers = {node: node for node in world.nodes}
         self._handler: Requests | None = None
+        # The inputs that arrive while the node is paused: (method to call, arguments).
         self._inbox: list[tuple[Callable[..., None], tuple[Any, ...]]] = []
         # {request number: (time of arrival, function that gets the answer)}
         self._unanswered: dict[int, tuple[int, Callable[[Any], None]]] = {}
-        self._requests = 0
+        self._request_count = 0
+
         # When the timer fires, on the loop's clock and on the node's own.
-        self._timer_ns = self._armed_ns = NEVER
+        self._timer_ns = self._timer_local_ns = NEVER
         # Since when the node has led, on the loop's clock; None if it does not lead.
         self.led_since_ns: int | None = None
         self.checks = Checks(self, world.watching, knobs) if world.watching is not None else None
@@ -121,26 +136,26 @@ class SimNode:
 
     def local_ns(self) -> int:
         """Return the time of the node's own monotonic clock."""
-        return self._rated_local_ns + int((self.loop.now_ns - self._rated_ns) * self._rate)
+        return self._rate_changed_local_ns + int((self.loop.now_ns - self._rate_changed_ns) * self._rate)
 
     def skew(self, share: float) -> None:
         """Set the rate of the node's clock to its usual rate times 1 + `share`."""
-        self._rated_local_ns = self.local_ns()
-        self._rated_ns = self.loop.now_ns
+        self._rate_changed_local_ns = self.local_ns()
+        self._rate_changed_ns = self.loop.now_ns
         self._rate = self.usual_rate * (1.0 + share)
         if self.replica is not None:
-            self._timer_ns = self._armed_ns = NEVER
-            self._arm()
+            self._timer_ns = self._timer_local_ns = NEVER
+            self._set_timer()
 
     def still_harmed(self) -> list[str]:
         """Return a description of each fault that is still active."""
-        harms = {
+        faults = {
             "is stopped": self.paused,
             "has a slow disk": self.disk.slow != 1.0,
             "has a failing disk": self.disk.fails,
             "has a wrong clock": self._rate != self.usual_rate,
         }
-        return [f"{self.name} {harm}" for harm, lasts in harms.items() if lasts]
+        return [f"{self.name} {fault}" for fault, is_active in faults.items() if is_active]
 
     # Starting and stopping.
 
@@ -155,9 +170,10 @@ class SimNode:
         self.paused = False
         self.disk.start(self._on_synced, self._on_records, self._on_sync_failed, self._on_snapshot)
         self.disk.on_named = self._on_snapshot_named
-        self._log: list[dict[str, Any]] = []
+        self._boot_events: list[dict[str, Any]] = []
         if self.world.keeps_events:
-            self.events.append(self._log)
+            self.events.append(self._boot_events)
+
         knobs = self._knobs
         low_ns, high_ns = (bound * MS for bound in knobs.election_ms)
         timeouts = Draws(self._seed, "election-timeout", self.name, self.boot)
@@ -176,8 +192,8 @@ class SimNode:
             ),
             recovered,
             self.disk,
-            self,
-            self,
+            self,  # The node is the replica's transport.
+            self,  # It is also its event log.
             machine=StateMachine(_decode),
             draw_election_timeout_ns=lambda: timeouts.between(low_ns, high_ns),
             now_ns=self.local_ns(),
@@ -187,25 +203,25 @@ class SimNode:
     def _host(self, replica: Replica) -> None:
         """Set up a new replica: create its request handler, reset the timer, and flush the replica once."""
         self._handler = self._make_handler(replica)
-        self._timer_ns = self._armed_ns = NEVER
-        self.do(_nothing)
+        self._timer_ns = self._timer_local_ns = NEVER
+        self.do(_no_input)
 
     def _make_handler(self, replica: Replica) -> Requests:
-        kind = ReplicatedRegistry if self._knobs.shares_silence else Registry
-        self.registry = kind(replica, OFFLINE_AFTER_S, lambda: self.local_ns() / 1e9)
+        registry_class = ReplicatedRegistry if self._knobs.shares_silence else Registry
+        self.registry = registry_class(replica, OFFLINE_AFTER_S, lambda: self.local_ns() / 1e9)
         world = self.world
         return Requests(world.cluster_id, self.name, self.boot, self._peers, replica, self.registry)
 
     def crash(self, *, lose_unsynced: bool) -> int:
         """Kill the process, or with `lose_unsynced` the whole machine. Return how many bytes are lost."""
-        self.world.trace(self.number, 9, self.boot)
+        self.world.trace(self.number, _KILL_STEP, self.boot)
         self.replica = self._handler = None
         self.paused = False
         self._inbox.clear()
         self.led_since_ns = None
-        gone = self._unanswered
+        unanswered = self._unanswered
         self._unanswered = {}
-        for _, reply in gone.values():
+        for _, reply in unanswered.values():
             if self.checks is not None:
                 self.checks.answered()
             reply(call_error(grpc.StatusCode.UNAVAILABLE, "the connection was reset"))
@@ -214,7 +230,8 @@ class SimNode:
     def close(self) -> None:
         """Run the node's final checks and close its disk, at the end of the run. Idempotent."""
         if self.checks is not None:
-            self.checks.closes(next((asked_ns for asked_ns, _ in self._unanswered.values()), None))
+            oldest_request_ns = next((arrived_ns for arrived_ns, _ in self._unanswered.values()), None)
+            self.checks.closes(oldest_request_ns)
         self.disk.close()
 
     def pause(self) -> None:
@@ -227,19 +244,21 @@ class SimNode:
         self.paused = False
         if self.checks is not None:
             self.checks.resumed()
-        waiting = self._inbox
+
+        inputs = self._inbox
         self._inbox = []
-        for place in range(len(waiting) - 1, 0, -1):
-            other = self._draws.below(place + 1)
-            waiting[place], waiting[other] = waiting[other], waiting[place]
-        for callback, args in waiting:
+        # This is a Fisher-Yates shuffle with the node's own random numbers.
+        for index in range(len(inputs) - 1, 0, -1):
+            other = self._draws.below(index + 1)
+            inputs[index], inputs[other] = inputs[other], inputs[index]
+        for callback, args in inputs:
             self.loop.at(self.loop.now_ns, callback, *args)
         self._wake()
 
     def _wake(self) -> None:
         """Let the timer fire if it became due during the pause."""
         self._timer_ns = self.loop.now_ns
-        self._armed_ns = 0
+        self._timer_local_ns = 0
         self.loop.at(self._timer_ns, self._on_timer, self.boot, self._timer_ns)
 
     # Inputs.
@@ -251,7 +270,7 @@ class SimNode:
         if self.paused:
             self._inbox.append((self.receive, (src, message)))
             return
-        self.world.trace(self.number, _NUMBERS[type(message)], message.term)
+        self.world.trace(self.number, _MESSAGE_STEPS[type(message)], message.term)
         if self.checks is None:
             self._take_message(replica, src, message)
             return
@@ -260,30 +279,34 @@ class SimNode:
         self.checks.ends(src, message)
 
     def serve(self, method: str, request: Any, reply: Callable[[Any], None]) -> None:
+        """Handle a call of a client or a worker. `reply` gets the response or the error, at most once."""
         if self.replica is None:
             reply(call_error(grpc.StatusCode.UNAVAILABLE, "the connection was refused"))
             return
         if self.paused:
             self._inbox.append((self.serve, (method, request, reply)))
             return
-        self.world.trace(self.number, 5, len(method))
+
+        self.world.trace(self.number, _REQUEST_STEP, len(method))
         self.world.asks()
-        self._requests += 1
-        number = self._requests
+        self._request_count += 1
+        number = self._request_count
         boot = self.boot
         self._unanswered[number] = self.loop.now_ns, reply
         checks = self.checks
-        committed = checks.committed if checks is not None else 0
+        committed_at_arrival = checks.committed if checks is not None else 0
 
         def answer(response: Any) -> None:
-            waiting = self._unanswered.pop(number, None)
-            if waiting is None:
+            pending = self._unanswered.pop(number, None)
+            if pending is None:
+                # The request has its answer already. That is no bug if a crash has answered it.
                 if checks is not None and self.replica is not None and self.boot == boot:
                     checks.object("answered-twice", f"answered the same {method} request twice")
                 return
+            arrived_ns, send_reply = pending
             if checks is not None:
-                checks.answers(request, response, waiting[0], committed)
-            waiting[1](response)
+                checks.answers(request, response, arrived_ns, committed_at_arrival)
+            send_reply(response)
 
         self._take_request(self.replica, request, answer)
 
@@ -293,7 +316,7 @@ class SimNode:
             return
         replica = self.replica
         if replica is not None:
-            self.world.trace(self.number, 6, mark)
+            self.world.trace(self.number, _SYNC_STEP, mark)
             self._take_durable(replica, mark)
 
     def _on_snapshot_named(self) -> None:
@@ -312,7 +335,7 @@ class SimNode:
             return
         replica = self.replica
         if replica is not None:
-            self.world.trace(self.number, 10, snapshot.index)
+            self.world.trace(self.number, _SNAPSHOT_STEP, snapshot.index)
             self.do(lambda _: replica.on_snapshot(snapshot))
             if self.checks is not None:
                 self.checks.took_snapshot()
@@ -321,6 +344,7 @@ class SimNode:
         self.do(replica.on_message, src, message)
 
     def _take_request(self, replica: Replica, request: Any, answer: Callable[[Any], None]) -> None:
+        """Give the replica a request as a command or a read, unless the handler can answer it at once."""
         handler = self._handler
         assert handler is not None
 
@@ -329,22 +353,22 @@ class SimNode:
                 response = call_error(response.code, response.details, response.metadata)
             answer(response)
 
-        appended = False
+        was_appended = False
 
-        def done(outcome: Outcome | ReadOutcome) -> None:
+        def on_outcome(outcome: Outcome | ReadOutcome) -> None:
             if self.checks is not None:
-                self.checks.decides(outcome, appended)
+                self.checks.decides(outcome, was_appended)
             reply(handler.finish(request, outcome))
 
         def hand_over(now_ns: int) -> None:
-            nonlocal appended
+            nonlocal was_appended
             match handler.begin(request):
                 case Proposal(kind, command):
                     last_index = replica.node.log.last_index
-                    replica.submit(now_ns, kind, command, done)
-                    appended = replica.node.log.last_index > last_index
+                    replica.submit(now_ns, kind, command, on_outcome)
+                    was_appended = replica.node.log.last_index > last_index
                 case Reading(query):
-                    replica.read(now_ns, query, done)
+                    replica.read(now_ns, query, on_outcome)
                 case response:
                     reply(response)
 
@@ -366,11 +390,11 @@ class SimNode:
         replica = self.replica
         if due_ns != self._timer_ns or boot != self.boot or replica is None or self.paused:
             return  # another timer was set since, or the node does not run
-        self._timer_ns = self._armed_ns = NEVER
+        self._timer_ns = self._timer_local_ns = NEVER
         if self.local_ns() < replica.next_deadline_ns:
-            self._arm()
+            self._set_timer()
             return
-        self.world.trace(self.number, 7, self.boot)
+        self.world.trace(self.number, TIMER_STEP, self.boot)
         self.do(replica.on_time)
         self.timer_fired()
 
@@ -380,7 +404,7 @@ class SimNode:
             self.checks.timer_fired()
 
     def do(self, hand_over: Callable[..., Any], *what: Any) -> None:
-        """Pass one input to the replica by calling `hand_over`, and then flush the replica."""
+        """Pass one input to the replica by calling `hand_over(now_ns, *what)`, and then flush the replica."""
         replica = self.replica
         assert replica is not None
         now_ns = self.local_ns()
@@ -390,8 +414,9 @@ class SimNode:
         except Exception as error:
             self._die(error)
             return
-        if self.replica is replica:
-            self._arm()
+        is_still_running = self.replica is replica
+        if is_still_running:
+            self._set_timer()
             if self.checks is not None and replica._confirmed_reads:
                 self.checks.did()
 
@@ -403,23 +428,23 @@ class SimNode:
             self.crash(lose_unsynced=False)
         self.world.ended(self, str(error))
 
-    def _arm(self) -> None:
+    def _set_timer(self) -> None:
         """Set the node's single timer if the replica's next deadline is earlier than the current one.
 
         If the deadline has moved later, the old timer stays. It fires too early, and is then set again.
         """
         assert self.replica is not None
         deadline_ns = self.replica.node.next_deadline_ns
-        if deadline_ns < self._armed_ns:
-            self._armed_ns = deadline_ns
+        if deadline_ns < self._timer_local_ns:
+            self._timer_local_ns = deadline_ns
             due_ns = self._timer_ns = self._loop_ns(deadline_ns)
-            self.loop.at(due_ns + self._late_ns(), self._on_timer, self.boot, due_ns)
+            self.loop.at(due_ns + self._draw_timer_lag_ns(), self._on_timer, self.boot, due_ns)
 
     def _loop_ns(self, local_ns: int) -> int:
         """Convert a time of the node's own clock to the loop's clock."""
-        return self._rated_ns + int((local_ns - self._rated_local_ns) / self._rate) + 1
+        return self._rate_changed_ns + int((local_ns - self._rate_changed_local_ns) / self._rate) + 1
 
-    def _late_ns(self) -> int:
+    def _draw_timer_lag_ns(self) -> int:
         """Return how late the next timer fires."""
         return self._lags_ns[self._draws.below(len(self._lags_ns))] if self._lags_ns else 0
 
@@ -441,6 +466,7 @@ class SimNode:
         world.sends(self, to, kind, message)
 
     def write(self, event: str, **fields: Any) -> None:
+        """Write a line to the node's event log. A change of role also updates `led_since_ns`."""
         now_ns = self.loop.now_ns
         if event == "role":
             self.led_since_ns = now_ns if fields["role"] == "leader" else None
@@ -450,13 +476,14 @@ class SimNode:
             self.world.leads(self.name, fields["term"])
         if self.world.keeps_events:
             if event == "boot":
-                fields = {
-                    "pid": 1000 * (self.number + 1) + self.boot,
+                process_fields = {
+                    "pid": 1000 * (self.number + 1) + self.boot,  # SimCluster invents the same pid.
                     "cluster": self.world.cluster_id,
                     "shares_silence": self._knobs.shares_silence,
-                } | fields
-            head = {"v": 1, "node": self.name, "boot": self.boot, "seq": len(self._log)}
-            self._log.append({**head, "time_ns": now_ns, "event": event, **fields})
+                }
+                fields = process_fields | fields
+            head = {"v": 1, "node": self.name, "boot": self.boot, "seq": len(self._boot_events)}
+            self._boot_events.append({**head, "time_ns": now_ns, "event": event, **fields})
 
     def flush(self) -> None:
         """Note that the replica has asked to flush its event log. The events themselves are recorded at once."""
@@ -480,7 +507,7 @@ class SimNode:
         }
 
 
-def _nothing(now_ns: int) -> None:
+def _no_input(now_ns: int) -> None:
     """Do nothing. A new node gets this function as its first input, only to trigger a flush."""
 
 

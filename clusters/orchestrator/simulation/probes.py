@@ -14,9 +14,10 @@ from crosswind.system.orchestrator.raft.messages import (
     Message,
     RequestVote,
 )
+from crosswind.system.orchestrator.raft.node import RaftNode
 from crosswind.system.orchestrator.raft.roles import Ballot, State
 
-# An isolated leader must step down within two checks of the quorum, and this.
+# An isolated leader must step down within two checks of the quorum, plus this time.
 ALONE_SLACK_NS = 250 * MS
 
 
@@ -42,22 +43,25 @@ class Probes:
         self._node = node
         self._watching = watching
         self._quorum = len(node.nodes) // 2 + 1
-        self._patience_ns, self._election_max_ns = (ms * MS for ms in election_ms)
-        self._alone_ns = int(2.1 * self._election_max_ns) + ALONE_SLACK_NS
+        self._election_min_ns, self._election_max_ns = (ms * MS for ms in election_ms)
+        self._max_isolated_ns = int(2.1 * self._election_max_ns) + ALONE_SLACK_NS
+
+        # {peer: when its last message arrived}
         self._heard_ns: dict[str, int] = {}
-        # The (boot, term) in which the node led when its timer last fired.
-        # Then: when each follower last answered in that term.
-        self._led: tuple[int, int] | None = None
+        # The (boot, term) in which the node led when its timer last fired; None if it did not lead then.
+        self._last_tenure: tuple[int, int] | None = None
+        # {follower: when it last replied to entries of the node's current term}
         self._answered_ns: dict[str, int] = {}
         self._resumed_ns = 0
-        self._complained = False
+        self._has_reported_isolation = False
+
         # {(candidate, term): whether its log was ever up to date when it asked}, and when it first asked.
-        self._fit: dict[tuple[str, int], bool] = {}
-        self._asked_ns: dict[tuple[str, int], int] = {}
+        self._was_up_to_date: dict[tuple[str, int], bool] = {}
+        self._first_request_ns: dict[tuple[str, int], int] = {}
         # {(candidate, term, boot): the last (term, index) of the candidate's log; None if no vote is due}
-        self._owes: dict[tuple[str, int, int], tuple[int, int] | None] = {}
+        self._owed_votes: dict[tuple[str, int, int], tuple[int, int] | None] = {}
         # When the node last heard from a leader or granted a vote, on its own clock.
-        self._content_ns: int | None = None
+        self._election_reset_ns: int | None = None
         self._ballot: Ballot | None = None
 
     def heard(self, src: str, message: Message) -> None:
@@ -68,24 +72,28 @@ class Probes:
         core = self._node.replica.node
         if isinstance(message, AppendEntries):
             if message.term >= core.current_term:
-                self._content_ns = self._node.local_ns()
+                self._election_reset_ns = self._node.local_ns()
         elif isinstance(message, AppendEntriesReply):
             if message.term == core.current_term:
                 self._answered_ns[src] = self._node.loop.now_ns
         elif isinstance(message, RequestVote) and not message.pre_vote:
-            self._watching.asks_for_votes(message.term, src)
-            log = core.log
-            asked = (src, message.term)
-            last = message.last_log_term, message.last_log_index
-            fit = last >= (log.last_term, log.last_index)
-            self._fit[asked] = self._fit.get(asked, False) or fit
-            self._asked_ns.setdefault(asked, self._node.local_ns())
-            owes = *asked, self._node.boot
-            free = message.term > core.current_term or core.voted_for in (None, src)
-            if message.term >= core.current_term and fit and free:
-                self._owes.setdefault(owes, last)
-            else:
-                self._owes[owes] = None
+            self._note_vote_request(core, src, message)
+
+    def _note_vote_request(self, core: RaftNode, candidate: str, request: RequestVote) -> None:
+        """Record whether the node may grant this vote, and whether it must."""
+        self._watching.asks_for_votes(request.term, candidate)
+        election = candidate, request.term
+        candidate_log_end = request.last_log_term, request.last_log_index
+        is_up_to_date = candidate_log_end >= (core.log.last_term, core.log.last_index)
+        self._was_up_to_date[election] = self._was_up_to_date.get(election, False) or is_up_to_date
+        self._first_request_ns.setdefault(election, self._node.local_ns())
+
+        vote_key = candidate, request.term, self._node.boot
+        is_free_to_vote = request.term > core.current_term or core.voted_for in (None, candidate)
+        if request.term >= core.current_term and is_up_to_date and is_free_to_vote:
+            self._owed_votes.setdefault(vote_key, candidate_log_end)
+        else:
+            self._owed_votes[vote_key] = None
 
     def acknowledges(self, term: int, index: int) -> None:
         """Check an acknowledgement of entries up to this index when it leaves the node."""
@@ -101,11 +109,11 @@ class Probes:
         now_ns = self._node.loop.now_ns
         name = self._node.name
         self._watching.sends_vote(name, now_ns, term, candidate)
-        if not self._fit.get((candidate, term), False):
+        if not self._was_up_to_date.get((candidate, term), False):
             message = f"voted for {candidate} in term {term}, whose log is less up to date (Raft, 5.4.1)"
             self._watching.object("vote-for-less", message, now_ns, name)
-        given_ns = self._asked_ns.get((candidate, term), 0)
-        self._content_ns = max(self._content_ns or 0, given_ns)
+        requested_ns = self._first_request_ns.get((candidate, term), 0)
+        self._election_reset_ns = max(self._election_reset_ns or 0, requested_ns)
 
     def refuses(self, term: int, candidate: str) -> None:
         """Check that the node has a valid reason to refuse a vote.
@@ -114,10 +122,10 @@ class Probes:
         must have voted by now.
         """
         core = self._node.replica.node if self._node.replica is not None else None
-        last = self._owes.get((candidate, term, self._node.boot))
-        if core is None or last is None or core.current_term != term:
+        candidate_log_end = self._owed_votes.get((candidate, term, self._node.boot))
+        if core is None or candidate_log_end is None or core.current_term != term:
             return
-        if core.voted_for is None and last >= (core.log.last_term, core.log.last_index):
+        if core.voted_for is None and candidate_log_end >= (core.log.last_term, core.log.last_index):
             message = (
                 f"refused to vote for {candidate} in term {term}, though it had not voted in that term and"
                 " the candidate's log was as up to date as its own (Raft, 5.4.1)"
@@ -131,7 +139,7 @@ class Probes:
 
     def changed_role(self, role: str) -> None:
         """Handle a change of role. If the node is now the leader, check its log and schedule a test read."""
-        self._complained = False
+        self._has_reported_isolation = False
         core = self._node.replica.node if self._node.replica is not None else None
         if role != "leader" or core is None:
             return
@@ -141,7 +149,7 @@ class Probes:
                 " neither commit earlier entries nor answer reads (Raft, 8)"
             )
             self._watching.object("no-own-entry", message, self._node.loop.now_ns, self._node.name)
-        self._node.loop.at(self._node.loop.now_ns, self._read, self._node.boot)
+        self._node.loop.at(self._node.loop.now_ns, self._send_test_read, self._node.boot)
 
     def timer_fired(self) -> None:
         """Check the node's role and election timing after a timer has fired.
@@ -152,67 +160,78 @@ class Probes:
         if node.replica is None:
             return
         core = node.replica.node
-        leads = core.state is State.LEADER
-        tenure = (node.boot, core.current_term)
-        if not leads:
-            if self._led == tenure:
-                self._check_reason(core.current_term)
-            self._check_patience(core.ballot, core.election_due_ns - node.local_ns())
-        if leads:
-            self._content_ns = node.local_ns()
-        if leads and node.led_since_ns is not None:
-            self._check_alone(max(node.led_since_ns, self._resumed_ns))
-            if self._watching.is_deposed(node.name):
-                self._read(node.boot)
-        self._led = tenure if leads else None
+        tenure = node.boot, core.current_term
 
-    def _check_patience(self, ballot: Ballot | None, timeout_ns: int) -> None:
+        if core.state is not State.LEADER:
+            stepped_down_within_term = self._last_tenure == tenure
+            if stepped_down_within_term:
+                self._check_step_down(core.current_term)
+            self._check_election_timing(core.ballot, core.election_due_ns - node.local_ns())
+            self._last_tenure = None
+            return
+
+        self._election_reset_ns = node.local_ns()
+        if node.led_since_ns is not None:
+            self._check_isolation(max(node.led_since_ns, self._resumed_ns))
+            if self._watching.is_deposed(node.name):
+                # Another node has been elected, so this one must not answer with its stale state.
+                self._send_test_read(node.boot)
+        self._last_tenure = tenure
+
+    def _check_election_timing(self, ballot: Ballot | None, timeout_ns: int) -> None:
         """Check that the node waited long enough before it started an election."""
         node = self._node
-        known = self._ballot
+        previous_ballot = self._ballot
         self._ballot = ballot
-        if ballot is None or ballot is known or not ballot.pre_vote:
+        # An election starts with a new ballot for pre-votes.
+        if ballot is None or ballot is previous_ballot or not ballot.pre_vote:
             return
+
         self._watching.waits(node.name, node.loop.now_ns, timeout_ns)
-        if self._content_ns is None:
+        if self._election_reset_ns is None:
             return
-        waited_ns = node.local_ns() - self._content_ns
-        if waited_ns < self._patience_ns:
+        waited_ns = node.local_ns() - self._election_reset_ns
+        if waited_ns < self._election_min_ns:
             message = (
                 f"started an election {waited_ns / 1e6:.0f} ms after it heard from its leader or granted a"
-                f" vote; its shortest election timeout is {self._patience_ns / 1e6:.0f} ms (Raft, 5.2)"
+                f" vote; its shortest election timeout is {self._election_min_ns / 1e6:.0f} ms (Raft, 5.2)"
             )
             self._watching.object("needless-election", message, node.loop.now_ns, node.name)
 
-    def _check_reason(self, term: int) -> None:
+    def _check_step_down(self, term: int) -> None:
         """Check that a leader which stepped down without a term change had really lost contact with the majority."""
         node = self._node
-        now_ns = self._node.loop.now_ns
-        # Half of what it must allow them: its own clock may go faster.
-        answered = [at for at in self._answered_ns.values() if now_ns - at < self._election_max_ns // 2]
-        if len(answered) + 1 >= self._quorum:
+        now_ns = node.loop.now_ns
+        # The leader must wait a whole election timeout for replies. Only half of it counts here, because the
+        # leader's clock may run fast.
+        window_ns = self._election_max_ns // 2
+        recent_replies_ns = [at_ns for at_ns in self._answered_ns.values() if now_ns - at_ns < window_ns]
+        if len(recent_replies_ns) + 1 >= self._quorum:
+            repliers = "a majority" if len(recent_replies_ns) < len(node.nodes) - 1 else "every node"
+            oldest_age_ns = now_ns - min(recent_replies_ns, default=now_ns)
             message = (
-                f"stepped down as the leader of term {term}, though"
-                f" {'a majority' if len(answered) < len(node.nodes) - 1 else 'every node'} answered it"
-                f" within the last {(now_ns - min(answered, default=now_ns)) / 1e6:.0f} ms"
+                f"stepped down as the leader of term {term}, though {repliers} answered it"
+                f" within the last {oldest_age_ns / 1e6:.0f} ms"
             )
             self._watching.object("needless-step-down", message, now_ns, node.name)
 
-    def _check_alone(self, since_ns: int) -> None:
-        node = self._node
-        now_ns = self._node.loop.now_ns
-        others = sorted(
-            (self._heard_ns.get(peer, 0) for peer in node.nodes if peer != node.name), reverse=True
-        )
-        if self._quorum < 2 or self._complained:
+    def _check_isolation(self, since_ns: int) -> None:
+        """Check that a leader does not go on leading without a majority. Only the time after `since_ns` counts."""
+        if self._quorum < 2 or self._has_reported_isolation:
             return
-        alone_ns = now_ns - max(since_ns, others[self._quorum - 2])
-        if alone_ns > self._alone_ns:
-            self._complained = True
+        node = self._node
+        now_ns = node.loop.now_ns
+        heard_times_ns = [self._heard_ns.get(peer, 0) for peer in node.nodes if peer != node.name]
+        heard_times_ns.sort(reverse=True)
+        peers_needed = self._quorum - 1  # The leader counts itself.
+        majority_heard_ns = heard_times_ns[peers_needed - 1]
+        alone_ns = now_ns - max(since_ns, majority_heard_ns)
+        if alone_ns > self._max_isolated_ns:
+            self._has_reported_isolation = True
             message = f"still leads, though it has not heard from a majority for {alone_ns / 1e9:.2f} s"
             self._watching.object("leads-alone", message, now_ns, node.name)
 
-    def _read(self, boot: int) -> None:
+    def _send_test_read(self, boot: int) -> None:
         node = self._node
         replica = node.replica
         if replica is None or node.paused or node.boot != boot:
@@ -220,12 +239,12 @@ class Probes:
         committed = self._watching.committed
         asked_ns = node.loop.now_ns
 
-        def done(outcome: ReadOutcome) -> None:
+        def on_outcome(outcome: ReadOutcome) -> None:
             if isinstance(outcome, ReadDone):
                 self._has_read(asked_ns, outcome.applied_index, committed)
 
-        node.do(replica.read, _nothing, done)
+        node.do(replica.read, _empty_query, on_outcome)
 
 
-def _nothing(machine: StateMachine, applied_index: int) -> None:
+def _empty_query(machine: StateMachine, applied_index: int) -> None:
     """Do nothing. Test reads use this function as their query, because they need only the read index."""

@@ -15,7 +15,7 @@ import grpc
 from crosswind.clusters.machine.loop import Handle, VirtualLoop
 from crosswind.clusters.orchestrator.simulation.calls import call_error
 from crosswind.clusters.orchestrator.simulation.knobs import Knobs
-from crosswind.clusters.orchestrator.simulation.node import SimNode, World
+from crosswind.clusters.orchestrator.simulation.node import TIMER_STEP, SimNode, World
 from crosswind.clusters.orchestrator.simulation.wal_disk import WalDisk
 from crosswind.system.orchestrator.control_plane.driver import Driver
 from crosswind.system.orchestrator.control_plane.replica import Replica
@@ -28,19 +28,19 @@ class ShellNode(SimNode):
 
     def __init__(self, world: World, name: str, number: int, seed: int, knobs: Knobs) -> None:
         super().__init__(world, name, number, seed, knobs)
-        self.disk = WalDisk(world.loop, seed, world.cluster_id, name, knobs, self._object_unsynced)
+        self.disk = WalDisk(world.loop, seed, world.cluster_id, name, knobs, self._report_unsynced)
         self._process: ProcessLoop | None = None
 
     def _host(self, replica: Replica) -> None:
         self._process = ProcessLoop(self.loop, self)
-        self._driver = Driver(self._die, _unmeasured, _unmeasured, now_ns=self.local_ns)
+        self._driver = Driver(self._die, _ignore_metric, _ignore_metric, now_ns=self.local_ns)
         self._driver.attach(replica)
         self._service = Service(self._make_handler(replica), self._driver)
         self._process.call(self._driver.start)
 
-    def _object_unsynced(self, missing: str) -> None:
+    def _report_unsynced(self, problem: str) -> None:
         if self.checks is not None:
-            self.checks.object("not-synced", missing)
+            self.checks.object("not-synced", problem)
 
     def crash(self, *, lose_unsynced: bool) -> int:
         if self._process is not None:
@@ -84,10 +84,10 @@ class ShellNode(SimNode):
         answer(response)
 
     def timer_fired(self) -> None:
-        self.world.trace(self.number, 7, self.boot)
+        self.world.trace(self.number, TIMER_STEP, self.boot)
         super().timer_fired()
 
-    def _arm(self) -> None:
+    def _set_timer(self) -> None:
         """Set the timers again, because the clock's rate has changed."""
         if self._process is not None:
             self._process.time_changed()
@@ -98,7 +98,7 @@ class ShellNode(SimNode):
 
     def loop_ns(self, local_ns: int) -> int:
         """Return the loop time at which a timer fires if it is set for `local_ns` on the node's clock."""
-        return self._loop_ns(local_ns) + self._late_ns()
+        return self._loop_ns(local_ns) + self._draw_timer_lag_ns()
 
 
 class ProcessLoop:
@@ -114,13 +114,13 @@ class ProcessLoop:
         self._held: list[Handle] = []
         # {number: (due time on the node's clock, handle)}
         self._timers: dict[int, tuple[int, Handle]] = {}
-        self._asked = 0
+        self._timer_count = 0
 
     def call(self, callback: Callable[..., Any], *args: Any) -> None:
         """Call the function now. An exception ends the process."""
         if self._ended:
             return
-        before = events._get_running_loop()
+        outer_loop = events._get_running_loop()
         loop: Any = self
         events._set_running_loop(loop)
         try:
@@ -129,7 +129,7 @@ class ProcessLoop:
             if not self._ended:
                 self._node._die(error)
         finally:
-            events._set_running_loop(before)
+            events._set_running_loop(outer_loop)
 
     def end(self) -> None:
         """Drop all callbacks and timers."""
@@ -147,7 +147,7 @@ class ProcessLoop:
     def time_changed(self) -> None:
         """Set all timers again after a change of the clock's rate."""
         for number in self._timers:
-            self._arm(number)
+            self._set_timer(number)
 
     def _run(self, handle: Handle) -> None:
         if handle.is_cancelled:
@@ -157,15 +157,17 @@ class ProcessLoop:
             return
         self.call(handle.callback, *handle.args)
 
-    def _arm(self, number: int) -> None:
-        self._loop.at(self._node.loop_ns(self._timers[number][0]), self._fire, number)
+    def _set_timer(self, number: int) -> None:
+        due_ns, _ = self._timers[number]
+        self._loop.at(self._node.loop_ns(due_ns), self._fire, number)
 
     def _fire(self, number: int) -> None:
         if number not in self._timers:
             return  # it has fired already
         due_ns, handle = self._timers[number]
         if self._node.local_ns() < due_ns and not handle.is_cancelled:
-            self._arm(number)
+            # The node's clock has become slower since the timer was set.
+            self._set_timer(number)
             return
         del self._timers[number]
         if not handle.is_cancelled:
@@ -189,9 +191,9 @@ class ProcessLoop:
         self, delay: float, callback: Callable[..., Any], *args: Any, context: Context | None = None
     ) -> Handle:
         handle = Handle(callback, args)
-        self._asked += 1
-        self._timers[self._asked] = self._node.local_ns() + round(delay * 1e9), handle
-        self._arm(self._asked)
+        self._timer_count += 1
+        self._timers[self._timer_count] = self._node.local_ns() + round(delay * 1e9), handle
+        self._set_timer(self._timer_count)
         return handle
 
     def create_future(self) -> Future[Any]:
@@ -206,7 +208,7 @@ class ProcessLoop:
         """Pass an unhandled error on to the virtual loop. A task that ends with its process reports no error."""
         self._loop.call_exception_handler(context)
 
-    get_debug = staticmethod(bool)
+    get_debug = staticmethod(bool)  # `bool()` returns False.
 
     def is_running(self) -> bool:
         return True
@@ -224,5 +226,5 @@ class CallContext:
         raise call_error(code, details, trailing_metadata)
 
 
-def _unmeasured(*_: object) -> None:
+def _ignore_metric(*_: object) -> None:
     """Ignore a metric."""

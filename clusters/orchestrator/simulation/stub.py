@@ -50,7 +50,7 @@ class SimStub:
         self.called_ns = loop.now_ns
         self.has_succeeded = False
 
-        def arrive(response: Any) -> None:
+        def on_response(response: Any) -> None:
             if answer.done():
                 return
             if isinstance(response, grpc.aio.AioRpcError):
@@ -59,15 +59,15 @@ class SimStub:
                 self.has_succeeded = True
                 answer.set_result(response)
 
-        def reply(response: Any) -> None:
-            network.send(node.name, site, REQUEST_BYTES, "answer", arrive, response)
+        def send_response(response: Any) -> None:
+            network.send(node.name, site, REQUEST_BYTES, "answer", on_response, response)
 
-        def expire() -> None:
+        def on_timeout() -> None:
             if not answer.done():
                 answer.set_exception(call_error(grpc.StatusCode.DEADLINE_EXCEEDED, "no answer in time"))
 
-        loop.at(loop.now_ns + int(timeout * 1e9), expire)
-        network.send(site, node.name, REQUEST_BYTES, "request", node.serve, method, request, reply)
+        loop.at(loop.now_ns + int(timeout * 1e9), on_timeout)
+        network.send(site, node.name, REQUEST_BYTES, "request", node.serve, method, request, send_response)
         return answer
 
 
@@ -77,13 +77,13 @@ class SimConversation(Conversation):
     def __init__(self, stub: SimStub, node: SimNode) -> None:
         super().__init__(node.name, partial(grpc.aio.insecure_channel, node.name), lambda channel: stub)
         self._stub = stub
-        self._at = node
+        self._sim_node = node
 
     async def close(self) -> None:
         """Do nothing: there is no connection."""
 
     async def _connect(self, timeout_s: float) -> None:
-        if not self._at.listens:
+        if not self._sim_node.listens:
             await asyncio.sleep(self._stub.round_trip_s())  # a refused connection takes a round trip
             raise AttemptRefusedError(f"{self._node} refuses connections, so nothing was sent")
 

@@ -43,7 +43,7 @@ class WalDisk(SimDisk):
         self._wal: Wal | None = None
         self._snapshot_path = self._directory / SNAPSHOT
         # The line with a flipped bit: (file, offset, the line before, the line after).
-        self._changed: tuple[Path, int, bytes, bytes] | None = None
+        self._flipped_line: tuple[Path, int, bytes, bytes] | None = None
 
     def recover(self) -> tuple[Recovered, str]:
         self._boot += 1
@@ -52,7 +52,7 @@ class WalDisk(SimDisk):
             with self._syncs.noted():
                 self._wal = Wal(self._directory, cluster=self._cluster, node=self.node)
         except WalError as error:
-            # The directory has another name in each run.
+            # The directory has another name in each run, and the message must be the same for the same seed.
             error.args = (str(error).replace(str(self._directory), self.node),)
             raise
         self.exists = True
@@ -60,17 +60,17 @@ class WalDisk(SimDisk):
         return self._wal.recovered, self._wal.torn
 
     def write(self, records: Sequence[Record], mark: int) -> None:
-        self._open.write(records, mark)
+        self._open_wal.write(records, mark)
         super().write(records, mark)
 
     def _rename(self, boot: int, snapshot: Snapshot) -> None:
         with self._syncs.noted():
-            self._open.save_now(snapshot)
+            self._open_wal.save_now(snapshot)
         self._check_synced(self._snapshot_path)
         super()._rename(boot, snapshot)
 
     def crash(self, *, lose_unsynced: bool) -> int:
-        self._let_go()
+        self._close_wal()
         if not lose_unsynced or not self.exists:
             return 0
         synced_bytes = self.promised_bytes()
@@ -85,37 +85,43 @@ class WalDisk(SimDisk):
     def close(self) -> None:
         if self._wal is not None:
             self._check_writer(self._wal)
-        self._let_go()
+        self._close_wal()
         self._scratch.cleanup()
 
     def flip(self, pick: float) -> int | None:
         """Flip one bit of the log or of the snapshot. Return the record's number, or None if nothing is synced."""
         if not self.exists:
             return None
-        path = self._path
-        content = self.data()[: self.promised_bytes()]
-        header = 1
+        # If there is a snapshot, it is the target in half of the cases. Only the log has a header line.
         if self._snapshot_path.exists() and self._draws.below(2):
             path = self._snapshot_path
-            content = self._snapshot_path.read_bytes()
-            header = 0
+            content = path.read_bytes()
+            header_lines = 0
+        else:
+            path = self._path
+            content = self.data()[: self.promised_bytes()]
+            header_lines = 1
         lines = content.splitlines(keepends=True)
-        if len(lines) == header:
+        record_count = len(lines) - header_lines
+        if record_count == 0:
             return None
-        at = header + int(pick * (len(lines) - header))
-        line = bytearray(lines[at])
-        line[self._place(line)] ^= 1
-        self._changed = path, sum(map(len, lines[:at])), lines[at], bytes(line)
-        _put_at(path, self._changed[1], bytes(line))
-        return at + 1 - header
+
+        record_index = int(pick * record_count)
+        line_index = header_lines + record_index
+        offset = sum(map(len, lines[:line_index]))
+        damaged_line = bytearray(lines[line_index])
+        damaged_line[self._byte_to_flip(damaged_line)] ^= 1
+        self._flipped_line = path, offset, lines[line_index], bytes(damaged_line)
+        _overwrite(path, offset, bytes(damaged_line))
+        return record_index + 1
 
     def mend(self, number: int) -> None:
-        if self._changed is None:
+        if self._flipped_line is None:
             return
-        (path, offset, line, flipped) = self._changed
-        self._changed = None
+        path, offset, line, flipped = self._flipped_line
+        self._flipped_line = None
         if path.read_bytes()[offset : offset + len(flipped)] == flipped:
-            _put_at(path, offset, line)
+            _overwrite(path, offset, line)
 
     def data(self) -> bytes:
         return self._path.read_bytes()
@@ -127,56 +133,60 @@ class WalDisk(SimDisk):
     def _read_back(self) -> Recovered:
         return replay(self._path, self.data(), self._cluster, self.node).recovered
 
-    def _let_go(self) -> None:
+    def _close_wal(self) -> None:
         """Close the log without writing the queued records, as happens when the process dies."""
-        self._forget()
+        self._drop_pending_work()
         if self._wal is not None:
             self._wal.close()
             self._wal = None
 
     @property
-    def _open(self) -> Wal:
+    def _open_wal(self) -> Wal:
         assert self._wal is not None
         return self._wal
 
-    def _put(self, records: list[Record], mark: int) -> int:
+    def _write_records(self, records: list[Record], mark: int) -> int:
         with self._syncs.noted():
-            mark = self._open.write_queued()
-        rewrites = [place for place, record in enumerate(records) if isinstance(record, Rewrite)]
+            mark = self._open_wal.write_queued()
+        rewrites = [index for index, record in enumerate(records) if isinstance(record, Rewrite)]
         if rewrites:
             self._check_rewrite(records[rewrites[-1] :])
         return mark
 
     def _note_synced(self) -> None:
         with self._syncs.noted():
-            self._open.sync(self._open.length_bytes)
+            self._open_wal.sync(self._open_wal.length_bytes)
         self._check_synced(self._path)
 
     def _check_synced(self, path: Path) -> None:
         """Check that a file which the node now considers durable would survive a power failure."""
-        if missing := self._syncs.missing(path):
-            self._object(missing)
+        if problem := self._syncs.missing(path):
+            self._report(problem)
 
     def _check_loss(self) -> None:
         """Check that the node would refuse to start if the last synced frame were missing from its log."""
         data = self.data() if self.exists else b""
         if len(data) != self.promised_bytes() or data.count(b"\n") < 2:
             return
+        without_last_line = data[: data.rfind(b"\n", 0, -1) + 1]
         try:
-            wal.recover(self._path, data[: data.rfind(b"\n", 0, -1) + 1], len(data), self._cluster, self.node)
+            wal.recover(self._path, without_last_line, len(data), self._cluster, self.node)
         except WalError:
             return
-        self._object("would start without the last records that it synced")
+        self._report("would start without the last records that it synced")
 
     def _check_rewrite(self, records: list[Record]) -> None:
         """Check that the rewritten log has the same state and last index as `records`, which begin with a Rewrite."""
-        right = Recovered()
+        expected = Recovered()
         for record in records:
-            restore(right, record)
-        found = self._read_back()
-        if (found.state, found.log.last_index) != (right.state, right.log.last_index):
-            has, due = (f"entries up to {one.log.last_index} and {one.state}" for one in (found, right))
-            self._object(f"wrote a new log with {has}, instead of {due}")
+            restore(expected, record)
+        actual = self._read_back()
+        if (actual.state, actual.log.last_index) != (expected.state, expected.log.last_index):
+            actual_text, expected_text = (
+                f"entries up to {content.log.last_index} and {content.state}"
+                for content in (actual, expected)
+            )
+            self._report(f"wrote a new log with {actual_text}, instead of {expected_text}")
 
     def _check_writer(self, writer: Wal) -> None:
         """Check the WAL's real writer loop by letting it write one more record.
@@ -188,16 +198,16 @@ class WalDisk(SimDisk):
         with self._syncs.noted():
             writer._run(lambda _: self._check_synced(self._path), _fail)
 
-    def _object(self, missing: str) -> None:
+    def _report(self, problem: str) -> None:
         if self._on_unsynced is not None:
-            self._on_unsynced(missing)
+            self._on_unsynced(problem)
 
 
 def _fail(error: BaseException) -> None:
     raise error
 
 
-def _put_at(path: Path, offset: int, line: bytes) -> None:
+def _overwrite(path: Path, offset: int, line: bytes) -> None:
     with path.open("r+b") as file:
         file.seek(offset)
         file.write(line)
