@@ -37,6 +37,7 @@ PORTS = {
 
 
 def up() -> None:
+    """Start the cluster, and print its addresses. Build the images first if they are stale."""
     require_engine()
     _require_tun()
     if images.stale():
@@ -44,23 +45,24 @@ def up() -> None:
     ports = chosen_ports(settings())
     if not _is_up():
         require_free(ports)
-    began = time.monotonic()
+
+    started_s = time.monotonic()
     _compose(
         "up", "--detach", "--wait", f"--wait-timeout={HEALTHY_WITHIN_S}", "--no-build", "--remove-orphans"
     )
-    print(f"nine containers healthy after {time.monotonic() - began:.1f} s")
+    print(f"nine containers healthy after {time.monotonic() - started_s:.1f} s")
     print(f"  {'object store':<24}{store.serving(ports['MINIO_PORT'], images.NAMES['minio'])}")
-    for variable, (_, what) in PORTS.items():
+    for variable, (_, service) in PORTS.items():
         path = "/cluster-state" if variable.startswith("CP_") else ""
-        print(f"  {what:<24}http://127.0.0.1:{ports[variable]}{path}")
+        print(f"  {service:<24}http://127.0.0.1:{ports[variable]}{path}")
 
 
 def down(*options: str) -> None:
     require_engine()
     _compose("--profile=harness", "down", "--timeout=5", "--remove-orphans", *options, realtime=False)
     label = f"--filter=label=com.docker.compose.project={PROJECT}"
-    left = docker("ps", "--all", "--quiet", label) + docker("network", "ls", "--quiet", label)
-    if left:
+    leftovers = docker("ps", "--all", "--quiet", label) + docker("network", "ls", "--quiet", label)
+    if leftovers:
         raise Trouble(
             "some containers or networks were not removed: see `docker ps -a` and `docker network ls`"
         )
@@ -81,8 +83,8 @@ def build() -> None:
 def current() -> None:
     """Raise Trouble unless the images were built from these sources."""
     require_engine()
-    if old := images.stale():
-        raise Trouble(f"{', '.join(old)}: missing, or built from other sources; run `make build`")
+    if stale_images := images.stale():
+        raise Trouble(f"{', '.join(stale_images)}: missing, or built from other sources; run `make build`")
 
 
 def sizes() -> None:
@@ -112,43 +114,43 @@ def _command(realtime: bool) -> list[str]:
     return ["compose", f"--project-name={PROJECT}", *(f"--file={ROOT / 'compose' / name}" for name in files)]
 
 
-def _compose(*words: str, realtime: bool | None = None) -> None:
+def _compose(*arguments: str, realtime: bool | None = None) -> None:
     """Run docker compose. Raises Trouble, which names the containers that are not healthy."""
-    allowed = realtime_allowed(images.NAMES["gateway"]) if realtime is None else realtime
+    uses_realtime = realtime_allowed(images.NAMES["gateway"]) if realtime is None else realtime
     try:
-        docker(*_command(allowed), *words, env=ONE_BY_ONE if "down" in words else None)
+        docker(*_command(uses_realtime), *arguments, env=ONE_BY_ONE if "down" in arguments else None)
     except Trouble as trouble:
-        raise Trouble(f"{trouble}{_sick()}") from None
+        raise Trouble(f"{trouble}{_unhealthy_containers()}") from None
 
 
-def _show(*words: str) -> None:
-    subprocess.run(["docker", *_command(realtime=False), *words], check=False)
+def _show(*arguments: str) -> None:
+    subprocess.run(["docker", *_command(realtime=False), *arguments], check=False)
 
 
-def _sick() -> str:
+def _unhealthy_containers() -> str:
     """Return the containers that are not healthy, as text to append to an error."""
-    listed = docker(
+    listing = docker(
         "ps",
         "--all",
         f"--filter=label=com.docker.compose.project={PROJECT}",
         "--format={{.Names}}\t{{.Status}}",
     )
-    bad = [
-        line.split("\t") for line in listed.splitlines() if "(healthy)" not in line and "Created" not in line
+    unhealthy = [
+        line.split("\t") for line in listing.splitlines() if "(healthy)" not in line and "Created" not in line
     ]
-    return "".join(f"; {name}: {status}, see docker logs {name}" for name, status in bad)
+    return "".join(f"; {name}: {status}, see docker logs {name}" for name, status in unhealthy)
 
 
 def _is_up() -> bool:
-    running = f"--filter=label=com.docker.compose.project={PROJECT}"
-    return docker("ps", "--quiet", running, "--filter=label=com.docker.compose.service=gateway") != ""
+    in_project = f"--filter=label=com.docker.compose.project={PROJECT}"
+    return docker("ps", "--quiet", in_project, "--filter=label=com.docker.compose.service=gateway") != ""
 
 
-def chosen_ports(chosen: Mapping[str, str]) -> dict[str, int]:
+def chosen_ports(variables: Mapping[str, str]) -> dict[str, int]:
     """Return {variable: port}. Raises Trouble for values that are not ports."""
     ports: dict[str, int] = {}
     for variable, (default, _) in PORTS.items():
-        text = chosen.get(variable, str(default))
+        text = variables.get(variable, str(default))
         if not (text.isdecimal() and 0 < int(text) < 65536):
             raise Trouble(f"{variable}={text}: expected a port number, such as {default}")
         ports[variable] = int(text)

@@ -22,24 +22,24 @@ class Trouble(Exception):
     """An error in one line: what was wrong, and what to do."""
 
 
-def docker(*words: str, env: dict[str, str] | None = None, timeout_s: float | None = None) -> str:
+def docker(*arguments: str, env: dict[str, str] | None = None, timeout_s: float | None = None) -> str:
     """Run a docker command; return its output without the last newline. Raises Trouble."""
-    done = _run(words, env, timeout_s)
-    if done.returncode != 0:
-        raise Trouble(f"docker {words[0]} failed: {last_line(done.stderr or done.stdout)}")
-    return done.stdout.strip()
+    result = _run(arguments, env, timeout_s)
+    if result.returncode != 0:
+        raise Trouble(f"docker {arguments[0]} failed: {last_line(result.stderr or result.stdout)}")
+    return result.stdout.strip()
 
 
-def succeeds(*words: str, timeout_s: float | None = None) -> bool:
-    return _run(words, None, timeout_s).returncode == 0
+def succeeds(*arguments: str, timeout_s: float | None = None) -> bool:
+    return _run(arguments, None, timeout_s).returncode == 0
 
 
 def _run(
-    words: tuple[str, ...], env: dict[str, str] | None, timeout_s: float | None
+    arguments: tuple[str, ...], env: dict[str, str] | None, timeout_s: float | None
 ) -> subprocess.CompletedProcess[str]:
     try:
         return subprocess.run(
-            ["docker", *words],
+            ["docker", *arguments],
             cwd=ROOT,
             env={**os.environ, **(env or {})},
             stdin=subprocess.DEVNULL,
@@ -54,7 +54,7 @@ def _run(
             f"the command docker is missing: run `make engine` (Debian), or install Docker; {WITHOUT_DOCKER}"
         ) from None
     except subprocess.TimeoutExpired:
-        return subprocess.CompletedProcess(words, 1, "", f"no answer within {timeout_s:g} s")
+        return subprocess.CompletedProcess(arguments, 1, "", f"no answer within {timeout_s:g} s")
 
 
 def last_line(text: str) -> str:
@@ -64,11 +64,11 @@ def last_line(text: str) -> str:
 
 def require_engine() -> None:
     """Raise Trouble if no engine answers, or Docker Compose is missing."""
-    asked = _run(("info", "--format", "{{.ServerVersion}}"), None, ANSWERS_WITHIN_S)
-    if asked.returncode != 0:
+    result = _run(("info", "--format", "{{.ServerVersion}}"), None, ANSWERS_WITHIN_S)
+    if result.returncode != 0:
         socket = os.environ.get("DOCKER_HOST", DEFAULT_SOCKET)
         raise Trouble(
-            f"no Docker engine answers at {socket}: {last_line(asked.stderr)}; "
+            f"no Docker engine answers at {socket}: {last_line(result.stderr)}; "
             f"start one (on Debian, as root: make engine); {WITHOUT_DOCKER}"
         )
     if not succeeds("compose", "version"):
@@ -91,10 +91,10 @@ def realtime_allowed(image: str) -> bool:
 
 def image_label(name: str, label: str) -> str:
     """Return a label of an image, or "" if the image or the label does not exist."""
-    shown = _run(
+    result = _run(
         ("image", "inspect", "--format", f'{{{{index .Config.Labels "{label}"}}}}', name), None, None
     )
-    return shown.stdout.strip() if shown.returncode == 0 else ""
+    return result.stdout.strip() if result.returncode == 0 else ""
 
 
 def image_exists(name: str) -> bool:

@@ -25,22 +25,22 @@ SOURCES = (".py", ".sh")
 
 def build() -> None:
     """Build all images. Raises Trouble."""
-    chosen = settings()
-    base = _base_image(chosen)
+    variables = settings()
+    base = _base_image(variables)
     for role in ROLES:
         _build_stage(role, NAMES[role], base)
-    _provide_store(chosen, base)
+    _provide_store(variables, base)
 
 
 def stale() -> list[str]:
     """Return the images that are missing, or were built from other sources."""
-    sources = _sources()
-    made_of = {role: image_label(NAMES[role], SOURCES_LABEL) for role in ROLES}
-    old = [NAMES[role] for role in ROLES if made_of[role] != sources]
-    return old if image_exists(NAMES["minio"]) else [*old, NAMES["minio"]]
+    digest = _sources_digest()
+    built_from = {role: image_label(NAMES[role], SOURCES_LABEL) for role in ROLES}
+    stale_images = [NAMES[role] for role in ROLES if built_from[role] != digest]
+    return stale_images if image_exists(NAMES["minio"]) else [*stale_images, NAMES["minio"]]
 
 
-def _sources() -> str:
+def _sources_digest() -> str:
     """Return a digest of all sources of the images, without the base image."""
     digest = hashlib.sha256()
     paths = [ROOT / "constraints.txt", *sorted((ROOT / "compose" / "node").glob("*.txt"))]
@@ -53,22 +53,22 @@ def _sources() -> str:
     return digest.hexdigest()
 
 
-def _base_image(chosen: Mapping[str, str]) -> str:
-    base = chosen.get("BASE_IMAGE")
-    if base is None and _can_have(DEFAULT_BASE):
+def _base_image(variables: Mapping[str, str]) -> str:
+    base = variables.get("BASE_IMAGE")
+    if base is None and _is_available_or_pulled(DEFAULT_BASE):
         base = DEFAULT_BASE
     if base is None:
         print(f"{DEFAULT_BASE} cannot be pulled: building a base image here")
-        made = subprocess.run(
+        result = subprocess.run(
             ["sh", str(ROOT / "scripts" / "base-image.sh")], stdout=subprocess.PIPE, text=True, check=False
         )
-        if made.returncode != 0:
+        if result.returncode != 0:
             raise Trouble("no base image is available; name one that can be pulled: make build BASE_IMAGE=…")
-        base = made.stdout.strip()
+        base = result.stdout.strip()
     return base
 
 
-def _can_have(image: str) -> bool:
+def _is_available_or_pulled(image: str) -> bool:
     """Pull the image unless it exists locally. Return whether it is available now."""
     if image_exists(image):
         return True
@@ -80,42 +80,47 @@ def _can_have(image: str) -> bool:
 
 
 def _build_stage(stage: str, name: str, base: str) -> None:
-    began = time.monotonic()
-    words = ["build", "--file=compose/Dockerfile", f"--build-arg=BASE_IMAGE={base}", f"--target={stage}"]
-    words.append(f"--label={SOURCES_LABEL}={_sources()}")
-    done = subprocess.run(
-        ["docker", *words, f"--tag={name}", "."], cwd=ROOT, capture_output=True, text=True, check=False
+    started_s = time.monotonic()
+    arguments = ["build", "--file=compose/Dockerfile", f"--build-arg=BASE_IMAGE={base}", f"--target={stage}"]
+    arguments.append(f"--label={SOURCES_LABEL}={_sources_digest()}")
+    result = subprocess.run(
+        ["docker", *arguments, f"--tag={name}", "."], cwd=ROOT, capture_output=True, text=True, check=False
     )
-    if done.returncode != 0:
-        sys.stderr.write(done.stdout + done.stderr)
-        raise Trouble(f"cannot build the image {name}, see above: {last_line(done.stderr)}")
-    print(f"{name} built in {time.monotonic() - began:.1f} s")
+    if result.returncode != 0:
+        sys.stderr.write(result.stdout + result.stderr)
+        raise Trouble(f"cannot build the image {name}, see above: {last_line(result.stderr)}")
+    print(f"{name} built in {time.monotonic() - started_s:.1f} s")
 
 
-def _provide_store(chosen: Mapping[str, str], base: str) -> None:
+def _provide_store(variables: Mapping[str, str], base: str) -> None:
     """Pull or build the object store's image, and print which server it contains.
 
     The image gets the same tag whether it was pulled or built.
     """
-    wanted = chosen.get("MINIO_IMAGE", DEFAULT_STORE)
+    requested = variables.get("MINIO_IMAGE", DEFAULT_STORE)
     name = NAMES["minio"]
-    # MinIO's own image would show no objects in that volume; the image that is built here has both servers.
-    needs_both = wanted == DEFAULT_STORE and store.volume_has_seaweedfs(NAMES["gateway"])
-    if wanted != "seaweedfs" and not needs_both and _can_have(wanted):
-        docker("tag", wanted, name)
-        print(f"{name} is {wanted}")
+    # If the volume has data of SeaweedFS, MinIO's own image would show no objects. The image that is built here
+    # has both servers.
+    needs_both = requested == DEFAULT_STORE and store.volume_has_seaweedfs(NAMES["gateway"])
+    if requested != "seaweedfs" and not needs_both and _is_available_or_pulled(requested):
+        docker("tag", requested, name)
+        print(f"{name} is {requested}")
         return
-    if wanted not in ("seaweedfs", DEFAULT_STORE):
-        raise Trouble(f"MINIO_IMAGE={wanted} cannot be pulled; unset MINIO_IMAGE to build without a registry")
+    if requested not in ("seaweedfs", DEFAULT_STORE):
+        raise Trouble(
+            f"MINIO_IMAGE={requested} cannot be pulled; unset MINIO_IMAGE to build without a registry"
+        )
+
+    # Build an image with SeaweedFS, and add MinIO to it if that is wanted and possible.
     _build_stage("store", WITHOUT_MINIO, base)
     image = WITHOUT_MINIO
     server = "SeaweedFS, as MINIO_IMAGE asks"
-    if wanted != "seaweedfs":
+    if requested != "seaweedfs":
         try:
             image, server = store.add_minio(WITHOUT_MINIO)
         except Trouble as trouble:
-            why = "cannot open the volume's data" if needs_both else "cannot be pulled"
-            server = f"SeaweedFS, since MinIO's image {why}, and {trouble}"
+            problem = "cannot open the volume's data" if needs_both else "cannot be pulled"
+            server = f"SeaweedFS, since MinIO's image {problem}, and {trouble}"
     docker("tag", image, name)
     print(f"{name} is {server}")
 

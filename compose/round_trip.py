@@ -31,8 +31,8 @@ class RoundTrip:
 
 def measure(container: str, to: str, count: int = 200) -> RoundTrip:
     """Send `count` pings from a container. Raises Trouble if none is answered."""
-    said = docker("exec", container, "ping", "-n", f"-c{count}", f"-i{INTERVAL_S}", "-W2", to)
-    times_ms = sorted(float(found) for found in re.findall(r"time=([0-9.]+) ms", said))
+    output = docker("exec", container, "ping", "-n", f"-c{count}", f"-i{INTERVAL_S}", "-W2", to)
+    times_ms = sorted(float(number) for number in re.findall(r"time=([0-9.]+) ms", output))
     if not times_ms:
         raise Trouble(f"{to} does not answer {container}")
     p99_ms = times_ms[math.ceil(0.99 * len(times_ms)) - 1]

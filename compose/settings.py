@@ -14,14 +14,21 @@ _ASSIGNMENT = re.compile(r"\s*(?:export\s+)?([A-Za-z_][A-Za-z0-9_]*)\s*=\s*(.*?)
 
 def parse_env(text: str) -> dict[str, str]:
     """Parse a file of NAME=value lines."""
-    found: dict[str, str] = {}
+    variables: dict[str, str] = {}
     for line in text.splitlines():
-        match = None if line.lstrip().startswith("#") else _ASSIGNMENT.fullmatch(line)
-        if match:
-            value = match[2]
-            quoted = len(value) > 1 and value[0] == value[-1] and value[0] in "\"'"
-            found[match[1]] = value[1:-1] if quoted else re.split(r"\s#", value)[0].strip()
-    return found
+        if line.lstrip().startswith("#"):
+            continue
+        match = _ASSIGNMENT.fullmatch(line)
+        if match is None:
+            continue
+        name, value = match.groups()
+        is_quoted = len(value) > 1 and value[0] == value[-1] and value[0] in "\"'"
+        if is_quoted:
+            variables[name] = value[1:-1]
+        else:
+            without_comment = re.split(r"\s#", value)[0]
+            variables[name] = without_comment.strip()
+    return variables
 
 
 def settings() -> Mapping[str, str]:

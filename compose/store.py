@@ -18,7 +18,7 @@ VOLUME = f"{PROJECT}_minio"
 CACHE = ROOT / "build" / "minio"
 # {an image's architecture: conda's platform}
 PLATFORMS = {"amd64": "linux-64", "arm64": "linux-aarch64"}
-_ONCE = ("run", "--rm", "--network=none")
+_RUN_ONCE = ("run", "--rm", "--network=none")
 
 
 def add_minio(base: str) -> tuple[str, str]:
@@ -42,18 +42,18 @@ def _programs(base: str, reasons: list[str]) -> Iterator[Path]:
     If conda-forge's build cannot be installed, append the reason to `reasons`.
     """
     if sys.platform == "linux":
-        for found in (shutil.which("minio"), shutil.which("minio", path=ROOT / ".venv" / "bin")):
-            if found is not None:
-                yield Path(found)
+        for local_program in (shutil.which("minio"), shutil.which("minio", path=ROOT / ".venv" / "bin")):
+            if local_program is not None:
+                yield Path(local_program)
     architecture = docker("image", "inspect", "--format={{.Architecture}}", base)
     platform = PLATFORMS.get(architecture, f"linux-{architecture}")
     program = CACHE / platform / "minio"
     if not program.exists():
         script = ROOT / "scripts" / "install_minio.py"
         command = [sys.executable, str(script), f"--platform={platform}", str(program.parent)]
-        done = subprocess.run(command, capture_output=True, text=True, check=False)
-        if done.returncode != 0:
-            reasons.append(last_line(done.stderr))
+        result = subprocess.run(command, capture_output=True, text=True, check=False)
+        if result.returncode != 0:
+            reasons.append(last_line(result.stderr))
             return
     yield program
 
@@ -73,10 +73,13 @@ def _build(base: str, program: Path) -> str:
 def _version(image: str) -> str:
     """Return the release of the image's MinIO, or "" if it has none that runs."""
     try:
-        words = docker(*_ONCE, "--entrypoint=minio", image, "--version").split()
+        words = docker(*_RUN_ONCE, "--entrypoint=minio", image, "--version").split()
     except Trouble:
         return ""
-    return words[2] if words[1:2] == ["version"] and len(words) > 2 else ""
+    match words:
+        case [_, "version", release, *_]:
+            return release
+    return ""
 
 
 def volume_has_seaweedfs(image: str) -> bool:
@@ -84,8 +87,10 @@ def volume_has_seaweedfs(image: str) -> bool:
 
     image: any image that has the `test` command
     """
-    return succeeds("volume", "inspect", VOLUME) and succeeds(
-        *_ONCE, f"--volume={VOLUME}:/data:ro", "--entrypoint=test", image, "-e", "/data/filerldb2"
+    if not succeeds("volume", "inspect", VOLUME):
+        return False
+    return succeeds(
+        *_RUN_ONCE, f"--volume={VOLUME}:/data:ro", "--entrypoint=test", image, "-e", "/data/filerldb2"
     )
 
 

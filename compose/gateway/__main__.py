@@ -16,8 +16,8 @@ from compose.gateway.commands import SetupError
 from compose.gateway.config import CLOUD_PAIRS, CLOUDS, EDGE, Config, SettingError, from_env
 from compose.gateway.control import ControlServer
 from compose.gateway.delayer import Crossing, Delayer
+from compose.gateway.handlers import ControlHandler
 from compose.gateway.scheduling import raise_priority
-from compose.gateway.verbs import Verbs
 
 
 def main() -> int:
@@ -35,16 +35,20 @@ def main() -> int:
 
 
 def run(config: Config) -> None:
-    """Run until an exception. Raises SetupError and OSError."""
-    needed = [*CLOUDS.values(), *([EDGE] if config.published else [])]
-    found = setup.find_legs(config.subnet, needed)
-    legs = {cloud: found[octet] for cloud, octet in CLOUDS.items()}
-    setup.forbid_forwarding(config.published, found.get(EDGE))
+    """Set up the network, and forward packets until an exception. Raises SetupError and OSError."""
+    # Route the traffic between clouds into TUN devices. A network is identified by the second octet of its address.
+    octets = list(CLOUDS.values())
+    if config.published:
+        octets.append(EDGE)
+    legs_by_octet = setup.find_legs(config.subnet, octets)
+    legs = {cloud: legs_by_octet[octet] for cloud, octet in CLOUDS.items()}
+    setup.forbid_forwarding(config.published, legs_by_octet.get(EDGE))
     mtu_bytes = max(leg.mtu_bytes for leg in legs.values())
     tuns = setup.open_devices(CLOUD_PAIRS, mtu_bytes)
     setup.allow_routing([setup.device_name(pair) for pair in tuns])
     setup.route_into_devices(legs, CLOUD_PAIRS, config.subnet)
 
+    # Create the links. With netem the kernel adds the base latency, so this process adds none.
     one_way_ns = links.one_way_ns(config)
     backend = netem.choose(config.backend, {setup.device_name(pair): ns for pair, ns in one_way_ns.items()})
     base_ns = one_way_ns if backend == "tun" else dict.fromkeys(one_way_ns, 0)
@@ -53,14 +57,16 @@ def run(config: Config) -> None:
         Crossing(tun, mtu_bytes, links.new_link(config, "->".join(pair), base_ns[pair]))
         for pair, tun in tuns.items()
     ]
+
     status = {
         "backend": backend,
         "scheduling": raise_priority(),
         "latency_ms": {"-".join(pair): ms for pair, ms in config.round_trip_ms.items()},
     }
-    answer = Verbs(site_links, status, time.monotonic_ns).answer
+    answer = ControlHandler(site_links, status, time.monotonic_ns).answer
     with ControlServer(config.socket, answer) as server:
         delayer = Delayer(crossings, links.by_addresses(config, site_links), server)
+        # Only now do the other containers find the gateway, so that no packet arrives before it is ready.
         setup.take_addresses(legs, config.subnet)
         log.info(
             "Gateway ready", **status, jitter_ms=config.jitter_ms, seed=config.seed, sites=len(config.sites)

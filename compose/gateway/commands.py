@@ -13,13 +13,13 @@ class SetupError(Exception):
 def run(command: Sequence[str], stdin: str = "") -> str:
     """Run a command; return its output. Raises SetupError."""
     try:
-        done = subprocess.run(command, input=stdin, capture_output=True, text=True, check=False)
+        result = subprocess.run(command, input=stdin, capture_output=True, text=True, check=False)
     except OSError as error:
         raise SetupError(f"{command[0]} cannot be run: {error.strerror}") from None
-    if done.returncode:
-        said = " ".join(done.stderr.split()) or f"exit code {done.returncode}"
-        raise SetupError(f"`{' '.join(command)}` failed: {said}")
-    return done.stdout
+    if result.returncode:
+        reason = " ".join(result.stderr.split()) or f"exit code {result.returncode}"
+        raise SetupError(f"`{' '.join(command)}` failed: {reason}")
+    return result.stdout
 
 
 def succeeds(command: Sequence[str]) -> bool:

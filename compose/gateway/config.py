@@ -49,7 +49,7 @@ class Config:
     subnet: int
     sites: Mapping[str, Site]
     round_trip_ms: Mapping[tuple[str, str], float]  # by CLOUD_PAIRS
-    jitter_ms: float  # of a round trip, either way of its mean
+    jitter_ms: float  # The most by which a round trip differs from its mean.
     seed: str
     backend: str
     published: tuple[Published, ...]
@@ -148,12 +148,16 @@ def _ports(text: str, sites: Mapping[str, Site]) -> tuple[Published, ...]:
 
 
 def _published(entry: str, sites: Mapping[str, Site]) -> Published:
+    malformed = ValueError(f"{entry}: expected port=site:port, such as 9001=minio:9001")
     match = _PUBLISHED.fullmatch(entry)
-    if match is None or not all(0 < int(port) < 65536 for port in (match[1], match[3])):
-        raise ValueError(f"{entry}: expected port=site:port, such as 9001=minio:9001")
-    if match[2] not in sites:
-        raise ValueError(f"{entry}: {match[2]} is not in SITES")
-    return Published(int(match[1]), sites[match[2]].address, int(match[3]))
+    if match is None:
+        raise malformed
+    port, site, site_port = match.groups()
+    if not (0 < int(port) < 65536 and 0 < int(site_port) < 65536):
+        raise malformed
+    if site not in sites:
+        raise ValueError(f"{entry}: {site} is not in SITES")
+    return Published(int(port), sites[site].address, int(site_port))
 
 
 def _entries(text: str) -> list[str]:

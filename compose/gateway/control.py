@@ -29,14 +29,15 @@ STARTED_WITHIN_S = 30.0
 class _Client:
     def __init__(self, connection: socket.socket) -> None:
         self.socket = connection
-        self.asked = bytearray()
+        self.requests = bytearray()
         self.answers = bytearray()
-        self.finished = False  # it has asked all it will
+        # Whether the client has sent all of its requests.
+        self.finished = False
 
     @property
-    def waits(self) -> bool:
+    def has_pending_work(self) -> bool:
         """Return whether requests of this client are unanswered, or answers are not sent yet."""
-        return bool(self.answers) or b"\n" in self.asked
+        return bool(self.answers) or b"\n" in self.requests
 
 
 class ControlServer:
@@ -61,13 +62,17 @@ class ControlServer:
         self._path.unlink(missing_ok=True)
 
     def waited_for(self) -> tuple[list[int], list[int]]:
-        asked = [fd for fd, client in self._clients.items() if not client.finished and not client.waits]
-        answered = [fd for fd, client in self._clients.items() if client.waits]
+        """Return the file descriptors to read from, and those to write to."""
+        to_read = [
+            fd for fd, client in self._clients.items() if not client.finished and not client.has_pending_work
+        ]
+        to_write = [fd for fd, client in self._clients.items() if client.has_pending_work]
         if len(self._clients) < MOST_CLIENTS:
-            asked.append(self._listener.fileno())
-        return asked, answered
+            to_read.append(self._listener.fileno())
+        return to_read, to_write
 
     def serve(self, readable: Sequence[int], writable: Sequence[int]) -> None:
+        """Accept new clients, serve those that are ready, and close those that are done or broken."""
         for fd in {*readable, *writable}:
             if fd == self._listener.fileno():
                 self._accept()
@@ -79,40 +84,50 @@ class ControlServer:
                 continue
             except OSError:
                 client.finished = True
-                client.asked.clear()
+                client.requests.clear()
                 client.answers.clear()
-            if client.finished and not client.waits:
+            if client.finished and not client.has_pending_work:
                 del self._clients[fd]
                 client.socket.close()
 
     def _accept(self) -> None:
         try:
             connection, _ = self._listener.accept()
-        except OSError:  # it has given up meanwhile
+        except OSError:  # The client has given up meanwhile.
             return
         connection.setblocking(False)
         self._clients[connection.fileno()] = _Client(connection)
 
     def _serve(self, client: _Client, readable: bool) -> None:
+        """Read what a client has sent, answer one of its requests, and send as much as the socket takes."""
         if readable:
             data = client.socket.recv(_CHUNK_BYTES)
+            if data:
+                client.requests += data
+            else:
+                # The end of the input also ends its last line.
+                client.requests += b"\n"
             client.finished = not data
-            client.asked += data or b"\n"
-        # One line at a turn, so that packets wait for one answer at most.
-        line, ended, rest = client.asked.partition(b"\n")
-        if ended:
-            client.asked = rest
+
+        # Only one request is answered at a time, so that packets wait for one answer at most.
+        line, newline, rest = client.requests.partition(b"\n")
+        if newline:
+            client.requests = rest
             if line.strip():
                 client.answers += self._answer(bytes(line))
-        elif len(client.asked) > MOST_BYTES:
+        elif len(client.requests) > MOST_BYTES:
             raise OSError("the request line is too long")
+
         if client.answers:
-            del client.answers[: client.socket.send(client.answers)]
+            sent_bytes = client.socket.send(client.answers)
+            del client.answers[:sent_bytes]
 
 
 def pump(path: Path, source: int, sink: int) -> None:
-    """Copy requests from the file descriptor `source` to the socket, and answers to `sink`, until all
-    requests are answered. Raises OSError."""
+    """Copy requests from the file descriptor `source` to the socket, and answers to `sink`.
+
+    Return when all requests are answered. Raises OSError.
+    """
     with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as connection:
         _connect(connection, path)
         inputs = [source, connection.fileno()]

@@ -30,11 +30,15 @@ class Counts:
     def count(self, fate: Fate, size_bytes: int) -> None:
         self.packets += 1
         self.bytes += size_bytes
-        self.dropped += fate.copies == 0
-        self.overflowed += fate.overflowed
-        self.duplicated += fate.copies > 1
+        if fate.copies == 0:
+            self.dropped += 1
+        if fate.overflowed:
+            self.overflowed += 1
+        if fate.copies > 1:
+            self.duplicated += 1
+        if fate.queued:
+            self.queued += 1
         self.reordered += fate.overtaken
-        self.queued += fate.queued
 
 
 @dataclass(slots=True)
@@ -64,7 +68,7 @@ class Dwell:
         return round(sum(held_ns) / len(held_ns) / NS_PER_MS, 3) if held_ns else None
 
 
-_NAMES = tuple(one.name for one in fields(Counts))
+_NAMES = tuple(counter.name for counter in fields(Counts))
 
 
 def as_json(counts: Counts, dwell: Dwell, now_ns: int) -> dict[str, object]:

@@ -14,10 +14,12 @@ from compose.gateway.links import Link
 from compose.gateway.shape import NS_PER_S, Fate
 from compose.gateway.tun import flip_bit
 
-# About 60 MB of packets at most, of an MTU of 1500; what comes on top is dropped.
+# The most packets that are held: about 60 MB at an MTU of 1500. Any further packet is dropped.
 MOST_HELD = 32_768
 # How many packets are taken from one device before others get their turn.
 BATCH = 32
+# The bytes of an IPv4 header that hold the source and the destination address.
+_ADDRESSES = slice(12, 20)
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,7 +31,7 @@ class Crossing:
     link: Link
 
 
-class Requests(Protocol):
+class ControlSource(Protocol):
     """A source of control requests. The main loop waits on its file descriptors as well as on the TUN devices."""
 
     def waited_for(self) -> tuple[list[int], list[int]]:
@@ -45,63 +47,70 @@ class Delayer:
     """
 
     def __init__(
-        self, crossings: Sequence[Crossing], links: Mapping[bytes, Link], requests: Requests
+        self, crossings: Sequence[Crossing], links: Mapping[bytes, Link], requests: ControlSource
     ) -> None:
         self._crossings = {crossing.tun: crossing for crossing in crossings}
         self._links = links
         self._requests = requests
-        self._held: list[tuple[int, int, int, int, bytes, Link]] = []  # due, number, arrived, device, …
-        self._number = 0
+        # A heap of (due time, number, arrival time, TUN device, packet, link). The number breaks ties.
+        self._held: list[tuple[int, int, int, int, bytes, Link]] = []
+        self._packet_count = 0
 
     def run(self) -> Never:
         """Run until an exception, such as the SystemExit of a signal handler."""
         tuns = list(self._crossings)
         while True:
             # select waits to the microsecond, where epoll would round to whole milliseconds.
-            asked, answered = self._requests.waited_for()
-            readable, writable, _ = select.select(tuns + asked, answered, [], self._wait_s())
-            self._release()
+            to_read, to_write = self._requests.waited_for()
+            readable, writable, _ = select.select(tuns + to_read, to_write, [], self._wait_s())
+            self._send_due_packets()
             for fd in readable:
                 if crossing := self._crossings.get(fd):
-                    self._take(crossing)
-                    self._release()
-            others = [fd for fd in readable if fd not in self._crossings]
-            if others or writable:
-                self._requests.serve(others, writable)
+                    self._read_packets(crossing)
+                    self._send_due_packets()
+            control_fds = [fd for fd in readable if fd not in self._crossings]
+            if control_fds or writable:
+                self._requests.serve(control_fds, writable)
 
     def _wait_s(self) -> float | None:
         if not self._held:
             return None
-        return max(0, self._held[0][0] - time.monotonic_ns()) / NS_PER_S
+        next_due_ns = self._held[0][0]
+        return max(0, next_due_ns - time.monotonic_ns()) / NS_PER_S
 
-    def _take(self, crossing: Crossing) -> None:
+    def _read_packets(self, crossing: Crossing) -> None:
         for _ in range(BATCH):
             try:
                 packet = os.read(crossing.tun, crossing.mtu_bytes)
             except BlockingIOError:
                 return
-            if packet[0] >> 4 == 4:  # the kernel itself sends IPv6 housekeeping into any device
+            # The kernel itself sends IPv6 housekeeping into any device, which is ignored.
+            ip_version = packet[0] >> 4
+            if ip_version == 4:
                 self._hold(crossing, packet)
 
     def _hold(self, crossing: Crossing, packet: bytes) -> None:
-        link = self._links.get(packet[12:20], crossing.link)
+        link = self._links.get(packet[_ADDRESSES], crossing.link)
         now_ns = time.monotonic_ns()
         fate = link.shape.fate(now_ns, len(packet))
         if fate.copies and len(self._held) >= MOST_HELD:
             fate = Fate(now_ns, copies=0, overflowed=True)
         link.counts.count(fate, len(packet))
-        if fate.corrupt is not None and (flipped := flip_bit(packet, fate.corrupt)):
-            packet = flipped
-            link.counts.corrupted += 1
+        if fate.corrupt is not None:
+            corrupted_packet = flip_bit(packet, fate.corrupt)
+            if corrupted_packet:
+                packet = corrupted_packet
+                link.counts.corrupted += 1
         for _ in range(fate.copies):
-            self._number += 1
-            heapq.heappush(self._held, (fate.due_ns, self._number, now_ns, crossing.tun, packet, link))
+            self._packet_count += 1
+            heapq.heappush(self._held, (fate.due_ns, self._packet_count, now_ns, crossing.tun, packet, link))
 
-    def _release(self) -> None:
+    def _send_due_packets(self) -> None:
         held = self._held
         while held:
             now_ns = time.monotonic_ns()
-            if held[0][0] > now_ns:
+            next_due_ns = held[0][0]
+            if next_due_ns > now_ns:
                 return
             _, _, arrived_ns, tun, packet, link = heapq.heappop(held)
             try:

@@ -1,5 +1,4 @@
-"""The gateway's links: one for each ordered pair of sites in different clouds, and one for all other
-packets."""
+"""The gateway's links: one for each ordered pair of sites in different clouds, and one for all other packets."""
 
 from __future__ import annotations
 
@@ -26,13 +25,12 @@ def site_links(config: Config, base_ns: Mapping[Pair, int]) -> dict[Pair, Link]:
 
     base_ns: {pair of clouds: the one-way delay that this process adds} (see one_way_ns)
     """
-    return {
-        (source, target): new_link(
-            config, f"{source}->{target}", base_ns[cloud_pair(base_ns, a.cloud, b.cloud)]
-        )
-        for (source, a), (target, b) in permutations(config.sites.items(), 2)
-        if a.cloud != b.cloud
-    }
+    links = {}
+    for (source, source_site), (target, target_site) in permutations(config.sites.items(), 2):
+        if source_site.cloud != target_site.cloud:
+            clouds = cloud_pair(base_ns, source_site.cloud, target_site.cloud)
+            links[source, target] = new_link(config, f"{source}->{target}", base_ns[clouds])
+    return links
 
 
 def new_link(config: Config, name: str, base_ns: int) -> Link:

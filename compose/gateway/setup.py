@@ -51,16 +51,18 @@ def find_legs(subnet: int, needed: Sequence[int]) -> dict[int, Leg]:
     legs: dict[int, Leg] = {}
     for octet in needed:
         net = network(octet, subnet)
-        found = next((leg for leg in interfaces if _is_in(leg, net)), None)
-        if found is None:
+        interface = next((candidate for candidate in interfaces if _is_in(candidate, net)), None)
+        if interface is None:
             raise SetupError(f"no interface has an address in {net}; is the container in that network?")
-        legs[octet] = Leg(found["ifname"], found["mtu"], bytes.fromhex(found["address"].replace(":", "")))
+        legs[octet] = Leg(
+            interface["ifname"], interface["mtu"], bytes.fromhex(interface["address"].replace(":", ""))
+        )
     return legs
 
 
 def _is_in(interface: Mapping[str, list[Mapping[str, str]]], net: IPv4Network) -> bool:
     addresses = interface["addr_info"]
-    return any(a["family"] == "inet" and IPv4Address(a["local"]) in net for a in addresses)
+    return any(address["family"] == "inet" and IPv4Address(address["local"]) in net for address in addresses)
 
 
 def forbid_forwarding(published: Sequence[Published], edge: Leg | None) -> None:
@@ -72,9 +74,20 @@ def forbid_forwarding(published: Sequence[Published], edge: Leg | None) -> None:
     if edge is None:
         return
     # The engine's DNS keeps rules of its own in POSTROUTING, so it cannot be flushed as the other chains are.
-    answer_here = ["POSTROUTING", "!", "-o", "lo", "-m", "conntrack", "--ctstate", "DNAT", "-j", "MASQUERADE"]
-    if not succeeds(["iptables", "-t", "nat", "-C", *answer_here]):
-        run(["iptables", "-t", "nat", "-A", *answer_here])
+    masquerade_rule = [
+        "POSTROUTING",
+        "!",
+        "-o",
+        "lo",
+        "-m",
+        "conntrack",
+        "--ctstate",
+        "DNAT",
+        "-j",
+        "MASQUERADE",
+    ]
+    if not succeeds(["iptables", "-t", "nat", "-C", *masquerade_rule]):
+        run(["iptables", "-t", "nat", "-A", *masquerade_rule])
 
 
 def firewall(published: Sequence[Published], edge: Leg | None) -> str:
@@ -83,13 +96,14 @@ def firewall(published: Sequence[Published], edge: Leg | None) -> str:
     Published ports are open only on the interface `edge`. Traffic from a cloud to such a port would bypass the delay.
     """
     lines = ["*filter", ":FORWARD DROP [0:0]", "-F FORWARD"]
-    lines += [f"-A FORWARD {way} {DEVICE}-+ -j ACCEPT" for way in ("-i", "-o")]
+    lines += [f"-A FORWARD {direction} {DEVICE}-+ -j ACCEPT" for direction in ("-i", "-o")]
     if edge is None:
         return "\n".join([*lines, "COMMIT", ""])
     lines += ["-A FORWARD -m conntrack --ctstate DNAT -j ACCEPT", "COMMIT", "*nat", "-F PREROUTING"]
     lines += [
-        f"-A PREROUTING -i {edge.name} -p tcp --dport {p.port} -j DNAT --to-destination {p.to}:{p.to_port}"
-        for p in published
+        f"-A PREROUTING -i {edge.name} -p tcp --dport {mapping.port}"
+        f" -j DNAT --to-destination {mapping.to}:{mapping.to_port}"
+        for mapping in published
     ]
     return "\n".join([*lines, "COMMIT", ""])
 
@@ -100,12 +114,13 @@ def allow_routing(devices: Sequence[str]) -> None:
     That filter would drop the packets from a TUN device, since they first arrived on another interface.
     Raises SetupError if the kernel's settings are wrong and read-only.
     """
-    _set_sysctl("ip_forward", "1", bad=("0",))
+    _set_sysctl("ip_forward", "1", fatal_values=("0",))
     for device in ("all", *devices):
-        _set_sysctl(f"conf/{device}/rp_filter", "0", bad=("1",))
+        _set_sysctl(f"conf/{device}/rp_filter", "0", fatal_values=("1",))
 
 
-def _set_sysctl(name: str, value: str, bad: Sequence[str]) -> None:
+def _set_sysctl(name: str, value: str, fatal_values: Sequence[str]) -> None:
+    """Set a kernel parameter. Raises SetupError if it is read-only and has one of the `fatal_values`."""
     path = _PROC / name
     current = path.read_text(encoding="ascii").strip()
     if current == value:
@@ -113,7 +128,7 @@ def _set_sysctl(name: str, value: str, bad: Sequence[str]) -> None:
     try:
         path.write_text(value, encoding="ascii")
     except OSError:
-        if current in bad:
+        if current in fatal_values:
             sysctl = "net.ipv4." + name.replace("/", ".")
             raise SetupError(
                 f"{sysctl} is {current} and read-only here; start the container with {value}"
@@ -145,9 +160,11 @@ def route_into_devices(legs: Mapping[str, Leg], pairs: Sequence[Pair], subnet: i
     for table, (cloud, leg) in enumerate(legs.items(), FIRST_TABLE):
         for pair in pairs:
             if cloud in pair:
-                (other,) = set(pair) - {cloud}
-                to = str(network(CLOUDS[other], subnet))
-                run(["ip", "route", "replace", to, "dev", device_name(pair), "table", str(table)])
+                (other_cloud,) = set(pair) - {cloud}
+                destination = str(network(CLOUDS[other_cloud], subnet))
+                run(["ip", "route", "replace", destination, "dev", device_name(pair), "table", str(table)])
+
+        # Packets from this cloud use its table. First remove all rules that an earlier setup has left.
         priority = str(table)
         while succeeds(["ip", "rule", "del", "priority", priority]):
             pass
@@ -166,10 +183,14 @@ def take_addresses(legs: Mapping[str, Leg], subnet: int) -> None:
 
 
 def _announce(leg: Leg, address: IPv4Address) -> None:
-    broadcast = b"\xff" * 6
-    nobody = b"\0" * 6
-    ethernet = broadcast + leg.mac + bytes.fromhex("0806")
-    request = bytes.fromhex("0001 0800 06 04 0001") + leg.mac + address.packed + nobody + address.packed
+    """Broadcast a gratuitous ARP request, which tells all neighbours the MAC address that now has `address`."""
+    broadcast_mac = b"\xff" * 6
+    unknown_mac = b"\0" * 6
+    arp_ether_type = bytes.fromhex("0806")
+    ethernet = broadcast_mac + leg.mac + arp_ether_type
+    # The hardware is Ethernet, the protocol is IPv4, their addresses have 6 and 4 bytes, and this is a request.
+    arp_header = bytes.fromhex("0001 0800 06 04 0001")
+    request = arp_header + leg.mac + address.packed + unknown_mac + address.packed
     try:
         with socket.socket(socket.AF_PACKET, socket.SOCK_RAW) as raw:
             raw.bind((leg.name, 0))

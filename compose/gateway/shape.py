@@ -15,7 +15,7 @@ from typing import NamedTuple
 NS_PER_MS = 1_000_000
 NS_PER_S = 1_000_000_000
 
-# The largest value of each harm. Probabilities end at 1; delays are one way, on top of the base.
+# The largest value of each disturbance. Probabilities end at 1; delays are one way, on top of the base.
 HARMS = {
     "delay_ms": 60_000.0,
     "jitter_ms": 60_000.0,
@@ -56,10 +56,12 @@ class Shape:
         self._base_ns = base_ns
         self._base_jitter_ns = jitter_ns
         self._in_force: dict[str, float] = {}
-        self._free_ns = 0  # when the rate has room again
+        # When the rate limit lets the next packet start.
+        self._free_ns = 0
         self._last_due_ns = 0
-        self._held_back_ns: list[int] = []  # sorted; those that nobody overtook yet
-        self._change()
+        # The sorted due times of the reordered packets that no packet has overtaken yet.
+        self._held_back_ns: list[int] = []
+        self._apply_settings()
 
     @property
     def in_force(self) -> Mapping[str, float]:
@@ -67,12 +69,12 @@ class Shape:
 
     def shape(self, how: Mapping[str, float]) -> None:
         """Add the disturbances in `how` (see checked()). A probability or delay of 0 removes that disturbance."""
-        self._in_force = {harm: value for harm, value in (self._in_force | dict(how)).items() if value}
-        self._change()
+        self._in_force = {name: value for name, value in (self._in_force | dict(how)).items() if value}
+        self._apply_settings()
 
     def unshape(self, which: Iterable[str]) -> None:
-        self._in_force = {harm: value for harm, value in self._in_force.items() if harm not in set(which)}
-        self._change()
+        self._in_force = {name: value for name, value in self._in_force.items() if name not in set(which)}
+        self._apply_settings()
 
     def fate(self, now_ns: int, size_bytes: int) -> Fate:
         """Decide what happens to the packet that arrives now. Called for each packet of a pair in order."""
@@ -80,21 +82,27 @@ class Shape:
             return Fate(self._in_order(now_ns + self._delay_ns))
         if self._happens("loss"):
             return Fate(now_ns, copies=0)
-        start_ns = now_ns
+
+        # Under a rate limit, the packet waits for those before it, and then takes time according to its size.
+        queued = False
+        sent_ns = now_ns
         if rate_bytes_s := self._in_force.get("rate_bytes_s"):
             start_ns = max(now_ns, self._free_ns)
             if start_ns - now_ns > LONGEST_QUEUE_NS:
                 return Fate(now_ns, copies=0, overflowed=True)
-            self._free_ns = start_ns + int(size_bytes * NS_PER_S / rate_bytes_s)
-        queued = start_ns > now_ns
-        due_ns = (self._free_ns if rate_bytes_s else now_ns) + self._drawn_delay_ns()
+            queued = start_ns > now_ns
+            sent_ns = start_ns + int(size_bytes * NS_PER_S / rate_bytes_s)
+            self._free_ns = sent_ns
+
+        due_ns = sent_ns + self._drawn_delay_ns()
         if self._happens("reorder"):
+            # The packet is held back, so that later ones can overtake it.
             due_ns = max(due_ns, self._last_due_ns) + self._stream("reorder").randint(*HELD_BACK_NS)
-            overtaken = self._overtake(now_ns, due_ns)
+            overtaken = self._count_overtaken(now_ns, due_ns)
             insort(self._held_back_ns, due_ns)
         else:
             due_ns = self._in_order(due_ns)
-            overtaken = self._overtake(now_ns, due_ns)
+            overtaken = self._count_overtaken(now_ns, due_ns)
         return Fate(
             due_ns,
             copies=2 if self._happens("duplicate") else 1,
@@ -103,8 +111,8 @@ class Shape:
             overtaken=overtaken,
         )
 
-    def _change(self) -> None:
-        """Let new packets overtake those that earlier settings still hold back."""
+    def _apply_settings(self) -> None:
+        """Compute the delays from the settings. New packets may overtake those that earlier settings hold back."""
         self._delay_ns = self._base_ns + round(self._in_force.get("delay_ms", 0) * NS_PER_MS)
         self._jitter_ns = self._base_jitter_ns + round(self._in_force.get("jitter_ms", 0) * NS_PER_MS)
         self._free_ns = 0
@@ -117,46 +125,46 @@ class Shape:
         return max(0, self._delay_ns + self._stream("jitter").randint(-self._jitter_ns, self._jitter_ns))
 
     def _in_order(self, due_ns: int) -> int:
-        """Return when a packet is due. Jitter alone never reorders packets: a faster one waits for those
-        before it."""
+        """Return when a packet is due. Jitter alone never reorders packets: a faster one waits for earlier ones."""
         self._last_due_ns = max(due_ns, self._last_due_ns)
         return self._last_due_ns
 
-    def _overtake(self, now_ns: int, due_ns: int) -> int:
+    def _count_overtaken(self, now_ns: int, due_ns: int) -> int:
+        """Return how many held-back packets a packet overtakes. Forget them, so that each is counted once."""
         if not self._held_back_ns:
             return 0
         del self._held_back_ns[: bisect_right(self._held_back_ns, now_ns)]
-        first = bisect_right(self._held_back_ns, due_ns)
-        overtaken = len(self._held_back_ns) - first
-        del self._held_back_ns[first:]
+        first_later = bisect_right(self._held_back_ns, due_ns)
+        overtaken = len(self._held_back_ns) - first_later
+        del self._held_back_ns[first_later:]
         return overtaken
 
-    def _happens(self, harm: str) -> bool:
-        probability = self._in_force.get(harm)
-        return probability is not None and self._stream(harm).random() < probability
+    def _happens(self, disturbance: str) -> bool:
+        probability = self._in_force.get(disturbance)
+        return probability is not None and self._stream(disturbance).random() < probability
 
-    def _stream(self, harm: str) -> Random:
-        if harm not in self._streams:
-            self._streams[harm] = Random(f"{self._stream_name}/{harm}")
-        return self._streams[harm]
+    def _stream(self, disturbance: str) -> Random:
+        if disturbance not in self._streams:
+            self._streams[disturbance] = Random(f"{self._stream_name}/{disturbance}")
+        return self._streams[disturbance]
 
 
-def check_names(harms: Iterable[object]) -> None:
+def check_names(names: Iterable[object]) -> None:
     """Raise ValueError, in one line, for an unknown disturbance."""
-    for harm in harms:
-        if not isinstance(harm, str) or harm not in HARMS:
-            raise ValueError(f"unknown disturbance {harm!r}; expected one of {', '.join(HARMS)}")
+    for name in names:
+        if not isinstance(name, str) or name not in HARMS:
+            raise ValueError(f"unknown disturbance {name!r}; expected one of {', '.join(HARMS)}")
 
 
 def checked(how: Mapping[str, object]) -> dict[str, float]:
     """Return `how` if all names are known and all values in range. Raises ValueError, in one line."""
     check_names(how)
-    return {harm: _checked(harm, value) for harm, value in how.items()}
+    return {name: _checked(name, value) for name, value in how.items()}
 
 
-def _checked(harm: str, value: object) -> float:
-    least = SLOWEST_BYTES_S if harm == "rate_bytes_s" else 0.0
-    most = HARMS[harm]
-    if isinstance(value, int | float) and not isinstance(value, bool) and least <= value <= most:
+def _checked(name: str, value: object) -> float:
+    minimum = SLOWEST_BYTES_S if name == "rate_bytes_s" else 0.0
+    maximum = HARMS[name]
+    if isinstance(value, int | float) and not isinstance(value, bool) and minimum <= value <= maximum:
         return float(value)
-    raise ValueError(f"{harm} is {value!r}; expected a number from {least:g} to {most:g}")
+    raise ValueError(f"{name} is {value!r}; expected a number from {minimum:g} to {maximum:g}")

@@ -40,10 +40,10 @@ def main() -> None:
 def stand_in(leg: Leg, user_id: int) -> None:
     """Route all packets of one user through the network interface `leg`. This is idempotent. Raises CommandError."""
     table = priority = str(user_id)
-    by_leg = ("dev", leg.device, "src", leg.address, "table", table)
+    through_leg = ("dev", leg.device, "src", leg.address, "table", table)
     flush_routes({"table": table})
-    run("ip", "route", "add", leg.network, *by_leg)
-    run("ip", "route", "add", "default", "via", leg.gateway, *by_leg)
+    run("ip", "route", "add", leg.network, *through_leg)
+    run("ip", "route", "add", "default", "via", leg.gateway, *through_leg)
     if not run("ip", "rule", "show", "priority", priority):
         run("ip", "rule", "add", "uidrange", f"{user_id}-{user_id}", "lookup", table, "priority", priority)
 

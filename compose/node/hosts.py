@@ -16,7 +16,10 @@ HOSTS = Path("/etc/hosts")
 def name_homes(hosts: Path = HOSTS) -> None:
     """Write the addresses of SITES ("cp-aws-1=10.10.0.11,…") to /etc/hosts. Idempotent."""
     homes = dict(site.split("=") for site in os.environ["SITES"].split(","))
-    kept = [line for line in hosts.read_text().splitlines() if not homes.keys() & set(line.split()[1:])]
-    lines = [*kept, *(f"{address}\t{name}" for name, address in homes.items())]
-    # In place: it is a mount, which nothing can be renamed to.
+    # A line is an address and its names. The old lines of our sites are replaced.
+    other_lines = [
+        line for line in hosts.read_text().splitlines() if homes.keys().isdisjoint(line.split()[1:])
+    ]
+    lines = [*other_lines, *(f"{address}\t{name}" for name, address in homes.items())]
+    # The file is written in place. It is a mount, so no other file can be renamed to it.
     hosts.write_text("\n".join(lines) + "\n")

@@ -52,14 +52,14 @@ class CommandError(Exception):
 
 def run(*command: str, stdin: str | None = None) -> str:
     """Run a command; return its output. Raises CommandError."""
-    done = subprocess.run(command, input=stdin, capture_output=True, text=True, check=False)
-    if done.returncode != 0:
-        said = " ".join(done.stderr.split()) or f"exit code {done.returncode}"
-        raise CommandError(f"{' '.join(command)}: {said}")
-    return done.stdout
+    result = subprocess.run(command, input=stdin, capture_output=True, text=True, check=False)
+    if result.returncode != 0:
+        reason = " ".join(result.stderr.split()) or f"exit code {result.returncode}"
+        raise CommandError(f"{' '.join(command)}: {reason}")
+    return result.stdout
 
 
 def flush_routes(selector: Mapping[str, str]) -> None:
     """Delete the routes that match a selector, such as {"dev": "eth1"}. There may be none."""
-    words = [word for pair in selector.items() for word in pair]
-    subprocess.run(["ip", "-4", "route", "flush", *words], capture_output=True, check=False)
+    arguments = [argument for pair in selector.items() for argument in pair]
+    subprocess.run(["ip", "-4", "route", "flush", *arguments], capture_output=True, check=False)

@@ -23,14 +23,14 @@ def keep_to_the_gateway(home_cloud: str) -> None:
     legs = find_legs()
     home = legs.pop(home_cloud, None)
     run("iptables-restore", "--noflush", stdin=firewall(home, legs.values()))
-    for chain, own in CHAINS.items():
-        _first_rule(chain, own)
+    for chain, our_chain in CHAINS.items():
+        _ensure_jump(chain, our_chain)
     for leg in legs.values():
         flush_routes({"dev": leg.device})
         run("ip", "route", "replace", leg.gateway, "dev", leg.device, "src", leg.address, "scope", "link")
     if home is not None:
-        # The way to all other clouds. With a route to each, the engine would refuse to connect their networks
-        # once more: "conflicts with existing route".
+        # The default route leads to all other clouds. With a route to each, the engine would refuse to connect
+        # their networks again: "conflicts with existing route".
         run("ip", "route", "replace", "default", "via", home.gateway, "dev", home.device, "src", home.address)
 
 
@@ -42,18 +42,22 @@ def firewall(home: Leg | None, foreign: Iterable[Leg]) -> str:
     are connected later. Nothing is forwarded.
     """
     incoming, outgoing = CHAINS.values()
+    open_devices = ["lo"]
+    if home:
+        open_devices.append(home.device)
+
     lines = ["*filter", ":FORWARD DROP [0:0]"]
-    for chain, by, peer in ((incoming, "-i", "-s"), (outgoing, "-o", "-d")):
-        lines += [f":{chain} - [0:0]"]
-        lines += [
-            f"-A {chain} {by} {device} -j RETURN" for device in ("lo", *([home.device] if home else []))
-        ]
-        lines += [f"-A {chain} {by} {leg.device} {peer} {leg.gateway} -j RETURN" for leg in foreign]
-        lines += [f"-A {chain} -j DROP"]
+    for chain, device_flag, peer_flag in ((incoming, "-i", "-s"), (outgoing, "-o", "-d")):
+        lines.append(f":{chain} - [0:0]")
+        for device in open_devices:
+            lines.append(f"-A {chain} {device_flag} {device} -j RETURN")
+        for leg in foreign:
+            lines.append(f"-A {chain} {device_flag} {leg.device} {peer_flag} {leg.gateway} -j RETURN")
+        lines.append(f"-A {chain} -j DROP")
     return "\n".join([*lines, "COMMIT", ""])
 
 
-def _first_rule(chain: str, jump_to: str) -> None:
+def _ensure_jump(chain: str, jump_to: str) -> None:
     rules = run("iptables", "-S", chain)
     if f"-j {jump_to}" not in rules:
         run("iptables", "-I", chain, "-j", jump_to)

@@ -26,10 +26,10 @@ def ensure_bucket(bucket: str) -> None:
     from botocore.config import Config
     from botocore.exceptions import BotoCoreError, ClientError
 
-    patience = Config(
+    timeouts = Config(
         connect_timeout=2, read_timeout=5, retries={"total_max_attempts": 3, "mode": "standard"}
     )
-    store = boto3.client("s3", config=patience)
+    store = boto3.client("s3", config=timeouts)
     try:
         store.create_bucket(Bucket=bucket)
         log.info("Bucket made", extra={"bucket": bucket})

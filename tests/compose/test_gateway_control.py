@@ -20,9 +20,9 @@ import pytest
 
 from compose.gateway.config import from_env
 from compose.gateway.control import MOST_BYTES, ControlServer, pump
+from compose.gateway.handlers import ControlHandler
 from compose.gateway.links import Link, Pair, one_way_ns, site_links
 from compose.gateway.shape import NS_PER_MS, NS_PER_S
-from compose.gateway.verbs import Verbs
 from tests.compose.gateway_lab import ROOT
 
 SITES = "cp-aws-1=10.10.0.11,minio=10.10.0.31,cp-gcp-1=10.20.0.11"
@@ -33,18 +33,18 @@ CONTROL = (sys.executable, "-m", "compose.gateway.control")
 
 
 class Asked:
-    """Verbs with a clock that stands still."""
+    """A ControlHandler with a clock that stands still."""
 
     def __init__(self) -> None:
         config = from_env({"SITES": SITES})
         self.links: dict[Pair, Link] = site_links(config, one_way_ns(config))
         self.now_ns = 0
-        self.verbs = Verbs(self.links, {"backend": "tun"}, lambda: self.now_ns)
+        self.handler = ControlHandler(self.links, {"backend": "tun"}, lambda: self.now_ns)
 
     def __call__(self, verb: str, **arguments: object) -> dict[str, Any]:
         line = json.dumps({"id": 9, "verb": verb, **arguments}).encode()
         with redirect_stdout(io.StringIO()):
-            answer: dict[str, Any] = json.loads(self.verbs.answer(line))
+            answer: dict[str, Any] = json.loads(self.handler.answer(line))
         assert answer.pop("id") == 9
         return answer
 
@@ -143,7 +143,7 @@ def test_the_dwell_forgets_what_is_old_and_what_an_earlier_shape_held(ask: Asked
     ],
 )
 def test_a_bad_request_gets_one_line(ask: Asked, line: bytes, words: str) -> None:
-    error = json.loads(ask.verbs.answer(line))["error"]
+    error = json.loads(ask.handler.answer(line))["error"]
     assert words in error
     assert "\n" not in error
 
@@ -166,7 +166,7 @@ def served(ask: Asked, tmp_path: Path) -> Iterator[Path]:
 def serving(ask: Asked, path: Path) -> Iterator[None]:
     """In a thread, as the delayer's loop does."""
     stop_read, stop_write = os.pipe()
-    with ControlServer(path, ask.verbs.answer) as server:
+    with ControlServer(path, ask.handler.answer) as server:
 
         def serve() -> None:
             while True:

@@ -16,7 +16,7 @@ from compose.gateway.links import Link, Pair
 Request = Mapping[str, Any]
 
 
-class Verbs:
+class ControlHandler:
     """Answers control requests.
 
     links:  {ordered pair of sites: link}
@@ -30,7 +30,7 @@ class Verbs:
         self._links = links
         self._status = status
         self._clock = clock
-        self._verbs: dict[str, Callable[[Request], Mapping[str, object]]] = {
+        self._handlers: dict[str, Callable[[Request], Mapping[str, object]]] = {
             "status": lambda _: self._status,
             "shape": self._shape,
             "unshape": self._unshape,
@@ -42,36 +42,36 @@ class Verbs:
     def answer(self, line: bytes) -> bytes:
         request_id: object = None
         try:
-            request = _object(_parsed(line), "a request")
+            request = _require_object(_parse_json(line), "a request")
             request_id = request.get("id")
-            done: Mapping[str, object] = {"ok": self._carry_out(request)}
+            outcome: Mapping[str, object] = {"ok": self._carry_out(request)}
         except ValueError as error:
-            done = {"error": str(error)}
-        return json.dumps({"id": request_id, **done}).encode() + b"\n"
+            outcome = {"error": str(error)}
+        return json.dumps({"id": request_id, **outcome}).encode() + b"\n"
 
     def _carry_out(self, request: Request) -> Mapping[str, object]:
         verb = request.get("verb")
-        if not isinstance(verb, str) or verb not in self._verbs:
-            raise ValueError(f"unknown verb {verb!r}; expected one of {', '.join(self._verbs)}")
-        answer = self._verbs[verb](request)
+        if not isinstance(verb, str) or verb not in self._handlers:
+            raise ValueError(f"unknown verb {verb!r}; expected one of {', '.join(self._handlers)}")
+        answer = self._handlers[verb](request)
         if verb in ("shape", "unshape", "clear"):
             log.info(
                 f"Asked to {verb}",
-                **{word: request[word] for word in ("links", "how", "which") if word in request},
+                **{key: request[key] for key in ("links", "how", "which") if key in request},
             )
         return answer
 
     def _shape(self, request: Request) -> Mapping[str, object]:
-        links = self._named(request)
-        how = shape.checked(_object(request.get("how"), "how"))
+        links = self._requested_links(request)
+        how = shape.checked(_require_object(request.get("how"), "how"))
         for link in links.values():
             link.shape.shape(how)
             link.dwell.restart(self._clock())
         return {}
 
     def _unshape(self, request: Request) -> Mapping[str, object]:
-        links = self._named(request)
-        which = _list(request, "which")
+        links = self._requested_links(request)
+        which = _require_list(request, "which")
         shape.check_names(which)
         for link in links.values():
             link.shape.unshape(which)
@@ -89,7 +89,7 @@ class Verbs:
         now_ns = self._clock()
         return {
             "->".join(pair): counts.as_json(link.counts, link.dwell, now_ns)
-            for pair, link in self._named(request).items()
+            for pair, link in self._requested_links(request).items()
         }
 
     def _in_force(self, _: Request) -> Mapping[str, object]:
@@ -97,8 +97,8 @@ class Verbs:
         shapes = {"->".join(pair): dict(link.shape.in_force) for pair, link in self._links.items()}
         return {link: how for link, how in shapes.items() if how}
 
-    def _named(self, request: Request) -> dict[Pair, Link]:
-        return {pair: self._links[pair] for pair in map(self._pair, _list(request, "links"))}
+    def _requested_links(self, request: Request) -> dict[Pair, Link]:
+        return {pair: self._links[pair] for pair in map(self._pair, _require_list(request, "links"))}
 
     def _pair(self, pair: object) -> Pair:
         match pair:
@@ -107,20 +107,20 @@ class Verbs:
         raise ValueError(f"there is no link {json.dumps(pair)}; expected two sites in different clouds")
 
 
-def _parsed(line: bytes) -> object:
+def _parse_json(line: bytes) -> object:
     try:
         return json.loads(line)
     except (ValueError, RecursionError):
         raise ValueError("the request is not valid JSON; expected one JSON object per line") from None
 
 
-def _object(value: object, what: str) -> dict[str, Any]:
+def _require_object(value: object, description: str) -> dict[str, Any]:
     if not isinstance(value, dict):
-        raise ValueError(f"expected {what} to be a JSON object")
+        raise ValueError(f"expected {description} to be a JSON object")
     return value
 
 
-def _list(request: Request, key: str) -> list[Any]:
+def _require_list(request: Request, key: str) -> list[Any]:
     value = request.get(key)
     if not isinstance(value, list):
         raise ValueError(f"expected {key} to be a JSON list")
