@@ -17,7 +17,7 @@ from crosswind.checkers.formats.times import LATEST, time_of
 from crosswind.checkers.history import HistoryError
 
 Records = Iterable[tuple[int, Any]]
-# Stands between a client's name and a number in the name of a further process of that client.
+# If a client's operations overlap, it gets a further process, whose name is the client's, this character, and a number.
 SPARE = "\0"
 _KINDS = {"false": "call", "call": "call", "0": "call", "true": "return", "return": "return", "1": "return"}
 _SYNONYMS = {
@@ -31,9 +31,11 @@ _SYNONYMS = {
     "timeout": "unknown",
     "outcome": "status",
 }
-_INPUT = ("f", "type", "kind", "key", "value", "expected", "process", "id", "requestid")
-_OUTPUT = ("value", "output", "key", "ok", "found", "unknown", "error", "status")
-_KNOWN = frozenset({*_INPUT, *_OUTPUT, "call", "return", "input", "node", "index", "time"})
+_INPUT_FIELDS = ("f", "type", "kind", "key", "value", "expected", "process", "id", "requestid")
+_OUTPUT_FIELDS = ("value", "output", "key", "ok", "found", "unknown", "error", "status")
+_KNOWN_FIELDS = frozenset(
+    {*_INPUT_FIELDS, *_OUTPUT_FIELDS, "call", "return", "input", "node", "index", "time"}
+)
 _STATUS = {"ok": "ok", "success": "ok", "fail": "fail", "info": "info", "unknown": "info", "timeout": "info"}
 # Operations without an argument. Go writes a zero value in its place.
 _QUERIES = frozenset({"read", "get", "dequeue", "pop", "drain", "generate"})
@@ -47,7 +49,7 @@ def is_call_record(record: Any) -> bool:
     """Return whether a file's first record is one of Porcupine's operations or events."""
     if type(record) is not dict:
         return False
-    fields = _fields(record)
+    fields = _canonical_fields(record)
     if "type" not in fields:
         return "call" in fields or _is_event(fields)
     return {"call", "return"} <= fields.keys() and plain(fields["type"]) != "invoke"
@@ -64,21 +66,30 @@ def op_maps_of(
     """
     ops: list[tuple[int, OpMap]] = []
     for number, fields in _operations(records, locate):
-        if unused is not None and all(fields.get(name) is None for name in ("value", "input", "output")):
-            unused.update(name for name in fields.keys() - _KNOWN if fields[name] is not None)
+        has_no_value = all(fields.get(name) is None for name in ("value", "input", "output"))
+        if unused is not None and has_no_value:
+            unused.update(name for name in fields.keys() - _KNOWN_FIELDS if fields[name] is not None)
         try:
-            ops += ((number, op) for op in _op_maps(fields))
+            invocation, completion = _op_maps(fields)
         except ValueError as error:
             raise HistoryError(f"{locate(number)}: {error}") from None
-    ops.sort(key=lambda item: (item[1].time, item[1].type != "invoke"))
+        ops.append((number, invocation))
+        ops.append((number, completion))
+
+    def time_with_invocations_first(numbered_op: tuple[int, OpMap]) -> tuple[Any, bool]:
+        _, op = numbered_op
+        return op.time, op.type != "invoke"
+
+    ops.sort(key=time_with_invocations_first)
     return list(_one_at_a_time(ops))
 
 
-def _fields(record: dict[Any, Any]) -> dict[str, Any]:
+def _canonical_fields(record: dict[Any, Any]) -> dict[str, Any]:
+    """Return a record's fields under our names for them."""
     fields = {plain(key): value for key, value in respelled(record).items()}
-    for other in [name for name in fields if name in _SYNONYMS]:
-        if fields.get(_SYNONYMS[other]) is None:
-            fields[_SYNONYMS[other]] = fields.pop(other)
+    for synonym in [name for name in fields if name in _SYNONYMS]:
+        if fields.get(_SYNONYMS[synonym]) is None:
+            fields[_SYNONYMS[synonym]] = fields.pop(synonym)
     return fields
 
 
@@ -91,72 +102,85 @@ def _operations(records: Records, locate: Callable[[int], str]) -> Iterator[tupl
 
     An event without a time gets its position in the file as its time.
     """
-    called: dict[str, tuple[int, dict[str, Any]]] = {}
-    for at, (number, record) in enumerate(records):
-        fields = _fields(record) if type(record) is dict else {}
+    # {id: (number of its record, fields)} of the call events that have not returned yet.
+    open_calls: dict[str, tuple[int, dict[str, Any]]] = {}
+    for position, (number, record) in enumerate(records):
+        fields = _canonical_fields(record) if type(record) is dict else {}
         if not _is_event(fields):
             yield number, fields
             continue
-        name = str(fields.pop("id"))
+
+        event_id = str(fields.pop("id"))
         value = fields.pop("value", None)
         kind = _KINDS[plain(fields.pop("kind"))]
-        if (name in called) == (kind == "call"):
+        expected_kind = "return" if event_id in open_calls else "call"
+        if kind != expected_kind:
             raise HistoryError(
-                f"{locate(number)}: the events with Id {shown(name)} must be one call and then one return"
+                f"{locate(number)}: the events with Id {shown(event_id)} must be one call and then one return"
             )
-        time = fields.get("time", at)
+
+        time = fields.get("time", position)
         if kind == "call":
-            called[name] = number, fields | {"input": value, "call": time}
+            open_calls[event_id] = number, fields | {"input": value, "call": time}
         else:
-            first, call = called.pop(name)
-            yield first, call | fields | {"output": value, "return": time}
-    yield from called.values()
+            call_number, call_fields = open_calls.pop(event_id)
+            yield call_number, call_fields | fields | {"output": value, "return": time}
+    yield from open_calls.values()
 
 
-def _nested(record: dict[str, Any], name: str, known: tuple[str, ...]) -> dict[str, Any]:
+def _nested_fields(record: dict[str, Any], name: str, known_fields: tuple[str, ...]) -> dict[str, Any]:
     """Return the fields of a record's input or output.
 
     Raises ValueError for an unknown field, because ignoring it might change the meaning of the operation.
     """
     if type(record.get(name)) is not dict:
         return {} if record.get(name) is None else {"value": record[name]}
-    fields = _fields(record[name])
+    fields = _canonical_fields(record[name])
     for field in fields:
-        if field not in known:
-            raise ValueError(f"the {name} has a field {shown(field)}; expected only {', '.join(known)}")
+        if field not in known_fields:
+            raise ValueError(
+                f"the {name} has a field {shown(field)}; expected only {', '.join(known_fields)}"
+            )
     return fields | {"value": fields["output"]} if "output" in fields else fields
 
 
 def _op_maps(record: dict[str, Any]) -> tuple[OpMap, OpMap]:
     """Return an operation's invocation and its completion. Raises ValueError."""
-    began = time_of(record.get("call"))
-    ended = time_of(record.get("return"))
-    if began is None:
+    call_time = time_of(record.get("call"))
+    return_time = time_of(record.get("return"))
+    if call_time is None:
         raise ValueError("the record has no call time; expected a record with Input, Call, Output and Return")
+    # Some files use `type` for the outcome, and others for the operation's name.
     if plain(record.get("type")) in _STATUS:
         record["status"] = record.pop("type")
-    asked = record | _nested(record, "input", _INPUT)
-    f = asked.get("f", asked.get("type", asked.get("kind")))
+
+    request = record | _nested_fields(record, "input", _INPUT_FIELDS)
+    f = request.get("f", request.get("type", request.get("kind")))
     if type(f) is not str:
         raise ValueError(f'Op {shown(f)}; expected the name of the operation, such as "get" or "put"')
     f = uncapitalized(f.removeprefix(":"))
-    argument = None if f in _QUERIES else asked.get("value")
-    if f == "cas" and "expected" in asked:
-        argument = [asked["expected"], argument]
-    shared = {name: asked[name] for name in ("process", "key", "node") if name in asked} | {"f": f}
-    if ended is None or ended >= LATEST or (ended in (0, -1) and ended < began):
-        ended = began
+    argument = None if f in _QUERIES else request.get("value")
+    if f == "cas" and "expected" in request:
+        argument = [request["expected"], argument]
+    common_fields: dict[str, Any] = {
+        name: request[name] for name in ("process", "key", "node") if name in request
+    }
+    common_fields["f"] = f
+
+    # An operation that never returned has no return time, a huge one, or the placeholder 0 or -1.
+    if return_time is None or return_time >= LATEST or (return_time in (0, -1) and return_time < call_time):
+        return_time = call_time
         outcome = {"type": "info"}
-    elif ended < began:
+    elif return_time < call_time:
         raise ValueError(
             f"the operation returns at {shown(record['return'])}, before its call at {shown(record['call'])}"
         )
     else:
-        outcome = _outcome(f, argument, record | _nested(record, "output", _OUTPUT))
-    return (
-        OpMap.of(shared | {"type": "invoke", "value": argument, "time": began}),
-        OpMap.of(shared | {"value": argument, "time": ended} | outcome),
-    )
+        outcome = _outcome(f, argument, record | _nested_fields(record, "output", _OUTPUT_FIELDS))
+
+    invocation = OpMap.of(common_fields | {"type": "invoke", "value": argument, "time": call_time})
+    completion = OpMap.of(common_fields | {"value": argument, "time": return_time} | outcome)
+    return invocation, completion
 
 
 def _outcome(f: str, argument: Any, answer: dict[str, Any]) -> dict[str, Any]:
@@ -165,18 +189,29 @@ def _outcome(f: str, argument: Any, answer: dict[str, Any]) -> dict[str, Any]:
     error = answer.get("error") or None
     if plain(status) not in _STATUS:
         raise ValueError(f"status {shown(status)}; expected one of {', '.join(_STATUS)}")
+
+    # A query for a missing key has succeeded, even if the client reports that as an error.
     if f in _QUERIES and plain(error).endswith(("nokey", "notfound")):
         return {"type": "ok", "value": None}
     kind = _STATUS[plain(status)]
-    if kind != "ok" or _flag(answer, "unknown") or (error and plain(error) != "ok"):
+    has_error = bool(error) and plain(error) != "ok"
+    if kind != "ok" or _flag(answer, "unknown") or has_error:
         return {"type": "fail" if kind == "fail" else "info", "error": error}
+
+    return _interpret_output(f, argument, answer)
+
+
+def _interpret_output(f: str, argument: Any, answer: dict[str, Any]) -> dict[str, Any]:
+    """Do the work of `_outcome` for an operation that has returned without an error. Raises ValueError."""
     result = answer.get("value")
-    refused = _flag(answer, "ok") is False
+    was_refused = _flag(answer, "ok") is False
     if f == "cas":
-        return {"type": "fail", "error": "mismatch"} if refused or result is False else {"type": "ok"}
+        if was_refused or result is False:
+            return {"type": "fail", "error": "mismatch"}
+        return {"type": "ok"}
     if f in _QUERIES and _flag(answer, "found") is False:
         return {"type": "ok", "value": None}
-    if refused:
+    if was_refused:
         raise ValueError(
             f"{f} with Ok=false is ambiguous; add Found=false if the key was missing,"
             " or set Status to fail or unknown"
@@ -195,22 +230,24 @@ def _flag(answer: dict[str, Any], name: str) -> bool | None:
     return None if flag is None else bool(flag)
 
 
-def _spare(client: Any, number: int) -> str:
+def _spare_process(client: Any, number: int) -> str:
     return f"{'' if client is None else client}{SPARE}{number}"
 
 
 def _one_at_a_time(ops: Iterable[tuple[int, OpMap]]) -> Iterator[tuple[int, OpMap]]:
     """Yield the operations, assigning a new process to each one that overlaps an earlier call of the same client."""
-    busy: set[Any] = set()
+    busy_processes: set[Any] = set()
+    # {number of the record: its process} for the operations that are open.
     processes: dict[int, Any] = {}
-    spares = count()
+    spare_numbers = count()
     for number, op in ops:
         if op.type == "invoke":
-            process = processes[number] = (
-                _spare(op.process, next(spares)) if op.process in busy else op.process
-            )
-            busy.add(process)
+            process = op.process
+            if process in busy_processes:
+                process = _spare_process(op.process, next(spare_numbers))
+            processes[number] = process
+            busy_processes.add(process)
         else:
             process = processes.pop(number)
-            busy.remove(process)
+            busy_processes.remove(process)
         yield number, op if process == op.process else op._replace(process=process)

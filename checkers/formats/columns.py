@@ -30,7 +30,7 @@ Numbers = npt.NDArray[Any]
 
 SCHEMA = 1
 # Each column's type of number, by numpy's name.
-_NUMBERS = {
+_DTYPES = {
     "index": "<i8",
     "time_ns": "<i8",
     "process": "<i8",
@@ -39,7 +39,7 @@ _NUMBERS = {
     "node": "<i2",
     "witness": "<i8",
 }
-_TEXTS = ("value", "error")
+_TEXT_COLUMNS = ("value", "error")
 
 
 def write_columns(folder: Path, ops: Sequence[Op]) -> None:
@@ -61,13 +61,14 @@ class ColumnWriter:
         self._count = 0
         self._names: dict[str, list[str]] = {"type": list(TYPES), "f": list(functions), "node": list(nodes)}
         folder.mkdir(parents=True, exist_ok=True)
-        for name in _NUMBERS:
+        for name in _DTYPES:
             (folder / f"{name}.bin").write_bytes(b"")
-        for name in _TEXTS:
+        for name in _TEXT_COLUMNS:
             (folder / f"{name}.blob").write_bytes(b"")
-            (folder / f"{name}.offsets.bin").write_bytes(bytes(8))
+            (folder / f"{name}.offsets.bin").write_bytes(bytes(8))  # The first offset is 0.
 
     def add(self, ops: Sequence[Op]) -> None:
+        """Append these operations to the file of each column."""
         numbers = {
             "index": [op.index for op in ops],
             "time_ns": [op.time_ns for op in ops],
@@ -78,9 +79,10 @@ class ColumnWriter:
             "witness": [-1 if op.witness is None else op.witness for op in ops],
         }
         for name, column in numbers.items():
-            self._append(f"{name}.bin", np.array(column, _NUMBERS[name]).tobytes())
+            self._append(f"{name}.bin", np.array(column, _DTYPES[name]).tobytes())
+
         for name, values in (("value", [op.value for op in ops]), ("error", [op.error for op in ops])):
-            texts = _texts(values)
+            texts = _json_texts(values)
             start = self._append(f"{name}.blob", b"".join(texts))
             ends = start + np.cumsum(list(map(len, texts)), dtype=np.int64)
             self._append(f"{name}.offsets.bin", ends.astype("<i8").tobytes())
@@ -88,21 +90,28 @@ class ColumnWriter:
 
     def finish(self) -> None:
         """Write columns.json."""
-        described = {name: {"file": f"{name}.bin", "dtype": dtype} for name, dtype in _NUMBERS.items()}
-        for name in _TEXTS:
-            described[name] = {
+        descriptions = {name: {"file": f"{name}.bin", "dtype": dtype} for name, dtype in _DTYPES.items()}
+        for name in _TEXT_COLUMNS:
+            descriptions[name] = {
                 "file": f"{name}.blob",
                 "offsets": f"{name}.offsets.bin",
                 "dtype": "json",
                 "offsets_dtype": "<i8",
             }
-        header = {"schema": SCHEMA, "count": self._count, "columns": described, "dictionaries": self._names}
+        header = {
+            "schema": SCHEMA,
+            "count": self._count,
+            "columns": descriptions,
+            "dictionaries": self._names,
+        }
         (self._folder / "columns.json").write_text(json.dumps(header, indent=1) + "\n", encoding="utf-8")
 
     def _numbered(self, column: str, values: Sequence[Any]) -> list[int]:
+        """Return each value's number in the column's dictionary, to which new names are added. None is -1."""
         names = self._names[column]
-        names += sorted(set(values) - {*names, None})
-        numbers = {name: number for number, name in enumerate([None, *names], -1)}
+        new_names = set(values) - {*names, None}
+        names.extend(sorted(new_names))
+        numbers = {name: number for number, name in enumerate([None, *names], start=-1)}
         return [numbers[value] for value in values]
 
     def _append(self, name: str, data: bytes) -> int:
@@ -136,7 +145,8 @@ class Texts:
         """Return the value of every text. Raises HistoryError."""
         blob = self.blob.tobytes()
         count = len(self)
-        if blob == b"null" * count and bool(np.all(np.diff(self.offsets) == 4)):
+        are_all_null = blob == b"null" * count and bool(np.all(np.diff(self.offsets) == len(b"null")))
+        if are_all_null:
             return [None] * count
         texts = [blob[start:end] for start, end in pairwise(self.offsets.tolist())]
         try:
@@ -172,10 +182,14 @@ class Columns:
     def ops(self) -> list[Op]:
         """Return the operations as a list. Raises HistoryError if a stored value or error is not valid JSON."""
         process: list[Any] = self.process.tolist()
+        for row in np.flatnonzero(self.process == -1).tolist():
+            process[row] = NEMESIS
         witness: list[Any] = self.witness.tolist()
-        for column, none, name in ((process, self.process == -1, NEMESIS), (witness, self.witness < 0, None)):
-            for at in np.flatnonzero(none).tolist():
-                column[at] = name
+        for row in np.flatnonzero(self.witness < 0).tolist():
+            witness[row] = None
+        # The node -1 selects the last element, which is None.
+        node_names = [*self.names["node"], None]
+
         with collector_paused():
             return make_ops(
                 len(self),
@@ -186,7 +200,7 @@ class Columns:
                     map(self.names["type"].__getitem__, self.type.tolist()),
                     map(self.names["f"].__getitem__, self.f.tolist()),
                     self.value.decoded(),
-                    map([*self.names["node"], None].__getitem__, self.node.tolist()),
+                    map(node_names.__getitem__, self.node.tolist()),
                     self.error.decoded(),
                     witness,
                 ),
@@ -201,7 +215,7 @@ def load_columns(folder: Path) -> Columns:
     """
     count, names = _read_header(folder / "columns.json")
     columns: dict[str, Any] = {
-        name: _read_array(folder / f"{name}.bin", dtype, count) for name, dtype in _NUMBERS.items()
+        name: _read_array(folder / f"{name}.bin", dtype, count) for name, dtype in _DTYPES.items()
     }
     for name, lowest in (("type", 0), ("f", 0), ("node", -1)):
         column = columns[name]
@@ -209,10 +223,9 @@ def load_columns(folder: Path) -> Columns:
             raise HistoryError(
                 f"{folder}: the column `{name}` has a number that is not in its dictionary in columns.json"
             )
-    columns |= {
-        name: Texts(folder / f"{name}.blob", _read_array(folder / f"{name}.offsets.bin", "<i8", count + 1))
-        for name in _TEXTS
-    }
+    for name in _TEXT_COLUMNS:
+        offsets = _read_array(folder / f"{name}.offsets.bin", "<i8", count + 1)
+        columns[name] = Texts(folder / f"{name}.blob", offsets)
     return Columns(**columns, names=names)
 
 
@@ -231,6 +244,7 @@ def _read_header(path: Path) -> tuple[int, dict[str, list[str]]]:
         raise HistoryError(f"{path}: not JSON ({error})") from None
     if not isinstance(header, dict) or header.get("schema") != SCHEMA:
         raise HistoryError(f"{path}: expected columns of schema {SCHEMA}")
+
     count = header.get("count")
     names = header.get("dictionaries")
     if type(count) is not int or count < 0:
@@ -257,7 +271,7 @@ def _read_array(path: Path, dtype: str, count: int) -> Numbers:
 def _mapped(path: Path, dtype: str) -> Numbers:
     """Memory-map a file as an array, which is three times as fast as reading it. Writes do not change the file."""
     with path.open("rb") as file:
-        if path.stat().st_size == 0:  # which cannot be mapped
+        if path.stat().st_size == 0:  # An empty file cannot be mapped.
             return np.empty(0, dtype)
         return np.frombuffer(mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_COPY), dtype)
 
@@ -269,7 +283,7 @@ def _size(path: Path) -> int:
         raise HistoryError(f"{path}: no such file") from None
 
 
-def _texts(values: list[Any]) -> list[bytes]:
+def _json_texts(values: list[Any]) -> list[bytes]:
     """Return each value as JSON. msgspec is ten times as fast, but cannot write NaN, infinity and surrogates."""
     with contextlib.suppress(TypeError, ValueError):
         texts = list(map(msgspec.json.encode, values))

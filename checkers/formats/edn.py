@@ -25,11 +25,11 @@ from crosswind.checkers.op import Unordered
 MAX_DEPTH = 100
 # Python's own limit for converting texts to numbers, which takes quadratic time.
 MAX_DIGITS = 4_300
-# So many characters are split into tokens at once. Tokens take ten times the memory of their text.
+# This many characters are split into tokens at once. Tokens take ten times the memory of their text.
 _PIECE = 1 << 16
 _CACHED_TOKENS = 1 << 16
 
-# Possessive (*+), so that a text that is never closed fails in one pass. It is the last token then.
+# The quantifiers are possessive (*+), so that an unclosed string fails in one pass. It is then the last token.
 _TOKEN = re.compile(
     r"""[^\s,"\\()\[\]{};\#][^\s,"\\()\[\]{};]*+  # name or number
     |   [()\[\]{}]
@@ -39,10 +39,10 @@ _TOKEN = re.compile(
     |   \\.?[^\s,"\\()\[\]{};]*+""",
     re.VERBOSE | re.DOTALL,
 )
-_CLOSED_TEXT = re.compile(r'"[^"\\]*+(?>\\.[^"\\]*+)*+"', re.DOTALL)
+_CLOSED_STRING = re.compile(r'"[^"\\]*+(?>\\.[^"\\]*+)*+"', re.DOTALL)
 _GAP = re.compile(r"[\s,]")
 _NAME = re.compile(r"[\w.*+!?$%&=<>/'|:#-]+")
-_WHOLE = re.compile(r"([+-]?[0-9]+)N?")
+_INTEGER = re.compile(r"([+-]?[0-9]+)N?")
 _DECIMAL = re.compile(r"([+-]?[0-9]+(?:\.[0-9]*)?(?:[eE][+-]?[0-9]+)?)(M?)")
 _KEPT_AS_TEXT = re.compile(r"[+-]?(?:[0-9]+/[0-9]+|0[xX][0-9a-fA-F]+)")
 _ESCAPE = re.compile(r"\\(u[0-9a-fA-F]{4}|[0-7]{1,3}|.)", re.DOTALL)
@@ -55,7 +55,7 @@ _NAMED_CHARACTERS = {
     "backspace": "\b",
     "formfeed": "\f",
 }
-_STRAY = "expected nothing but maps here, one for each operation"
+_STRAY_VALUE = "expected nothing but maps here, one for each operation"
 _KEY_TYPES = frozenset({str, int})
 
 
@@ -104,10 +104,10 @@ class Edn:
 
     def place(self, number: int) -> str:
         """Return where the token with this number is: path:line:column."""
-        found = next(islice(_TOKEN.finditer(self._text), number, None), None)
-        return place(self._path, self._text, found.start() if found else len(self._text))
+        token = next(islice(_TOKEN.finditer(self._text), number, None), None)
+        return place(self._path, self._text, token.start() if token else len(self._text))
 
-    def collections(self) -> Iterator[tuple[int, Any]]:
+    def collections(self) -> Iterator[tuple[int, Any]]:  # noqa: PLR0912 - one loop, since it runs for every token
         """Yield the top-level maps, vectors, lists and sets of the file, each with the number of its first token.
 
         If the whole file is one vector or list, yield the collections inside it. Raises HistoryError if the text is not
@@ -116,11 +116,16 @@ class Edn:
         tokens = enumerate(chain.from_iterable(_pieces(self._text)))
         values = Tokens()
         plain_keys: set[tuple[Any, ...]] = set()
-        open_ones: list[tuple[list[Any], _Mark, int]] = []
+
+        # The innermost open collection: its items so far, its opening bracket, and the number of that token.
         items: list[Any] = []
-        around = _NOTHING
-        began = 0
-        level = -1
+        opener = _NOTHING
+        opener_number = 0
+        # The same for each collection around it, and for the top level.
+        stack: list[tuple[list[Any], _Mark, int]] = []
+        # How many brackets enclose the collections to yield. The first bracket of the file decides that.
+        yield_depth = -1
+
         number = 0
         try:
             for number, token in tokens:
@@ -130,49 +135,64 @@ class Edn:
                     continue
                 kind = value.kind
                 if kind == "open":
-                    if level < 0:
-                        level = 1 if value.is_list else 0
-                    open_ones.append((items, around, began))
+                    if yield_depth < 0:
+                        yield_depth = 1 if value.is_list else 0
+                    stack.append((items, opener, opener_number))
                     items = []
-                    around = value
-                    began = number
-                    _expect_shallow(open_ones)
+                    opener = value
+                    opener_number = number
+                    _expect_shallow(stack)
                 elif kind == "close":
-                    if token != around.closer:
-                        raise ValueError(_mismatch(token, around, self.place(began)))
-                    listed = items if around is not _SET else _sorted(items)
-                    collection = listed if around.is_list else _map(around, items, plain_keys)
-                    first, (items, around, began) = began, open_ones.pop()
-                    if len(open_ones) > level:
+                    if token != opener.closer:
+                        raise ValueError(_mismatch(token, opener, self.place(opener_number)))
+                    if opener is _SET:
+                        collection: Any = _canonical_set(items)
+                    elif opener.is_list:
+                        collection = items
+                    else:
+                        collection = _map(opener, items, plain_keys)
+                    first_token_number = opener_number
+                    items, opener, opener_number = stack.pop()
+
+                    depth = len(stack)
+                    if depth > yield_depth:
                         items.append(collection)
-                    elif items or (len(open_ones) < level and collection):
-                        raise ValueError(_STRAY)
-                    elif len(open_ones) == level:
-                        yield first, collection
+                    elif items or (depth < yield_depth and collection):
+                        # Other values stand between the collections, or at the end of the outer vector.
+                        raise ValueError(_STRAY_VALUE)
+                    elif depth == yield_depth:
+                        yield first_token_number, collection
                 elif kind == "discard":
-                    _skip(tokens, values)
+                    _skip_discarded(tokens, values)
         except ValueError as error:
             raise HistoryError(f"{self.place(number)}: {error}") from None
-        if open_ones or items:
-            complaint = "this bracket is never closed; was the file cut short?" if open_ones else _STRAY
-            raise HistoryError(f"{self.place(began if open_ones else number)}: {complaint}")
+
+        if stack:
+            raise HistoryError(
+                f"{self.place(opener_number)}: this bracket is never closed; was the file cut short?"
+            )
+        if items:
+            raise HistoryError(f"{self.place(number)}: {_STRAY_VALUE}")
 
 
 def one_value(text: str) -> Any:
     """Parse a string that contains exactly one EDN value. Raises ValueError or HistoryError otherwise."""
-    ((_, (value,)),) = Edn(f"[[{text}]]", "").collections()
+    # The outer vector is the file, and the inner one is its only collection.
+    ((_, values),) = Edn(f"[[{text}]]", "").collections()
+    (value,) = values
     return value
 
 
-def _expect_shallow(open_ones: Sized) -> None:
-    if len(open_ones) > MAX_DEPTH:
+def _expect_shallow(stack: Sized) -> None:
+    if len(stack) > MAX_DEPTH:
         raise ValueError(f"values are nested more than {MAX_DEPTH} deep")
 
 
 def place(path: Path | str, text: str, offset: int) -> str:
     """Return path:line:column for an offset in the text. Lines and columns are counted from 1."""
     line = text.count("\n", 0, offset) + 1
-    return f"{path}:{line}:{offset - text.rfind(chr(10), 0, offset)}"
+    column = offset - text.rfind("\n", 0, offset)
+    return f"{path}:{line}:{column}"
 
 
 def clipped(text: str, most: int = 40) -> str:
@@ -191,9 +211,11 @@ def _pieces(text: str) -> Iterator[list[str]]:
         gap = _GAP.search(text, start + size)
         end = gap.start() if gap else len(text)
         tokens: list[str] = _TOKEN.findall(text, start, end)
-        last = tokens[-1] if tokens else ""
-        torn = last.startswith((";", "#")) or (last.startswith('"') and not _CLOSED_TEXT.fullmatch(last))
-        if torn and end < len(text):
+        last_token = tokens[-1] if tokens else ""
+        may_be_cut = last_token.startswith((";", "#")) or (
+            last_token.startswith('"') and not _CLOSED_STRING.fullmatch(last_token)
+        )
+        if may_be_cut and end < len(text):
             size *= 2
             continue
         yield tokens
@@ -201,41 +223,44 @@ def _pieces(text: str) -> Iterator[list[str]]:
         size = _PIECE
 
 
-def _skip(tokens: Iterator[tuple[int, str]], values: Tokens) -> None:
+def _skip_discarded(tokens: Iterator[tuple[int, str]], values: Tokens) -> None:
     """Skip the value that follows EDN's discard marker `#_`."""
     depth = 0
-    wanted = 1
-    while wanted:
+    # How many values are still to be skipped. Each further `#_` adds one.
+    remaining = 1
+    while remaining:
         _, token = next(tokens, (0, None))
         if token is None:
             raise ValueError("#_ with nothing after it; was the file cut short?")
         value = values[token]
         if value.__class__ is not _Mark:
-            wanted -= depth == 0
+            if depth == 0:
+                remaining -= 1
         elif value.kind == "open":
             depth += 1
         elif value.kind == "close":
             depth -= 1
             if depth < 0:
                 raise ValueError("#_ with nothing after it")
-            wanted -= depth == 0
-        elif value.kind == "discard":
-            wanted += depth == 0
+            if depth == 0:
+                remaining -= 1
+        elif value.kind == "discard" and depth == 0:
+            remaining += 1
 
 
-def _mismatch(token: str, around: _Mark, began: str) -> str:
-    if around is _NOTHING:
+def _mismatch(token: str, opener: _Mark, opened_at: str) -> str:
+    if opener is _NOTHING:
         return f"{token} closes nothing"
-    return f"{token} where {around.closer} should close what began at {began}"
+    return f"{token} where {opener.closer} should close what began at {opened_at}"
 
 
-def _sorted(items: list[Any]) -> list[Any]:
+def _canonical_set(items: list[Any]) -> list[Any]:
     """Return a set's members in a canonical order, which does not depend on their order in the file."""
     if len(items) < 2:
         return items
     try:
         return Unordered(sorted(items))
-    except TypeError:  # of several types, or maps
+    except TypeError:  # The members have different types, or are maps.
         return Unordered(sorted(items, key=repr))
 
 
@@ -246,18 +271,20 @@ def _map(mark: _Mark, items: list[Any], plain_keys: set[tuple[Any, ...]]) -> dic
     """
     keys = tuple(items[::2])
     if not mark.namespace:
-        with suppress(TypeError):  # of a key that is a collection
+        with suppress(TypeError):  # A key that is a collection cannot be hashed.
             if keys in plain_keys and len(items) % 2 == 0:
                 return dict(zip(keys, items[1::2], strict=True))
+
     if len(items) % 2:
         raise ValueError("a map has a key that has no value")
     names = [_key(key, mark.namespace) for key in keys]
-    built = dict(zip(names, items[1::2], strict=True))
-    if len(built) != len(names):
+    mapping = dict(zip(names, items[1::2], strict=True))
+    if len(mapping) != len(names):
         raise ValueError("a map has the same key twice")
+
     if not mark.namespace and set(map(type, keys)) == {str} and len(plain_keys) < _CACHED_TOKENS:
         plain_keys.add(keys)
-    return built
+    return mapping
 
 
 def _key(key: Any, namespace: str) -> str | int:
@@ -276,16 +303,18 @@ class Tokens(dict[str, Any]):
         super().__init__(_CONSTANTS)
 
     def __missing__(self, token: str) -> Any:
-        value = int(token) if len(token) <= 18 and token.isascii() and token.isdigit() else _value(token)
+        is_short_integer = len(token) <= 18 and token.isascii() and token.isdigit()
+        value = int(token) if is_short_integer else _value(token)
         if len(self) < _CACHED_TOKENS:
             self[token] = value
         return value
 
 
 def _value(token: str) -> Any:
+    """Parse a token that is not one of the _CONSTANTS. Return _NOTHING for a comment or a tag."""
     first = token[0]
     if first == '"':
-        return _text(token)
+        return _string(token)
     if first == "\\":
         return _character(token[1:])
     if first == ";":
@@ -299,19 +328,19 @@ def _value(token: str) -> Any:
     return token[1:] if first == ":" else token
 
 
-def _text(token: str) -> str:
-    if not _CLOSED_TEXT.fullmatch(token):
+def _string(token: str) -> str:
+    if not _CLOSED_STRING.fullmatch(token):
         raise ValueError("a string is never closed; was the file cut short?")
     if "\\" not in token:
         return token[1:-1]
     return _whole_characters(_ESCAPE.sub(_unescaped, token[1:-1]))
 
 
-def _unescaped(found: re.Match[str]) -> str:
-    escape = found[1]
+def _unescaped(match: re.Match[str]) -> str:
+    escape = match[1]
     if escape in _ESCAPED:
         return _ESCAPED[escape]
-    if len(escape) == 5:
+    if len(escape) == len("uXXXX"):
         return chr(int(escape[1:], 16))
     if escape.isdigit():
         return chr(int(escape, 8))
@@ -347,13 +376,15 @@ def _tag(token: str) -> _Mark:
 def _number(token: str) -> int | float | str:
     if len(token) > MAX_DIGITS:
         raise ValueError(f"a number has {len(token)} characters; the limit is {MAX_DIGITS}")
-    if whole := _WHOLE.fullmatch(token):
-        return int(whole[1])
+    if integer := _INTEGER.fullmatch(token):
+        return int(integer[1])
     if decimal := _DECIMAL.fullmatch(token):
         number = float(decimal[1])
         if number in (float("inf"), float("-inf")):
             raise ValueError(f"{clipped(token)} is too large for a floating-point number")
-        return token if decimal[2] and len(token) > 15 else number
+        # The suffix M asks for exact precision, which a float has only for short numbers.
+        is_too_precise = bool(decimal[2]) and len(token) > 15
+        return token if is_too_precise else number
     if _KEPT_AS_TEXT.fullmatch(token):
         return token
     raise ValueError(f"{clipped(token)} is not a valid number in EDN")

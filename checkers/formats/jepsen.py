@@ -19,7 +19,8 @@ import json
 import math
 from array import array
 from bisect import bisect_left
-from collections.abc import Callable, Iterable, Iterator, MutableSequence, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, MutableSequence, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from itertools import accumulate, chain, compress, islice, pairwise
 from operator import le, lt
@@ -51,9 +52,9 @@ from crosswind.checkers.run_facts import RunFacts
 from crosswind.checkers.table import OPEN, Table, grows
 
 Order = Literal["lines", "time"]
-_NUMBER = (int, float)
-_TIME = OpMap._fields.index("time")
-# The f of transactions, whose op maps may go without.
+_NUMBER_TYPES = (int, float)
+_TIME_COLUMN = OpMap._fields.index("time")
+# The `f` of a transaction, whose op maps may omit it.
 TRANSACTION = "txn"
 
 
@@ -64,14 +65,14 @@ def read_edn(text: str, path: Path, order: Order | None = None) -> History:
     Raises HistoryError with path:line:column.
     """
     with collector_paused():
+        # Try the fast reader first. If it fails, the full parser reads the text, and gives an error's column too.
         maps = read_op_maps(text)
         if maps is not None:
-            try:
-                return _history(
+            with suppress(HistoryError):
+                history = _history(
                     maps, lambda number: place_of_line(text, path, number), "unrecorded", order
-                ).unpacked()
-            except HistoryError:
-                pass  # the parser knows the column
+                )
+                return history.unpacked()
     edn = Edn(text, path)
     return history_of(edn.collections(), edn.place, order=order)
 
@@ -81,8 +82,8 @@ def read_json(text: str, path: Path, order: Order | None = None) -> History:
     if text.lstrip().startswith("["):
         records = parse_file(text, path)
         return history_of(
-            _shallow(records, text, path),
-            lambda number: place(path, text, _element(text, number)),
+            _checked_elements(records, text, path),
+            lambda number: place(path, text, _element_offset(text, number)),
             order=order,
         )
     return history_of(_lines(text, path), lambda number: f"{path}:{number}:1", order=order)
@@ -95,9 +96,11 @@ def history_of_pieces(
 
     The operations of the history are stored in a Table.
     """
-    at = OpMap._fields.index
+    column_of = OpMap._fields.index
     width = len(OpMap._fields)
-    maps = joined(pieces, width, numbers=(_TIME, at("index")), optional=range(at("node"), width))
+    maps = joined(
+        pieces, width, numbers=(_TIME_COLUMN, column_of("index")), optional=range(column_of("node"), width)
+    )
     return _history(maps, locate, "unrecorded", order)
 
 
@@ -116,77 +119,98 @@ def history_of(
     smallest of Elle's test cases, each transaction is assumed to begin right before its completion.
     """
     with collector_paused():
-        rest = iter(records)
-        first = list(islice(rest, 1))
-        if not (first and is_call_record(first[0][1])):
-            return _of_op_maps(chain(first, rest), locate, nil_reads, order).unpacked()
+        # The first record decides between the two formats.
+        remaining = iter(records)
+        first = next(remaining, None)
+        if first is None:
+            return _history_of_op_maps((), locate, nil_reads, order).unpacked()
+        first_number, first_record = first
+        all_records = chain([first], remaining)
+        if not is_call_record(first_record):
+            return _history_of_op_maps(all_records, locate, nil_reads, order).unpacked()
+
         if order == "lines":
             raise HistoryError(
-                f"{locate(first[0][0])}: records with Call and Return are always ordered by their times; omit --order"
+                f"{locate(first_number)}: records with Call and Return are always ordered by their times; omit --order"
             )
         unused: set[str] = set()
-        ops = op_maps_of(chain(first, rest), locate, unused)
-        history = _history(columns_of(op for _, op in ops), lambda at: locate(ops[at][0]), None, None)
+        numbered_ops = op_maps_of(all_records, locate, unused)
+
+        def locate_op(position: int) -> str:
+            number, _ = numbered_ops[position]
+            return locate(number)
+
+        history = _history(columns_of(op for _, op in numbered_ops), locate_op, nil_reads=None, order=None)
         if unused:
             history.facts["unused_fields"] = sorted(unused)
         return history.unpacked()
 
 
-def _of_op_maps(
+def _history_of_op_maps(
     records: Iterable[tuple[int, Any]],
     locate: Callable[[int], str],
     nil_reads: str | None,
     order: Order | None,
 ) -> History:
+    """Build a history from numbered op maps. If they lack :time, look for the times among their unknown fields."""
     maps: list[OpMap] = []
     numbers: list[int] = []
-    others: dict[Any, dict[int, Any]] = {}
-    unused: set[Any] = set()
+    # {unknown field: {position of an op map without a time: the field's value}}
+    clock_candidates: dict[Any, dict[int, Any]] = {}
+    # The unknown fields of successful operations that have no value. The value may be in one of them.
+    unused_fields: set[Any] = set()
     number = 0
     try:
-        for at, (number, written) in enumerate(records):
-            record = respelled(written)
-            maps.append(OpMap.of(record))
+        for position, (number, original) in enumerate(records):
+            record = respelled(original)
+            op_map = OpMap.of(record)
+            maps.append(op_map)
             numbers.append(number)
             if record.keys() <= KNOWN_FIELDS:
                 continue
-            for name, field in zip(written, record, strict=True):
+            for original_name, field in zip(original, record, strict=True):
                 if field in KNOWN_FIELDS:
                     continue
-                if maps[-1].time is None:
-                    others.setdefault(name, {})[at] = record[field]
-                if maps[-1].type == "ok" and record.get("value") is None and record[field] is not None:
-                    unused.add(name)
+                if op_map.time is None:
+                    clock_candidates.setdefault(original_name, {})[position] = record[field]
+                if op_map.type == "ok" and record.get("value") is None and record[field] is not None:
+                    unused_fields.add(original_name)
     except ValueError as error:
         raise HistoryError(f"{locate(number)}: {error}") from None
+
     columns = columns_of(maps)
-    clock = find_clock(maps, others) if others else None
-    if clock is not None:
-        columns[_TIME][:] = map(others[clock].get, range(len(maps)))
+    clock_field = find_clock(maps, clock_candidates) if clock_candidates else None
+    if clock_field is not None:
+        times = clock_candidates[clock_field]
+        columns[_TIME_COLUMN][:] = map(times.get, range(len(maps)))
     history = _history(columns, lambda position: locate(numbers[position]), nil_reads, order)
-    if clock is not None and "lines_back" in history.facts:
-        history.facts["lines_back"]["first"] += f" (times are taken from the field {shown(clock)})"
-    if unused := unused - {clock, "final?"}:
-        history.facts["unused_fields"] = sorted(map(str, unused))
+
+    if clock_field is not None and "lines_back" in history.facts:
+        history.facts["lines_back"]["first"] += f" (times are taken from the field {shown(clock_field)})"
+    unused_fields -= {clock_field, "final?"}
+    if unused_fields:
+        history.facts["unused_fields"] = sorted(map(str, unused_fields))
     return history
 
 
-def _times(written: Sequence[Any], locate: Callable[[int], str], order: Order | None) -> Iterator[Time]:
+def _times(raw_times: Sequence[Any], locate: Callable[[int], str], order: Order | None) -> Iterator[Time]:
     """Yield the times as numbers. Raises HistoryError for a time that cannot be parsed, unless `order` is "lines"."""
-    for at, time in enumerate(written):
+    for position, time in enumerate(raw_times):
         try:
             yield time_of(time)
         except ValueError as error:
             if order != "lines":
-                raise HistoryError(f"{locate(at)}: {error}; to ignore times, use --order lines") from None
+                raise HistoryError(
+                    f"{locate(position)}: {error}; to ignore times, use --order lines"
+                ) from None
             yield None
 
 
 def _history(
     maps: Columns, locate: Callable[[int], str], nil_reads: str | None, order: Order | None
 ) -> History:
-    if not _types(maps[_TIME]) <= {int, type(None)}:
-        maps[_TIME][:] = _times(maps[_TIME], locate, order)
+    if not _types(maps[_TIME_COLUMN]) <= {int, type(None)}:
+        maps[_TIME_COLUMN][:] = _times(maps[_TIME_COLUMN], locate, order)
     operations = _Operations(maps, locate, timed=order != "lines")
     operations.pair()
     return _Timeline(operations, nil_reads).history(order)
@@ -196,10 +220,11 @@ def _types(column: Sequence[Any]) -> set[type]:
     return {int} if isinstance(column, array) else set(map(type, column))
 
 
-def _remove(column: Any, rows: Sequence[int]) -> None:
+def _remove_rows(column: Any, rows: Sequence[int]) -> None:
     """Remove the entries at the indices `rows` from a list or an array, in place. `rows` must be sorted."""
-    for gone, (row, end) in enumerate(pairwise([*rows, len(column)])):
-        column[row - gone : end - gone - 1] = column[row + 1 : end]
+    # Move each stretch between two removed rows forward, over the rows that were removed before it.
+    for removed_count, (row, next_row) in enumerate(pairwise([*rows, len(column)])):
+        column[row - removed_count : next_row - removed_count - 1] = column[row + 1 : next_row]
     del column[-len(rows) :]
 
 
@@ -220,86 +245,120 @@ class _Operations:
         timed: whether it is an error if an operation's completion has an earlier time than its invocation
         """
         self._locate = locate
-        self._names = maps[0]
-        position: Sequence[int] = range(len(self._names))
-        others = {name for name in set(self._names) if type(name) is str and name.startswith(NEMESIS)}
+        process_names, types, *_ = maps
+        position: Sequence[int] = range(len(process_names))
+
+        nemesis_names = {
+            name for name in set(process_names) if type(name) is str and name.startswith(NEMESIS)
+        }
         self.nemesis: list[tuple[int, OpMap]] = []
-        if others:
-            rows = list(compress(position, map(others.__contains__, self._names)))
-            self.nemesis = [(at, OpMap(*(column[at] for column in maps))) for at in rows]
+        if nemesis_names:
+            nemesis_rows = list(compress(position, map(nemesis_names.__contains__, process_names)))
+            self.nemesis = [(row, OpMap(*(column[row] for column in maps))) for row in nemesis_rows]
             position = array("I", position)
-            for column in {id(column): column for column in (position, *maps)}.values():
-                _remove(column, rows)
-        if "invoke" not in maps[1]:
+            # Unused columns share one list, from which the rows must be removed only once.
+            distinct_columns = {id(column): column for column in (position, *maps)}
+            for column in distinct_columns.values():
+                _remove_rows(column, nemesis_rows)
+
+        if "invoke" not in types:
             position, maps = _with_invocations(position, maps)
         self.position = position
-        self._names, self.type, self.f, self.value, self.time, self.index, self.node, self.error = maps[:8]
-        self._final = maps[8]
+        (
+            self._process_names,
+            self.type,
+            self.f,
+            self.value,
+            self.time,
+            self.index,
+            self.node,
+            self.error,
+            self._final_marks,
+        ) = maps
+
+        # `pair` fills these in.
         self.process: list[int] = []
         self.renamed: dict[int, str] = {}
         self.ends = array("i", [0]) * len(position)
-        self.times_grow = _types(self.time) == {int} and grows(self.time)
-        # The times, where an operation may end before it began.
-        self._clock: Sequence[float] = ()
+
+        are_times_integers = _types(self.time) == {int}
+        self.times_grow = are_times_integers and grows(self.time)
+        # The times with which `pair` checks that no operation ends before it began; empty if no check is needed.
+        # A missing time is NaN, which is neither earlier nor later than any other.
+        self._comparable_times: Sequence[float] = ()
         if timed and not self.times_grow:
-            self._clock = (
-                self.time
-                if _types(self.time) == {int}
-                else [time if isinstance(time, _NUMBER) else math.nan for time in self.time]
-            )
+            if are_times_integers:
+                self._comparable_times = self.time
+            else:
+                self._comparable_times = [
+                    time if isinstance(time, _NUMBER_TYPES) else math.nan for time in self.time
+                ]
 
-    def place(self, at: int) -> str:
-        return self._locate(self.position[at])
+    def place(self, row: int) -> str:
+        """Return the location of an operation in the file."""
+        return self._locate(self.position[row])
 
-    def fault(self, at: int, complaint: str) -> HistoryError:
-        return HistoryError(f"{self.place(at)}: {complaint}")
+    def error_at(self, row: int, message: str) -> HistoryError:
+        return HistoryError(f"{self.place(row)}: {message}")
 
     def pair(self) -> None:
         """Pair invocations with completions, number the processes, and copy missing fields to the completions.
 
         Raises HistoryError if a process does not run exactly one operation at a time.
         """
-        pending: dict[Any, int] = {}
-        numbers: dict[Any, int] = {}
-        retired: set[Any] = set()
-        renumbered = at = 0
-        names = self._names
+        # These three are keyed by a process's name in the file.
+        open_rows: dict[Any, int] = {}
+        process_numbers: dict[Any, int] = {}
+        crashed_names: set[Any] = set()
+
+        # The loop runs for every line, so it uses local names, and calls methods only for unusual lines.
         process = self.process
         fs = self.f
-        clock = self._clock
+        times = self._comparable_times
         ends = self.ends
+        row = 0
         try:
-            for at, (name, kind, f, value) in enumerate(zip(names, self.type, fs, self.value, strict=True)):
+            for row, (name, kind, f, value) in enumerate(
+                zip(self._process_names, self.type, fs, self.value, strict=True)
+            ):
                 if kind == "invoke":
-                    if name in pending or not f or value is ABSENT:
-                        self._invoke(at, pending.get(name))
-                    pending[name] = at
-                    if name not in numbers:
-                        is_usable = type(name) is int and name >= 0 and name not in retired
-                        renumbered += not is_usable
-                        numbers[name] = name if is_usable else -renumbered
-                        if not is_usable:
-                            self.renamed[-renumbered] = "" if name is None else str(name).partition(SPARE)[0]
-                    process.append(numbers[name])
+                    if name in open_rows or not f or value is ABSENT:
+                        self._repair_invocation(row, open_rows.get(name))
+                    open_rows[name] = row
+                    if name not in process_numbers:
+                        process_numbers[name] = self._number_process(name, crashed_names)
+                    process.append(process_numbers[name])
                     continue
-                began: Any = pending.pop(name, None)
-                if (
-                    began is None
-                    or f != fs[began]
+
+                invocation_row: Any = open_rows.pop(name, None)
+                is_unusual = (
+                    invocation_row is None
+                    or f != fs[invocation_row]
                     or value is ABSENT
-                    or (clock and clock[at] < clock[began])
+                    or (times and times[row] < times[invocation_row])
                     or kind not in TYPES
-                ):
-                    self._complete(at, began)
-                ends[began] = at
-                process.append(process[began])
+                )
+                if is_unusual:
+                    self._repair_completion(row, invocation_row)
+                ends[invocation_row] = row
+                process.append(process[invocation_row])
                 if kind == "info":
-                    retired.add(name)
-                    del numbers[name]
+                    # The operation may still be running, so the next one under this name gets another process.
+                    crashed_names.add(name)
+                    del process_numbers[name]
         except ValueError as error:
-            raise self.fault(at, str(error)) from None
-        for at in pending.values():
-            ends[at] = OPEN
+            raise self.error_at(row, str(error)) from None
+
+        for row in open_rows.values():
+            ends[row] = OPEN
+
+    def _number_process(self, name: Any, crashed_names: set[Any]) -> int:
+        """Return the number of a new process: its number in the file if that is usable, or else a negative one."""
+        if type(name) is int and name >= 0 and name not in crashed_names:
+            return name
+        number = -(len(self.renamed) + 1)
+        self.renamed[number] = "" if name is None else str(name).partition(SPARE)[0]
+        return number
 
     def indices(self) -> Sequence[int]:
         """Return each operation's index: the file's :index if every operation has one, and otherwise its position.
@@ -307,65 +366,66 @@ class _Operations:
         Raises HistoryError if the file's indices do not increase from line to line.
         """
         if _types(self.index) != {int}:
-            is_once = grows(self.position)
-            return self.position if is_once else range(len(self.position))
+            # An invocation that we have inserted has the same position as its completion.
+            are_positions_unique = grows(self.position)
+            return self.position if are_positions_unique else range(len(self.position))
         if not grows(self.index):
-            at, later = next(
-                (at, later) for at, (one, later) in enumerate(pairwise(self.index), 1) if later <= one
-            )
-            raise self.fault(
-                at,
-                f"index {later} is not larger than the previous index;"
-                " list the operations in the order in which they happened",
-            )
+            for row, (previous, index) in enumerate(pairwise(self.index), start=1):
+                if index <= previous:
+                    raise self.error_at(
+                        row,
+                        f"index {index} is not larger than the previous index;"
+                        " list the operations in the order in which they happened",
+                    )
         return self.index
 
     def final_reads(self) -> list[int]:
         """Return the invocation index of each call whose invocation or completion is marked :final?."""
-        if not any(self._final):
+        if not any(self._final_marks):
             return []
-        invoked: dict[int, int] = {}
-        marked = set()
-        for index, process, kind, final in zip(
-            self.indices(), self.process, self.type, self._final, strict=True
+        last_invocations: dict[int, int] = {}
+        marked_invocations = set()
+        for index, process, kind, is_final in zip(
+            self.indices(), self.process, self.type, self._final_marks, strict=True
         ):
             if kind == "invoke":
-                invoked[process] = index
-            if final:
-                marked.add(invoked[process])
-        return sorted(marked)
+                last_invocations[process] = index
+            if is_final:
+                marked_invocations.add(last_invocations[process])
+        return sorted(marked_invocations)
 
-    def _invoke(self, at: int, before: int | None) -> None:
+    def _repair_invocation(self, row: int, open_row: int | None) -> None:
         """Fill in an invocation's missing `f` or value. Raises ValueError if its process has an open operation."""
-        if before is not None:
+        if open_row is not None:
             raise ValueError(
-                f"process {shown(self._names[at])} invoked {self.f[at]} while its {self.f[before]} was still open;"
+                f"process {shown(self._process_names[row])} invoked {self.f[row]}"
+                f" while its {self.f[open_row]} was still open;"
                 " a process has one operation at a time"
             )
-        self.f[at] = self.f[at] or _f_of(self.value[at])
-        if self.value[at] is ABSENT:
-            self.value[at] = None
+        self.f[row] = self.f[row] or _f_of(self.value[row])
+        if self.value[row] is ABSENT:
+            self.value[row] = None
 
-    def _complete(self, at: int, began: int | None) -> None:
+    def _repair_completion(self, row: int, invocation_row: int | None) -> None:
         """Fill in a completion's missing `f` or value. Raises ValueError if it does not match its invocation."""
-        name = self._names[at]
-        kind = self.type[at]
-        f = self.f[at]
-        value = self.value[at]
+        name = self._process_names[row]
+        kind = self.type[row]
+        f = self.f[row]
+        value = self.value[row]
         if kind not in TYPES:
             raise ValueError(f"type {shown(kind)}; expected {', '.join(TYPES)}")
-        if began is None:
+        if invocation_row is None:
             raise ValueError(f"process {shown(name)} completed {f or _f_of(value)} without having invoked it")
-        if f is not None and f != self.f[began]:
-            raise ValueError(f"process {shown(name)} completed {f}, but had invoked {self.f[began]}")
-        if self._clock and self._clock[at] < self._clock[began]:
+        if f is not None and f != self.f[invocation_row]:
+            raise ValueError(f"process {shown(name)} completed {f}, but had invoked {self.f[invocation_row]}")
+        if self._comparable_times and self._comparable_times[row] < self._comparable_times[invocation_row]:
             raise ValueError(
-                f"the operation ends at {self.time[at]}, before it began at {self.time[began]};"
+                f"the operation ends at {self.time[row]}, before it began at {self.time[invocation_row]};"
                 " to ignore times, use --order lines"
             )
-        self.f[at] = self.f[began]
+        self.f[row] = self.f[invocation_row]
         if value is ABSENT:
-            self.value[at] = self.value[began] if kind == "ok" else None
+            self.value[row] = self.value[invocation_row] if kind == "ok" else None
 
 
 def _f_of(value: Any) -> str:
@@ -378,12 +438,15 @@ def _f_of(value: Any) -> str:
 def _with_invocations(position: Iterable[int], maps: Columns) -> tuple[list[int], Columns]:
     """Insert an invocation right before each transaction's completion, for a file that has only completions."""
     rows: list[tuple[int, OpMap]] = []
-    for at, op in zip(position, map(OpMap._make, zip(*maps, strict=True)), strict=True):
+    for line_position, op in zip(position, map(OpMap._make, zip(*maps, strict=True)), strict=True):
         if is_transaction(op.value):
-            known = [micro if micro[0] != "r" else ["r", micro[1], None] for micro in op.value]
-            rows.append((at, op._replace(type="invoke", value=known, index=None, error=None)))
-        rows.append((at, op))
-    return [at for at, _ in rows], columns_of(op for _, op in rows)
+            # The invocation does not know yet what its reads will return.
+            invoked_value = [micro if micro[0] != "r" else ["r", micro[1], None] for micro in op.value]
+            rows.append(
+                (line_position, op._replace(type="invoke", value=invoked_value, index=None, error=None))
+            )
+        rows.append((line_position, op))
+    return [line_position for line_position, _ in rows], columns_of(op for _, op in rows)
 
 
 class _Timeline:
@@ -394,47 +457,65 @@ class _Timeline:
         self._nemesis = operations.nemesis
         self._times = operations.time
         if not _types(self._times) <= {int, type(None)}:
-            times = nanoseconds([*self._times, *(op.time for _, op in self._nemesis)])
-            others = times[len(self._times) :]
-            self._times = times[: len(self._times)]
-            self._nemesis = [
-                (at, op._replace(time=time)) for (at, op), time in zip(self._nemesis, others, strict=True)
-            ]
-        self._timed = (
-            _types(self._times) <= {int}
-            and min(self._times[:1] if operations.times_grow else self._times, default=0) >= 0
-        )
+            self._convert_to_nanoseconds()
+
+        # Whether every operation has a time that is an integer of 0 or more.
+        self._has_valid_times = _types(self._times) <= {int}
+        if self._has_valid_times and self._times:
+            earliest = self._times[0] if operations.times_grow else min(self._times)
+            self._has_valid_times = earliest >= 0
+
         self._facts: RunFacts = {"nemesis_ops": len(self._nemesis)}
         if nil_reads:
             self._facts["nil_reads"] = nil_reads
-        if marked := operations.final_reads():
-            self._facts["final_reads"] = {"ops": marked}
+        if final_reads := operations.final_reads():
+            self._facts["final_reads"] = {"ops": final_reads}
+
+    def _convert_to_nanoseconds(self) -> None:
+        """Convert the times of the clients and of the nemesis together, so that they get the same unit."""
+        client_count = len(self._times)
+        times = nanoseconds([*self._times, *(op.time for _, op in self._nemesis)])
+        self._times = times[:client_count]
+        self._nemesis = [
+            (position, op._replace(time=time))
+            for (position, op), time in zip(self._nemesis, times[client_count:], strict=True)
+        ]
 
     def history(self, order: Order | None) -> History:
         """Return the history in the requested order. Raises HistoryError if that order cannot be determined."""
         if order == "time":
             return self._by_time()
         history = self._arranged(None)
-        back = self._lines_back() if order is None else []
-        if not back or (self._timed and not _changes_what_came_before(self._operations.type, self._times)):
+        late_rows = self._lines_back() if order is None else []
+        if not late_rows:
             return history
-        first = self._operations.place(back[0])
-        history.facts["lines_back"] = {"count": len(back), "first": first}
+        if self._has_valid_times and not _changes_what_came_before(self._operations.type, self._times):
+            return history
+        first_location = self._operations.place(late_rows[0])
+        history.facts["lines_back"] = {"count": len(late_rows), "first": first_location}
         return replace(history, by_time=self._by_time)
 
     def _lines_back(self) -> list[int]:
         """Return the positions of the operations whose time is earlier than that of an operation on a previous line."""
-        if self._operations.times_grow or (
-            self._timed and all(map(le, self._times, islice(self._times, 1, None)))
-        ):
+        if self._operations.times_grow:
             return []
-        if self._timed:
-            return list(compress(range(len(self._times)), map(lt, self._times, accumulate(self._times, max))))
-        known = {
-            at: time for at, time in enumerate(self._times) if time not in (None, -1)
-        }  # -1: Jepsen's none
-        latest = accumulate(known.values(), max)
-        return [at for (at, time), last in zip(known.items(), latest, strict=True) if time < last]
+        times = self._times
+        if self._has_valid_times:
+            # This is the usual case, which is written with iterators for speed.
+            is_sorted = all(map(le, times, islice(times, 1, None)))
+            if is_sorted:
+                return []
+            is_before_latest = map(lt, times, accumulate(times, max))
+            return list(compress(range(len(times)), is_before_latest))
+
+        # Jepsen writes -1 for an unknown time.
+        known_times = {row: time for row, time in enumerate(times) if time not in (None, -1)}
+        latest_times = accumulate(known_times.values(), max)
+        return [
+            row
+            for (row, time), latest in zip(known_times.items(), latest_times, strict=True)
+            if time < latest
+        ]
 
     def _by_time(self) -> History:
         """Return the history sorted by time.
@@ -444,68 +525,102 @@ class _Timeline:
         """
         operations = self._operations
         times = self._times
-        if not self._timed:
-            at = next(at for at, time in enumerate(times) if type(time) is not int or time < 0)
-            raise operations.fault(
-                at,
-                f"time {shown(times[at])} is not valid; to be ordered by time,"
+        if not self._has_valid_times:
+            row = next(row for row, time in enumerate(times) if type(time) is not int or time < 0)
+            raise operations.error_at(
+                row,
+                f"time {shown(times[row])} is not valid; to be ordered by time,"
                 " every operation needs a time of 0 or more",
             )
+
+        # Go backwards, so that the time of each process's next line is known.
         next_times: dict[int, int] = {}
-        keys = []
-        for at in range(len(times) - 1, -1, -1):
-            process = operations.process[at]
-            time = times[at]
-            following = next_times.get(process)
-            if following is not None and following < time:
+        sort_keys = []
+        for row in reversed(range(len(times))):
+            process = operations.process[row]
+            time = times[row]
+            next_time = next_times.get(process)
+            if next_time is not None and next_time < time:
                 name = operations.renamed.get(process) or process
-                complaint = f"the next operation of process {name} has the earlier time {following}"
-                raise operations.fault(at, complaint)
+                message = f"the next operation of process {name} has the earlier time {next_time}"
+                raise operations.error_at(row, message)
             next_times[process] = time
-            keys.append((time, operations.type[at] != "invoke" and following != time, at))
-        return self._arranged([at for _, _, at in sorted(keys)])
+            # A completion must stay before the next line of its own process, even if that has the same time.
+            goes_after_invocations = operations.type[row] != "invoke" and next_time != time
+            sort_keys.append((time, goes_after_invocations, row))
+        return self._arranged([row for _, _, row in sorted(sort_keys)])
 
     def _arranged(self, arrangement: Sequence[int] | None) -> History:
         """Build the history with its operations in the order `arrangement`, or in the order of the lines if None."""
-        ours = self._operations
-        if not ours.process:
+        operations = self._operations
+        if not operations.process:
             return History(facts=self._facts.copy())
-        what = (ours.type, ours.f, ours.value, ours.node, ours.error)
-        columns: Iterable[Sequence[Any]] = (ours.indices(), self._times, ours.process, *what)
+
+        columns: Iterable[Sequence[Any]] = (
+            operations.indices(),
+            self._times,
+            operations.process,
+            operations.type,
+            operations.f,
+            operations.value,
+            operations.node,
+            operations.error,
+        )
         if arrangement is not None:
-            columns = ([column[at] for at in arrangement] for column in columns)
-        index, time, process, *rest = columns
-        times = range(len(process)) if not self._timed else time if ours.times_grow else _growing(time)
-        if min(process) < 0:
-            last = max(process)
-            new = {n: NamedProcess(last - n, name) if name else last - n for n, name in ours.renamed.items()}
-            process = [new.get(number, number) for number in process]
+            columns = ([column[row] for row in arrangement] for column in columns)
+        indices, file_times, processes, *other_columns = columns
+        times = self._increasing_times(file_times)
+        if min(processes) < 0:
+            processes = _without_negative_numbers(processes, operations.renamed)
+
         facts = self._facts.copy()
         if self._nemesis:
-            in_lines = arrangement is None or not self._timed
-            at_the_end = times[-1] + 1
-            facts["faults"] = faults(
-                NemesisOp(
-                    op.f or "",
-                    (times[row] if (row := bisect_left(ours.position, at)) < len(times) else at_the_end)
-                    if in_lines or type(op.time) is not int
-                    else op.time,
-                )
-                for at, op in self._nemesis
-            )
-        witness = ours.node if ours.node.count(None) == len(process) else [None] * len(process)
-        table = Table((index, times, process, *rest, witness), ours.ends)
+            is_ordered_by_time = arrangement is not None and self._has_valid_times
+            facts["faults"] = faults(self._nemesis_ops(times, is_ordered_by_time))
+
+        # These files have no witnesses. A column that has only None is reused for them, to save memory.
+        has_no_nodes = operations.node.count(None) == len(processes)
+        witnesses = operations.node if has_no_nodes else [None] * len(processes)
+        table = Table((indices, times, processes, *other_columns, witnesses), operations.ends)
+        # `ends` holds only for the order of the lines, so any other order cannot use the table itself.
         return History(table if arrangement is None else list(table), facts=facts)
 
+    def _increasing_times(self, file_times: Sequence[int]) -> Sequence[int]:
+        """Return strictly increasing times for the history. If the file's times are not valid, count the rows."""
+        if not self._has_valid_times:
+            return range(len(file_times))
+        return file_times if self._operations.times_grow else _strictly_increasing(file_times)
 
-def _growing(times: Sequence[int]) -> Sequence[int]:
+    def _nemesis_ops(self, times: Sequence[int], is_ordered_by_time: bool) -> Iterator[NemesisOp]:
+        """Yield the nemesis' operations, with times that fit the clients' `times`."""
+        for position, op in self._nemesis:
+            if is_ordered_by_time and type(op.time) is int:
+                time = op.time
+            else:
+                # The operation gets the time of the next line of a client.
+                next_row = bisect_left(self._operations.position, position)
+                time = times[next_row] if next_row < len(times) else times[-1] + 1
+            yield NemesisOp(op.f or "", time)
+
+
+def _without_negative_numbers(processes: Sequence[int], names: Mapping[int, str]) -> list[int]:
+    """Replace the negative process numbers with unused positive ones, which keep their `names` from the file."""
+    highest = max(processes)
+    replacements: dict[int, int] = {}
+    for negative_number, name in names.items():
+        number = highest + abs(negative_number)
+        replacements[negative_number] = NamedProcess(number, name) if name else number
+    return [replacements.get(process, process) for process in processes]
+
+
+def _strictly_increasing(times: Sequence[int]) -> Sequence[int]:
     """Make the times strictly increasing. A time that does not increase becomes the previous one plus 1 ns."""
-    grown: MutableSequence[int] = array("q") if isinstance(times, array) else []
-    last = -1
+    increasing: MutableSequence[int] = array("q") if isinstance(times, array) else []
+    previous = -1
     for time in times:
-        last = time if time > last else last + 1
-        grown.append(last)
-    return grown
+        previous = time if time > previous else previous + 1
+        increasing.append(previous)
+    return increasing
 
 
 def _changes_what_came_before(types: Sequence[str], times: Sequence[int]) -> bool:
@@ -513,38 +628,43 @@ def _changes_what_came_before(types: Sequence[str], times: Sequence[int]) -> boo
 
     Only such a difference from the order of the lines can change a verdict.
     """
-    place = [0] * len(types)
-    ended_before = [0] * len(types)
-    ended = 0
-    for at in sorted(range(len(types)), key=times.__getitem__):
-        place[at] = ended
-        ended_before[at] = ended
-        ended += types[at] in ("ok", "fail")
-    ended = 0
-    last = -1
-    for at, kind in enumerate(types):
+    # For each row: how many operations have ended before it, in the order of time. An info ends nothing.
+    ended_by_time = [0] * len(types)
+    ended_count = 0
+    for row in sorted(range(len(types)), key=times.__getitem__):
+        ended_by_time[row] = ended_count
+        if types[row] in ("ok", "fail"):
+            ended_count += 1
+
+    # Now go through the lines. For a completion, `ended_by_time` is its rank among the completions by time.
+    ended_count = 0
+    highest_rank = -1
+    for row, kind in enumerate(types):
         if kind == "invoke":
-            # So many had ended above; by time these are the first of all only if the last of them is.
-            if ended_before[at] != ended or last >= ended:
+            # The same operations have ended in both orders if they are equally many, and if those above this line
+            # are the first ones by time.
+            if ended_by_time[row] != ended_count or highest_rank >= ended_count:
                 return True
         elif kind != "info":
-            ended = ended + 1
-            last = max(last, place[at])
+            ended_count += 1
+            highest_rank = max(highest_rank, ended_by_time[row])
     return False
 
 
 def place_of_line(text: str, path: Path, number: int) -> str:
     """Return "path:line" for the op map with the index `number`. Each non-empty line must hold one op map."""
-    lines = (at for at, line in enumerate(text.split("\n"), 1) if line and not line.isspace())
-    return f"{path}:{next(islice(lines, number, None))}"
+    line_numbers = (
+        line_number for line_number, line in enumerate(text.split("\n"), 1) if line and not line.isspace()
+    )
+    return f"{path}:{next(islice(line_numbers, number, None))}"
 
 
-def _shallow(records: Iterable[Any], text: str, path: Path) -> Iterator[tuple[int, Any]]:
+def _checked_elements(records: Iterable[Any], text: str, path: Path) -> Iterator[tuple[int, Any]]:
     for number, record in enumerate(records):
         try:
             expect_shallow([record])
         except ValueError as error:
-            raise HistoryError(f"{place(path, text, _element(text, number))}: {error}") from None
+            raise HistoryError(f"{place(path, text, _element_offset(text, number))}: {error}") from None
         yield number, record
 
 
@@ -555,23 +675,25 @@ def _lines(text: str, path: Path) -> Iterator[tuple[int, Any]]:
             try:
                 record = parse(line)
             except ValueError as error:
+                # The file may be one JSON object that is spread over several lines.
                 if number == 1 and not line.rstrip().endswith("}") and type(parse_file(text, path)) is dict:
-                    one = "one JSON object; expected an array of operations, or an operation a line"
-                    raise HistoryError(f"{path}: {one}") from None
+                    message = "one JSON object; expected an array of operations, or an operation a line"
+                    raise HistoryError(f"{path}: {message}") from None
                 raise HistoryError(f"{path}:{number}: not a line of JSON ({error})") from None
             yield number, record
 
 
-def _element(text: str, number: int) -> int:
+def _element_offset(text: str, number: int) -> int:
     """Return the offset in `text` at which the JSON array's element with the index `number` begins."""
-    scan = json.JSONDecoder().raw_decode
-    at = _value_after(text, text.index("[") + 1)
+    decoder = json.JSONDecoder()
+    offset = _skip_separators(text, text.index("[") + 1)
     for _ in range(number):
-        at = _value_after(text, scan(text, at)[1])
-    return at
+        _, element_end = decoder.raw_decode(text, offset)
+        offset = _skip_separators(text, element_end)
+    return offset
 
 
-def _value_after(text: str, at: int) -> int:
-    while text[at] in " \t\r\n,":
-        at += 1
-    return at
+def _skip_separators(text: str, offset: int) -> int:
+    while text[offset] in " \t\r\n,":
+        offset += 1
+    return offset

@@ -17,7 +17,7 @@ from crosswind.checkers.history import OpType
 
 _Number = Annotated[int, msgspec.Meta(ge=-(1 << 63), lt=1 << 62)]
 # The name of a micro-operation may begin with a colon, which OpMap.of removes.
-_COLON = re.compile(rb'"(?::|\\u003[aA])[arw\\]')
+_COLON_BEFORE_NAME = re.compile(rb'"(?::|\\u003[aA])[arw\\]')
 
 
 class _Line(msgspec.Struct, forbid_unknown_fields=True, gc=False):
@@ -36,7 +36,7 @@ class _Line(msgspec.Struct, forbid_unknown_fields=True, gc=False):
 
 _DECODER = msgspec.json.Decoder(_Line)
 _ELEMENTS = msgspec.json.Decoder(list[msgspec.Raw])
-# An array is read as a whole if so many bytes of it do not end with an op map.
+# If this many bytes of an array hold no end of an op map, the array is read as a whole.
 _UNCUT_BYTES = 1 << 22
 
 
@@ -50,15 +50,19 @@ def array_op_maps(pieces: Iterable[bytes]) -> Iterator[Columns]:
 
     Raises ValueError if the file must be parsed as a whole.
     """
+    # The elements that are not parsed yet, after an opening bracket.
     text = b""
     for piece in pieces:
         text += piece
+        # Cut the text after its last complete op map. The last "}," may close a map within an op map instead,
+        # so up to three are tried.
         end = len(text)
-        for _ in range(3):  # the brace may close a map within an op map
+        for _ in range(3):
             end = text.rfind(b"},", 0, end)
-            if end > 0 and (elements := _elements(text[:end] + b"}]")):
+            elements = _elements(text[:end] + b"}]") if end > 0 else []
+            if elements:
                 yield _op_maps(elements)
-                text = b"[" + text[end + 2 :]
+                text = b"[" + text[end + len(b"},") :]
                 break
         if len(text) > _UNCUT_BYTES:
             raise ValueError("the end of an op map was not found")
@@ -71,6 +75,7 @@ def array_op_maps(pieces: Iterable[bytes]) -> Iterator[Columns]:
 def _elements(text: bytes) -> list[bytes]:
     """Split a JSON array into the unparsed texts of its elements. Return [] if the text is not a valid array."""
     try:
+        # The addition converts msgspec.Raw to bytes.
         return [b"" + element for element in _ELEMENTS.decode(text)]
     except msgspec.MsgspecError:
         return []
@@ -80,12 +85,14 @@ def _op_maps(texts: Sequence[bytes]) -> Columns:
     try:
         return _usual(list(map(_DECODER.decode, texts)))
     except (msgspec.MsgspecError, ValueError):
-        return columns_of(map(_unusual, texts))
+        return columns_of(map(_parse_unusual, texts))
 
 
 def _usual(lines: list[_Line]) -> Columns:
+    """Return the columns of OpMap for lines that have only the common fields. Raises ValueError."""
+    # A line with a key gets the value [key, value]. The addition converts msgspec.Raw to bytes.
     values = [b"[%b,%b]" % (line.key, line.value) if line.key else b"" + line.value for line in lines]
-    if _COLON.search(b"".join(values)):
+    if _COLON_BEFORE_NAME.search(b"".join(values)):
         raise ValueError("a micro-operation's name may start with a colon")
     return [
         shared([line.process for line in lines], lambda name: OpMap.of({"process": name}).process),
@@ -96,15 +103,17 @@ def _usual(lines: list[_Line]) -> Columns:
         [line.index for line in lines],
         shared([line.node for line in lines]),
         shared([line.error for line in lines]),
-        [None] * len(lines),
+        [None] * len(lines),  # No line is marked as final.
     ]
 
 
-def _unusual(text: bytes) -> OpMap:
+def _parse_unusual(text: bytes) -> OpMap:
     record = respelled(parse(text))
     op_map = OpMap.of(record)
-    if not record.keys() <= KNOWN_FIELDS and (op_map.time is None or is_call_record(record)):
+    if record.keys() <= KNOWN_FIELDS:
+        return op_map
+    if op_map.time is None or is_call_record(record):
         raise ValueError("unknown fields may hold the times")
-    if not record.keys() <= KNOWN_FIELDS and op_map.type == "ok" and "value" not in record:
+    if op_map.type == "ok" and "value" not in record:
         raise ValueError("unknown fields may hold the values")
     return op_map

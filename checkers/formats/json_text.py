@@ -49,7 +49,7 @@ def parse(text: str | bytes) -> Any:
     except RecursionError:
         raise ValueError(_TOO_DEEP) from None
     except msgspec.MsgspecError as error:
-        raise ValueError(_in_words(text, str(error))) from None
+        raise ValueError(_error_message(text, str(error))) from None
     expect_shallow([value])
     return value
 
@@ -73,8 +73,11 @@ def parse_checked(texts: Sequence[bytes]) -> list[Any]:
     Raises ValueError if `parse` would reject a line from which one of the texts was taken.
     """
     values = parse_lines(b"\n".join(texts))
-    long = (at for at, text in enumerate(texts) if len(text) > MAX_DEPTH)
-    expect_shallow([values[at]] for at in long if texts[at].count(b"[") + texts[at].count(b"{") >= MAX_DEPTH)
+    # Only a long text with many brackets can be nested too deeply.
+    long_rows = (row for row, text in enumerate(texts) if len(text) > MAX_DEPTH)
+    suspect_rows = (row for row in long_rows if texts[row].count(b"[") + texts[row].count(b"{") >= MAX_DEPTH)
+    # Each value is wrapped in a list, because in its line it was one level deeper.
+    expect_shallow([values[row]] for row in suspect_rows)
     return values
 
 
@@ -95,17 +98,19 @@ def parse_file(text: str, path: Path | str) -> Any:
     except RecursionError:
         raise HistoryError(f"{path}: {_TOO_DEEP}") from None
     except msgspec.MsgspecError as error:
-        complaint = str(error)
+        msgspec_message = str(error)
+
+    # Python's parser is slower, but its errors have a position.
     try:
-        json.loads(text)  # slower, but its errors have a position
+        json.loads(text)
     except json.JSONDecodeError as error:
-        where = place(path, text, error.pos)
-        what = error.msg
-        cut = "; was the file cut short?" if not text[error.pos :].strip() else ""
-        raise HistoryError(f"{where}: not JSON ({what}){cut}") from None
+        location = place(path, text, error.pos)
+        is_at_end = not text[error.pos :].strip()
+        hint = "; was the file cut short?" if is_at_end else ""
+        raise HistoryError(f"{location}: not JSON ({error.msg}){hint}") from None
     except (ValueError, RecursionError):
         pass
-    raise HistoryError(f"{path}: not JSON ({complaint})")
+    raise HistoryError(f"{path}: not JSON ({msgspec_message})")
 
 
 def expect_shallow(values: Iterable[Any]) -> None:
@@ -125,12 +130,12 @@ def expect_shallow(values: Iterable[Any]) -> None:
     raise ValueError(_TOO_DEEP)
 
 
-def _in_words(text: str | bytes, complaint: str) -> str:
-    """Return an error message for invalid JSON. Prefer Python's message, which has a column, to `complaint`."""
+def _error_message(text: str | bytes, fallback: str) -> str:
+    """Return an error message for invalid JSON. Prefer Python's message, which has a column, to `fallback`."""
     try:
         json.loads(text)
     except json.JSONDecodeError as error:
         return f"{error.msg}, column {error.colno}"
     except (ValueError, RecursionError):
         pass
-    return complaint
+    return fallback

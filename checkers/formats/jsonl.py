@@ -20,9 +20,9 @@ from crosswind.checkers.history import History, HistoryError, Op, OpType
 from crosswind.checkers.memory import MEMORY
 from crosswind.checkers.table import Table, grows
 
-_LEAST = -(1 << 63)
-_MOST = (1 << 63) - 1
-_Number = Annotated[int, msgspec.Meta(ge=_LEAST, le=_MOST)]
+_MIN_INT64 = -(1 << 63)
+_MAX_INT64 = (1 << 63) - 1
+_Number = Annotated[int, msgspec.Meta(ge=_MIN_INT64, le=_MAX_INT64)]
 _REQUIRED = frozenset(FIELDS[:6])
 
 
@@ -72,12 +72,12 @@ def read_text(text: str, path: Path, order: str | None = None) -> History:
 
 def read_pieces(pieces: Iterable[bytes]) -> Table:
     """Parse chunks of complete lines into a sorted Table of operations. Raises ValueError without a line number."""
-    columns = joined(
-        map(_columns, pieces), len(FIELDS), numbers=(0, 1), optional=range(len(_REQUIRED), len(FIELDS))
-    )
-    index, time, _, types = columns[:4]
+    number_columns = FIELDS.index("index"), FIELDS.index("time_ns")
+    optional_columns = range(len(_REQUIRED), len(FIELDS))
+    columns = joined(map(_columns, pieces), len(FIELDS), numbers=number_columns, optional=optional_columns)
+    index, time, _, types, *_ = columns
     if not grows(time):
-        for start, end in _unsorted(time):
+        for start, end in _unsorted_ranges(time):
             rows = sorted(range(start, end), key=lambda row: (time[row], types[row] != "invoke", index[row]))
             for column in columns:
                 moved = [column[row] for row in rows]
@@ -85,23 +85,29 @@ def read_pieces(pieces: Iterable[bytes]) -> Table:
     return Table(columns)
 
 
-def _unsorted(times: Sequence[int]) -> list[tuple[int, int]]:
+def _unsorted_ranges(times: Sequence[int]) -> list[tuple[int, int]]:
     """Return the ranges (start, end) of rows that must be sorted so that all rows are in order of time.
 
     All times in a range are later than the times of the rows before that range. Only these ranges are sorted, because
     a history is nearly in order already, and sorting all rows at once would double the memory use.
     """
-    found: list[tuple[int, int]] = []
+    ranges: list[tuple[int, int]] = []
+    # For each row, the latest time up to that row.
     latest = array("q", accumulate(times, max))
-    for row in compress(count(1), map(le, islice(times, 1, None), latest)):
+    # The rows whose time is not later than that of every row before them.
+    is_out_of_order = map(le, islice(times, 1, None), latest)
+    for row in compress(count(1), is_out_of_order):
         start = bisect_left(latest, times[row], 0, row)
-        while found and found[-1][1] > start:
-            start = min(start, found.pop()[0])
-        found.append((start, row + 1))
-    return found
+        # Merge the new range with the earlier ones that it overlaps.
+        while ranges and ranges[-1][1] > start:
+            earlier_start, _ = ranges.pop()
+            start = min(start, earlier_start)
+        ranges.append((start, row + 1))
+    return ranges
 
 
 def _columns(piece: bytes) -> list[list[Any]]:
+    """Parse a chunk of lines into one list for each of the FIELDS. Raises ValueError."""
     try:
         lines = _RAW_DECODER.decode_lines(piece)
     except msgspec.MsgspecError as error:
@@ -109,9 +115,10 @@ def _columns(piece: bytes) -> list[list[Any]]:
     return [
         [line.index for line in lines],
         [line.time_ns for line in lines],
-        shared([line.process for line in lines], _process),
+        shared([line.process for line in lines], _checked_process),
         [line.type for line in lines],
         shared([line.f for line in lines]),
+        # The addition converts msgspec.Raw to bytes.
         shared_values([b"" + line.value for line in lines], parse_checked),
         shared([line.node for line in lines]),
         shared([line.error for line in lines]),
@@ -119,7 +126,7 @@ def _columns(piece: bytes) -> list[list[Any]]:
     ]
 
 
-def _process(name: int | str) -> int | str:
+def _checked_process(name: int | str) -> int | str:
     if type(name) is str and name != "nemesis":
         raise ValueError("a process has a name instead of a number")
     return name
@@ -133,7 +140,9 @@ def read_records(path: Path, *, torn: bool = False) -> list[tuple[int, Any]]:
     Raises HistoryError if the file is missing or a line is invalid. For an invalid line, the message has path:line.
     """
     raw = _bytes(path)
-    return _records(_lines(raw[: raw.rfind(b"\n") + 1] if torn else raw), path)
+    if torn:
+        raw = raw[: raw.rfind(b"\n") + 1]
+    return _records(_lines(raw), path)
 
 
 def _ops(raw: bytes, path: Path) -> list[Op]:
@@ -157,7 +166,8 @@ def parse_ops(raw: bytes, path: Path, first_line: int = 1) -> list[Op]:
 def _ops_line_by_line(raw: bytes, path: Path, first_line: int) -> list[Op]:
     """Parse the lines one by one, so that an error names its line. Empty lines are skipped, as msgspec does."""
     ops = []
-    for number, record in _records([line for line in _lines(raw, first_line) if line[1].strip()], path):
+    lines = [(number, line) for number, line in _lines(raw, first_line) if line.strip()]
+    for number, record in _records(lines, path):
         try:
             ops.append(_op(record))
         except ValueError as error:
@@ -170,7 +180,7 @@ def _records(lines: Iterable[tuple[int, bytes]], path: Path) -> list[tuple[int, 
     for number, line in lines:
         try:
             records.append((number, parse(line)))
-        except ValueError as error:  # bad UTF-8 too
+        except ValueError as error:  # This includes invalid UTF-8.
             raise HistoryError(f"{path}:{number}: not a line of JSON ({error})") from None
     return records
 
@@ -178,7 +188,9 @@ def _records(lines: Iterable[tuple[int, bytes]], path: Path) -> list[tuple[int, 
 def _lines(raw: bytes, first: int = 1) -> list[tuple[int, bytes]]:
     """Return each line with its number."""
     lines = raw.split(b"\n")
-    return list(enumerate(lines[:-1] if not lines[-1] else lines, first))
+    if not lines[-1]:
+        lines.pop()
+    return list(enumerate(lines, first))
 
 
 def _bytes(path: Path) -> bytes:
@@ -189,6 +201,7 @@ def _bytes(path: Path) -> bytes:
 
 
 def _op(record: Any) -> Op:
+    """Validate a parsed line, and return its operation. Raises ValueError, which says what is wrong."""
     if not isinstance(record, dict):
         raise ValueError("not an operation: expected a JSON object")
     if missing := sorted(_REQUIRED - record.keys()):
@@ -197,11 +210,11 @@ def _op(record: Any) -> Op:
         raise ValueError(
             f"the operation has the unknown field {', '.join(unknown)}; expected only {', '.join(FIELDS)}"
         )
+
     process = record["process"]
     witness = record.get("witness")
-    if not (
-        _is_int(record["index"]) and _is_int(record["time_ns"]) and (_is_int(process) or process == "nemesis")
-    ):
+    is_valid_process = _is_int(process) or process == "nemesis"
+    if not (_is_int(record["index"]) and _is_int(record["time_ns"]) and is_valid_process):
         raise ValueError(
             'index and time_ns must be whole numbers of 64 bits, and process must be a whole number or "nemesis"'
         )
@@ -219,4 +232,4 @@ def _op(record: Any) -> Op:
 
 
 def _is_int(value: Any) -> bool:
-    return isinstance(value, int) and not isinstance(value, bool) and _LEAST <= value <= _MOST
+    return isinstance(value, int) and not isinstance(value, bool) and _MIN_INT64 <= value <= _MAX_INT64

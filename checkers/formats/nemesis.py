@@ -14,7 +14,7 @@ from typing import Any, NamedTuple
 _ENDS = frozenset(
     {"stop", "heal", "resume", "recover", "reset", "restart", "restore", "end", "undo", "clear"}
 )
-# Names that say nothing of which fault they end, and which one it is.
+# {name of an operation that ends a fault without naming it: the fault that it ends}
 _PARTNERS = {"resume": "pause", "start": "kill"}
 _HARMLESS = frozenset({"check", "log", "sleep", "noop", "wait"})
 
@@ -32,16 +32,20 @@ def faults(ops: Iterable[NemesisOp]) -> list[dict[str, Any]]:
     Jepsen writes two lines for each nemesis operation. A fault lasts from the second line of the operation that starts
     it to the first line of the operation that ends it.
     """
-    found: list[dict[str, Any]] = []
-    for f, same in groupby(ops, key=lambda op: op.f):
-        times = [op.time_ns for op in same]
-        active = [fault for fault in found if fault["until_ns"] is None]
-        what, _, of = f.partition("-")
-        partners = [fault for fault in active if fault["f"] == _PARTNERS.get(f)]
-        if what in _ENDS or partners:
-            named = partners or [fault for fault in active if fault["f"].partition("-")[2] == of]
-            for fault in named or active:
+    all_faults: list[dict[str, Any]] = []
+    for f, lines in groupby(ops, key=lambda op: op.f):
+        times = [op.time_ns for op in lines]
+        active_faults = [fault for fault in all_faults if fault["until_ns"] is None]
+        # In "stop-partition", the action is "stop" and the target is "partition".
+        action, _, target = f.partition("-")
+        partners = [fault for fault in active_faults if fault["f"] == _PARTNERS.get(f)]
+
+        if action in _ENDS or partners:
+            # The operation ends its partners, or else the faults with its target, or else all faults.
+            same_target = [fault for fault in active_faults if fault["f"].partition("-")[2] == target]
+            for fault in partners or same_target or active_faults:
                 fault["until_ns"] = times[0]
-        elif what not in _HARMLESS:
-            found.append({"f": f, "from_ns": times[min(1, len(times) - 1)], "until_ns": None})
-    return found
+        elif action not in _HARMLESS:
+            from_ns = times[1] if len(times) > 1 else times[0]
+            all_faults.append({"f": f, "from_ns": from_ns, "until_ns": None})
+    return all_faults

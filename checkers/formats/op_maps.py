@@ -55,23 +55,30 @@ class OpMap(NamedTuple):
             number = record.get(field)
             if type(number) is int and not -(1 << 63) <= number < 1 << 62:
                 raise ValueError(f"{field} {shown(number)} is too large a number")
+
         process = record.get("process")
-        f = _name(record, "f")
-        node = record.get("node")
+        # A float is exact only below 2**53.
         if type(process) is float and process.is_integer() and abs(process) < 1 << 53:
             process = int(process)
         if type(process) not in (int, str, type(None)):
             raise ValueError(f"process {shown(process)}; expected a number or a name")
+        if type(process) is str:
+            process = NEMESIS if process.lower() == NEMESIS else process.removeprefix(":")
+
+        f = _name(record, "f")
         if f is None and "f" in record:
             raise ValueError(f"f {shown(record['f'])}; expected the operation's name")
         kind = _name(record, "type")
         if kind and kind not in TYPES and kind.lower() in TYPES:
+            # A program that writes "Invoke" or "OK" writes the names of its operations in the same style.
             kind = kind.lower()
-            f = f and uncapitalized(f)
-        if type(process) is str and process.lower() == NEMESIS:
-            process = NEMESIS
+            if f:
+                f = uncapitalized(f)
+
+        node = record.get("node")
+        # The arguments are positional, because this runs for every line.
         return cls(
-            process.removeprefix(":") if type(process) is str else process,
+            process,
             kind or record.get("type"),
             f,
             _value(record) if "value" in record or "key" in record else ABSENT,
@@ -88,25 +95,24 @@ KNOWN_FIELDS = frozenset({*OpMap._fields, "key"})
 
 def is_transaction(value: Any) -> bool:
     """Return whether a value is a list of micro-operations [name, key, argument]. A read may omit the argument."""
-    return (
-        isinstance(value, list)
-        and bool(value)
-        and all(
-            type(micro) is list
-            and 2 <= len(micro) <= 3
-            and type(micro[0]) is str
-            and micro[0].removeprefix(":") in _MICRO_OPERATIONS
-            and (len(micro) == 3 or micro[0].removeprefix(":") == "r")
-            for micro in value
-        )
-    )
+    if not isinstance(value, list) or not value:
+        return False
+    for micro in value:
+        if type(micro) is not list or len(micro) not in (2, 3) or type(micro[0]) is not str:
+            return False
+        name = micro[0].removeprefix(":")
+        if name not in _MICRO_OPERATIONS or (len(micro) == 2 and name != "r"):
+            return False
+    return True
 
 
 def shown(value: Any) -> str:
     """Format a value from a file for an error message, shortened if it is long."""
     if value is None:
         return "nil"
-    return clipped(value) if type(value) is str else clipped(str(value))[1:-1]
+    if type(value) is str:
+        return clipped(value)
+    return clipped(str(value))[1:-1]  # Only a string is shown in quotes.
 
 
 def _name(record: dict[str, Any], field: str) -> str | None:
@@ -126,31 +132,32 @@ def _error(error: Any) -> str | None:
 
 
 _NUMBER = "-?[0-9]{1,18}+"
-# Each is checked when its value is read.
+# An atom is nil, a number or a name. It is checked only when its value is read.
 _ATOM = r'[^ ,\t\r\n"\\()\[\]{};#]++'
 _BETWEEN = r'[^\[\]"\\{};#\n]*+'
-_TEXT = r'"(?!:)[^"\\\n]*+"'
+_STRING = r'"(?!:)[^"\\\n]*+"'
 
 
 def _vector(depth: int) -> str:
     """Return the regular expression for a vector that is nested at most `depth` deep."""
-    inner = _TEXT if depth == 1 else f"{_TEXT}|{_vector(depth - 1)}"
+    inner = _STRING if depth == 1 else f"{_STRING}|{_vector(depth - 1)}"
     return rf"\[{_BETWEEN}(?:\]|(?:(?:{inner}){_BETWEEN})+\])"
 
 
 _VALUE = (
-    rf"{_vector(4)}|{_ATOM}"  # an atom is nil, a number or a name
+    rf"{_vector(4)}|{_ATOM}"
     r'|"[^"\\\n]*+"'
     r"|\([^\"\\{};#\n]*\)"
     r"|#?\{[^\"\\{};#\n]*\}"
 )
-_TAG = r"(?:#[A-Za-z][\w./-]*+ |)"  # which says nothing
+# An optional tag before a value, which is ignored.
+_TAG = r"(?:#[A-Za-z][\w./-]*+ |)"
 _PATTERNS = {
     "process": f"({_NUMBER}|:{_ATOM})",
     "type": "(:[a-z]++)",
     "f": f"(:(?!:){_ATOM})",
     "value": f"{_TAG}({_VALUE})",
-    "key": f"({_ATOM}|{_TEXT})",
+    "key": f"({_ATOM}|{_STRING})",
     "time": f"({_NUMBER})",
     "index": f"({_NUMBER})",
     "node": r'("[^"\\\n]*+"|nil)',
@@ -158,12 +165,12 @@ _PATTERNS = {
     "final?": "(true|false|nil)",
     "final": "(true|false|nil)",
 }
-_OTHER = r"(?:nil|true|false|:[\w-]++|-?[0-9]++)"
+_UNKNOWN_FIELD_VALUE = r"(?:nil|true|false|:[\w-]++|-?[0-9]++)"
 # Lines of further shapes are left to the parser.
-_SHAPES = 12
+_MAX_SHAPES = 12
 _CACHED_VALUES = 1 << 16
 
-# Texts of EDN and of JSON that mean the same outside of quotes.
+# (EDN, JSON) for texts that mean the same outside of quotes.
 _AS_JSON = (
     (b"\nnil\n", b"\nnull\n"),
     (b" nil]", b" null]"),
@@ -175,9 +182,9 @@ _AS_JSON = (
 )
 _COMMAS = bytes.maketrans(b" ", b",")
 # What the replacements above would change within a text.
-_CHANGED = re.compile(rb"[ :]")
+_CHANGED_BY_REWRITING = re.compile(rb"[ :]")
 _KEYWORD = re.compile(rb"(?<=[\[ \n]):([A-Za-z][\w-]*+)(?=[\] \n])")
-_FEW = 32
+_MIN_BISECTED = 32
 
 # Op maps as a list for each field of OpMap.
 Columns = Sequence[list[Any]]
@@ -202,17 +209,26 @@ def edn_op_maps(pieces: Iterable[str], *, share: bool) -> Iterator[Columns]:
 
     Raises ValueError or HistoryError if the text needs the full parser.
     """
-    rest = (piece for piece in pieces if not piece.isspace())
-    piece = next(rest, "").lstrip()
-    closer = {"[": "]", "(": ")"}.get(piece[:1], "")
+    remaining = (piece for piece in pieces if not piece.isspace())
     reader = _Reader(share)
-    piece = piece[len(closer) :]
-    for following in rest:
+
+    # The op maps may be enclosed in one vector or list, whose brackets are removed.
+    piece = next(remaining, "").lstrip()
+    closer = {"[": "]", "(": ")"}.get(piece[:1], "")
+    if closer:
+        piece = piece[1:]
+
+    # Each piece is read only when another follows, because the last one needs special care.
+    for next_piece in remaining:
         yield reader.read(piece)
-        piece = following
+        piece = next_piece
+
     piece = piece.rstrip()
-    if not piece.endswith(closer) or (closer and ";" in piece.rpartition("\n")[2]):
-        raise ValueError("the outer vector or list may not be closed")
+    if closer:
+        _, _, last_line = piece.rpartition("\n")
+        may_end_in_comment = ";" in last_line
+        if not piece.endswith(closer) or may_end_in_comment:
+            raise ValueError("the outer vector or list may not be closed")
     yield reader.read(piece.removesuffix(closer))
 
 
@@ -229,7 +245,7 @@ class _Shape:
 
     def __init__(self, keys: Sequence[str], gap: str) -> None:
         self._fields = [key.removesuffix("?") for key in keys if key in _PATTERNS]
-        fields = gap.join(f":{re.escape(key)} {_PATTERNS.get(key, _OTHER)}" for key in keys)
+        fields = gap.join(f":{re.escape(key)} {_PATTERNS.get(key, _UNKNOWN_FIELD_VALUE)}" for key in keys)
         line = rf"[ \t]*+(?:\{{|\#jepsen\.history\.Op ?\{{){fields}\}}[ \t\r,]*+$"
         self._split = re.compile(rf"\n(?:{line}|([^\S\n]*+.++))", re.MULTILINE).split
         self.matched = 0
@@ -240,14 +256,19 @@ class _Shape:
         fields:    for each field, a list with its text in each line; None for the lines that did not match
         unmatched: a list with the text of each line; None for the lines that matched
         """
-        found = self._split("\n" + text)
-        width = len(self._fields) + 2
-        others = found[width - 1 :: width]
-        self.matched += len(others) - len(list(filter(None, others)))
-        return {field: found[at::width] for at, field in enumerate(self._fields, 1)}, others
+        # For each line, `split` returns the text before the match, one group for each field, and one group that
+        # holds the whole line if it has another shape.
+        parts = self._split("\n" + text)
+        parts_per_line = len(self._fields) + 2
+        unmatched = parts[parts_per_line - 1 :: parts_per_line]
+        self.matched += len(unmatched) - len(list(filter(None, unmatched)))
+        fields = {field: parts[group::parts_per_line] for group, field in enumerate(self._fields, start=1)}
+        return fields, unmatched
 
 
 class _Reader:
+    """Reads the pieces of one EDN file, and learns the shapes of its lines on the way."""
+
     def __init__(self, share: bool) -> None:
         self._shapes: dict[tuple[str, ...], _Shape] = {}
         self._share = share
@@ -259,65 +280,86 @@ class _Reader:
         if not piece or piece.isspace():
             return columns_of(())
         if not self._shapes:
-            self._parsed(piece.lstrip().partition("\n")[0])
-        usual, *rarer = sorted(self._shapes.values(), key=lambda shape: -shape.matched)
-        texts, lines = usual.find(piece)
-        count = len(lines)
-        rows = list(compress(range(count), lines))
-        for shape in rarer:
-            if rows:
-                more, lines = shape.find("\n".join(filter(None, lines)))
-                for field, found in more.items():
-                    column = texts[field] = texts.get(field) or [None] * count
-                    for row, text in zip(rows, found, strict=True):
-                        column[row] = text
-                rows = list(compress(rows, lines))
-        columns = [self._converted(field, texts, count) for field in OpMap._fields]
-        for row, line in zip(rows, filter(None, lines), strict=True):
-            for column, value in zip(columns, self._parsed(line), strict=True):
+            first_line, _, _ = piece.lstrip().partition("\n")
+            self._parse_and_learn(first_line)
+
+        # Match all lines against the most frequent shape. `unmatched` has None for each line that fits.
+        usual_shape, *rarer_shapes = sorted(self._shapes.values(), key=lambda shape: -shape.matched)
+        texts, unmatched = usual_shape.find(piece)
+        row_count = len(unmatched)
+        unmatched_rows = list(compress(range(row_count), unmatched))
+
+        # Match the remaining lines against each other shape, and fill in their rows.
+        for shape in rarer_shapes:
+            if not unmatched_rows:
+                break
+            shape_texts, unmatched = shape.find("\n".join(filter(None, unmatched)))
+            for field, field_texts in shape_texts.items():
+                if not texts.get(field):
+                    texts[field] = [None] * row_count
+                column = texts[field]
+                for row, text in zip(unmatched_rows, field_texts, strict=True):
+                    column[row] = text
+            unmatched_rows = list(compress(unmatched_rows, unmatched))
+        columns = [self._column(field, texts, row_count) for field in OpMap._fields]
+
+        # The full parser reads the lines that fit no shape.
+        for row, line in zip(unmatched_rows, filter(None, unmatched), strict=True):
+            for column, value in zip(columns, self._parse_and_learn(line), strict=True):
                 column[row] = value
         return columns
 
-    def _parsed(self, line: str) -> OpMap:
+    def _parse_and_learn(self, line: str) -> OpMap:
         """Parse one line with the full parser, and remember its keys so that similar lines can be matched quickly."""
         if not line.lstrip().startswith(("{", "#")):
             raise ValueError("the line does not start with a map")
         ((_, record),) = Edn(line, "").collections()
         keys = tuple(map(str, record)) if type(record) is dict else ()
-        others = set(keys) - _PATTERNS.keys()
-        renamed = {field for key, field in zip(keys, fields_of(keys), strict=True) if key in others}
-        if renamed & KNOWN_FIELDS or (others and "time" not in keys):
+
+        unknown_keys = set(keys) - _PATTERNS.keys()
+        respelled_keys = {
+            field for key, field in zip(keys, fields_of(keys), strict=True) if key in unknown_keys
+        }
+        if respelled_keys & KNOWN_FIELDS or (unknown_keys and "time" not in keys):
             raise ValueError("unknown fields may be aliases of known fields")
-        if others and "value" not in keys and record.get("process") != NEMESIS:
+        if unknown_keys and "value" not in keys and record.get("process") != NEMESIS:
             raise ValueError("unknown fields may hold the values")
-        # Clojure's own separator is matched faster than any separator.
-        gap = ", " if all(f", :{key} " in line for key in keys[1:]) else "[ ,]++"
-        if (gap, *keys) not in self._shapes and "type" in keys and len(self._shapes) < _SHAPES:
-            self._shapes[(gap, *keys)] = _Shape(keys, gap)
+
+        # Clojure's own separator is matched faster than a pattern for any separator.
+        has_clojure_separators = all(f", :{key} " in line for key in keys[1:])
+        gap = ", " if has_clojure_separators else "[ ,]++"
+        shape_key = (gap, *keys)
+        if shape_key not in self._shapes and "type" in keys and len(self._shapes) < _MAX_SHAPES:
+            self._shapes[shape_key] = _Shape(keys, gap)
         if not self._shapes:
             raise ValueError("no pattern could be built for the lines")
         return OpMap.of(record)
 
-    def _converted(self, field: str, texts: dict[str, list[Any]], count: int) -> list[Any]:
-        """Return the values of one field."""
+    def _column(self, field: str, texts: dict[str, list[Any]], count: int) -> list[Any]:
+        """Convert the texts of one field to values. `texts` has a list of `count` texts for each field that occurs."""
         column = texts.get(field)
         if field == "value":
             values = self._values(column or [None] * count)
             if "key" not in texts:
                 return values
-            pairs = zip(self._values(texts["key"]), values, strict=True)
-            return [
-                value if key is ABSENT else [key, None if value is ABSENT else value] for key, value in pairs
-            ]
+            # A line with a key gets the value [key, value].
+            keyed_values = []
+            for key, value in zip(self._values(texts["key"]), values, strict=True):
+                if key is ABSENT:
+                    keyed_values.append(value)
+                else:
+                    keyed_values.append([key, None if value is ABSENT else value])
+            return keyed_values
         if column is None:
             return [None] * count
         if field in ("time", "index"):
             return _numbers(column)
-        return shared(
-            column, (lambda text: _error(self._value(text))) if field == "error" else self._tokens.__getitem__
-        )
+        if field == "error":
+            return shared(column, lambda text: _error(self._value(text)))
+        return shared(column, self._tokens.__getitem__)
 
     def _values(self, texts: list[Any]) -> list[Any]:
+        """Parse the texts of values. A missing text gives ABSENT."""
         if not all(texts):
             values = iter(self._values([text for text in texts if text]))
             return [next(values) if text else ABSENT for text in texts]
@@ -331,7 +373,7 @@ class _Reader:
         try:
             return _parsed_as_json(texts)
         except ValueError:
-            if len(texts) <= _FEW:
+            if len(texts) <= _MIN_BISECTED:
                 return list(map(self._value, texts))
             half = len(texts) // 2
             return self._all_parsed(texts[:half]) + self._all_parsed(texts[half:])
@@ -342,7 +384,7 @@ def _numbers(texts: list[Any]) -> list[Any]:
     try:
         numbers: list[int] = parse_lines(f"[{','.join(texts)}]".encode())[0]
     except (TypeError, ValueError):
-        return [text and int(text) for text in texts]
+        return [None if text is None else int(text) for text in texts]
     return numbers
 
 
@@ -350,14 +392,20 @@ def _parsed_as_json(texts: Sequence[str]) -> list[Any]:
     """Parse EDN values by rewriting them as JSON. Raises ValueError if that could change their meaning."""
     # Each value is on a line of its own, with an empty one before and after it.
     text = "\n".join(("", "\n\n".join(texts), "")).encode()
-    if b"null" in text:  # a symbol
+    if b"null" in text:
         raise ValueError("the symbol null would be read as nil")
-    has_vectors = b"[" in text
     if b"{" in text:
         raise ValueError("a value may contain a map or a set")
-    if has_vectors and _CHANGED.search(b"".join(text.split(b'"')[1::2])):
-        raise ValueError("a string contains a space or a colon")
-    for edn, json_text in _AS_JSON if has_vectors else _AS_JSON[:1]:
+
+    has_vectors = b"[" in text
+    if has_vectors:
+        string_contents = b"".join(text.split(b'"')[1::2])
+        if _CHANGED_BY_REWRITING.search(string_contents):
+            raise ValueError("a string contains a space or a colon")
+
+    # Without vectors, only the first replacement can apply: that of a plain nil.
+    replacements = _AS_JSON if has_vectors else _AS_JSON[:1]
+    for edn, json_text in replacements:
         text = text.replace(edn, json_text)
     if has_vectors and b":" in text:
         text = _KEYWORD.sub(rb'"\1"', text)

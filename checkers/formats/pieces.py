@@ -7,11 +7,11 @@ from collections.abc import Callable, Iterable, Sequence
 from struct import pack
 from typing import Any
 
-# So many bytes are read at once. What is made of them should stay in the processor's cache.
+# This many bytes are read at once. The objects that are built from them should fit into the processor's cache.
 PIECE_BYTES = 1 << 17
 # A value with a longer text may be a list whose elements other values have, too.
-_LONG = 40
-_PLAIN = frozenset({int, str})
+_LONG_TEXT = 40
+_SHAREABLE_TYPES = frozenset({int, str})
 
 
 def joined(
@@ -25,21 +25,25 @@ def joined(
     numbers:  the indices of the columns to store as arrays, if they contain only integers
     optional: the indices of the columns that may be unused. Those that contain nothing but None share one list
     """
-    columns: list[Any] = [array("q") if at in numbers else [] for at in range(width)]
+    columns: list[Any] = [array("q") if index in numbers else [] for index in range(width)]
     for piece in pieces:
-        for at, more in enumerate(piece):
-            if type(columns[at]) is array:
-                if set(map(type, more)) <= {int}:
-                    columns[at].frombytes(pack(f"{len(more)}q", *more))  # three times as fast as extend
+        for index, values in enumerate(piece):
+            if type(columns[index]) is array:
+                if set(map(type, values)) <= {int}:
+                    # This is three times as fast as `extend`.
+                    columns[index].frombytes(pack(f"{len(values)}q", *values))
                     continue
-                columns[at] = columns[at].tolist()
-            elif at in optional and not columns[at]:
-                if more.count(None) == len(more):
+                columns[index] = columns[index].tolist()
+            elif index in optional and not columns[index]:
+                # An optional column stays empty until it gets its first value.
+                if values.count(None) == len(values):
                     continue
-                columns[at] = [None] * (len(columns[0]) - len(more))
-            columns[at] += more
-    nothing = [None] * len(columns[0])
-    return [nothing if at in optional and not column else column for at, column in enumerate(columns)]
+                earlier_row_count = len(columns[0]) - len(values)  # The first column has this piece already.
+                columns[index] = [None] * earlier_row_count
+            columns[index] += values
+
+    only_none = [None] * len(columns[0])
+    return [only_none if index in optional and not column else column for index, column in enumerate(columns)]
 
 
 def shared(names: list[Any], convert: Callable[[Any], Any] = lambda name: name) -> list[Any]:
@@ -47,8 +51,10 @@ def shared(names: list[Any], convert: Callable[[Any], Any] = lambda name: name) 
 
     None stays None.
     """
-    known = {name: None if name is None else convert(name) for name in set(names)}
-    return list(known.values()) * len(names) if len(known) == 1 else list(map(known.__getitem__, names))
+    converted = {name: None if name is None else convert(name) for name in set(names)}
+    if len(converted) == 1:
+        return list(converted.values()) * len(names)
+    return list(map(converted.__getitem__, names))
 
 
 def shared_values(texts: Sequence[Any], parse: Callable[[list[Any]], list[Any]]) -> list[Any]:
@@ -58,10 +64,14 @@ def shared_values(texts: Sequence[Any], parse: Callable[[list[Any]], list[Any]])
     """
     distinct = list(dict.fromkeys(texts))
     values = dict(zip(distinct, parse(distinct), strict=True))
-    elements: dict[Any, Any] = {}
-    for value in [values[text] for text in distinct if len(text) > _LONG]:
+
+    # Each element maps to the first object that was equal to it.
+    first_objects: dict[Any, Any] = {}
+    long_values = [values[text] for text in distinct if len(text) > _LONG_TEXT]
+    for value in long_values:
         if type(value) is list and value:
+            # In a value such as [key, [1, 2, 3]], the long list is the last element.
             items = value[-1] if type(value[-1]) is list else value
-            if _PLAIN.issuperset(map(type, items)):
-                items[:] = map(elements.setdefault, items, items)
+            if _SHAREABLE_TYPES.issuperset(map(type, items)):
+                items[:] = map(first_objects.setdefault, items, items)
     return list(map(values.__getitem__, texts))

@@ -32,13 +32,15 @@ from crosswind.checkers.run_facts import RunFacts
 
 # Operations take ten times the memory of their text. Larger histories are kept as a run's columns.
 MAX_BYTES = 500_000_000
-# The writer of a pipe must have opened it by then.
+# How long to wait until some process opens a pipe for writing.
 WRITER_WITHIN_S = 5.0
 # A file with a longer line is read as a whole.
 _LINE_BYTES = 1 << 23
 _GZIP = b"\x1f\x8b"
-_BEFORE_ANYTHING = re.compile(r"(?>\s++|,|;[^\n]*+)*+")
-_TOP = re.compile(r"(?>(?:# |//|```)[^\n]*+\n)++")
+_ZIP = b"PK\x03\x04"
+_UTF16_MARKS = (b"\xff\xfe", b"\xfe\xff")
+_EDN_WHITE_SPACE = re.compile(r"(?>\s++|,|;[^\n]*+)*+")
+_PREAMBLE = re.compile(r"(?>(?:# |//|```)[^\n]*+\n)++")
 _EDN = re.compile(r"[{\[(]|#[A-Za-z_:{]")
 _JSON_OBJECT = re.compile(r'\s*(?:\[\s*)?\{\s*"(?>[^"\\]|\\.)*+"\s*:')
 
@@ -53,8 +55,8 @@ class Format:
 
 
 FORMATS: dict[str, Format] = {
-    one.name: one
-    for one in (
+    file_format.name: file_format
+    for file_format in (
         Format("json-lines", "our own: one operation a line, as in a run's history.jsonl", read_text),
         Format("jepsen-json", "Jepsen's op maps or Porcupine's records: one array, or one a line", read_json),
         Format("edn", "Jepsen's op maps as EDN: history.edn of a Jepsen run, Porcupine's kv logs", read_edn),
@@ -66,7 +68,7 @@ FORMATS: dict[str, Format] = {
     )
 }
 # The files of a folder that may hold its history; the first one that exists is read.
-_IN_FOLDERS = ("history.jsonl", "history.edn", "history.json", "history.txt", "history.csv")
+_HISTORY_FILE_NAMES = ("history.jsonl", "history.edn", "history.json", "history.txt", "history.csv")
 
 
 def read_history(
@@ -92,13 +94,13 @@ def read_history(
         if path.is_dir():
             return _read_folder(path, format, order, compact)
         if compact and path.is_file():
-            # What is unusual or wrong is read again as a whole, which tells where.
+            # If the file is unusual or wrong, it is read again as a whole, which also locates the error.
             with (
                 suppress(ValueError, HistoryError, RecursionError, EOFError, gzip.BadGzipFile, zlib.error),
                 collector_paused(),
             ):
                 return _read_in_pieces(path, format, order)
-        text = _unwrapped(_text(path))
+        text = _without_preamble(_text(path))
         return _format_of(text, path, format).read(text, path, order)
     except OSError as error:
         raise HistoryError(f"{path}: {error.strerror or error}") from None
@@ -115,28 +117,36 @@ def _read_in_pieces(path: Path, format: str | None, order: Order | None) -> Hist
     """
 
     def line_of(number: int) -> int:
+        """Return the line of the operation with this number. Each line that is not empty holds one."""
         lines = chain.from_iterable(piece.decode().removesuffix("\n").split("\n") for piece in _pieces(path))
-        return next(islice((at for at, line in enumerate(lines, 1) if line.strip()), number, None), 0)
+        line_numbers = (line_number for line_number, line in enumerate(lines, 1) if line.strip())
+        return next(islice(line_numbers, number, None), 0)
 
-    def nowhere(number: int) -> str:
+    def cannot_locate(number: int) -> str:
         raise ValueError("only the whole text tells where an element is")
 
-    top = next(_pieces(path, lines=False), b"").decode(errors="replace")
-    if format in (None, "jepsen-json") and top.lstrip().startswith("[") and _JSON_OBJECT.match(top):
-        return history_of_pieces(array_op_maps(_pieces(path, lines=False)), nowhere, order)
-    rest = _pieces(path)
-    first = next(rest, b"")
-    if not first.strip() or _TOP.match(first.decode()):
+    # A JSON array need not have line breaks, so it is cut anywhere.
+    beginning = next(_pieces(path, lines=False), b"").decode(errors="replace")
+    is_json_array = beginning.lstrip().startswith("[") and _JSON_OBJECT.match(beginning)
+    if format in (None, "jepsen-json") and is_json_array:
+        return history_of_pieces(array_op_maps(_pieces(path, lines=False)), cannot_locate, order)
+
+    later_pieces = _pieces(path)
+    first_piece = next(later_pieces, b"")
+    if not first_piece.strip() or _PREAMBLE.match(first_piece.decode()):
         raise ValueError("the file does not start with an operation")
-    name = _format_of(first.decode(), path, format).name
-    pieces = chain([first], rest)
-    if name == "json-lines" and order != "lines":
+    format_name = _format_of(first_piece.decode(), path, format).name
+    pieces = chain([first_piece], later_pieces)
+
+    if format_name == "json-lines" and order != "lines":
         return History(read_pieces(pieces))
-    if name == "jepsen-json":
-        return history_of_pieces(map(json_op_maps, pieces), lambda at: f"{path}:{line_of(at)}:1", order)
-    if name == "edn":
+    if format_name == "jepsen-json":
+        return history_of_pieces(
+            map(json_op_maps, pieces), lambda number: f"{path}:{line_of(number)}:1", order
+        )
+    if format_name == "edn":
         maps = edn_op_maps(map(bytes.decode, pieces), share=True)
-        return history_of_pieces(maps, lambda at: f"{path}:{line_of(at)}", order)
+        return history_of_pieces(maps, lambda number: f"{path}:{line_of(number)}", order)
     raise ValueError("this format cannot be read in chunks")
 
 
@@ -146,37 +156,46 @@ def _pieces(path: Path, *, lines: bool = True) -> Iterator[bytes]:
     Raises ValueError if the file is not ordinary text.
     """
     _expect_small(path.stat().st_size, path)
-    with path.open("rb") as raw, gzip.open(raw) if raw.peek(2).startswith(_GZIP) else raw as file:
-        if file.peek(3).startswith(BOM_UTF8):
-            file.read(3)
-        while piece := file.read(PIECE_BYTES):
-            end = file.readline(_LINE_BYTES) if lines else b""
-            piece += end
-            _expect_small(file.tell(), path)
-            if len(end) == _LINE_BYTES or b"\0" in piece or (b"\r" in piece and b"\n" not in piece):
-                raise ValueError("the file does not consist of ordinary text lines")
-            yield piece
+    with path.open("rb") as raw:
+        is_gzipped = raw.peek(len(_GZIP)).startswith(_GZIP)
+        with gzip.open(raw) if is_gzipped else raw as file:
+            if file.peek(len(BOM_UTF8)).startswith(BOM_UTF8):
+                file.read(len(BOM_UTF8))
+            while piece := file.read(PIECE_BYTES):
+                rest_of_line = file.readline(_LINE_BYTES) if lines else b""
+                piece += rest_of_line
+                _expect_small(file.tell(), path)
+                has_overlong_line = len(rest_of_line) == _LINE_BYTES
+                has_only_carriage_returns = b"\r" in piece and b"\n" not in piece
+                if has_overlong_line or b"\0" in piece or has_only_carriage_returns:
+                    raise ValueError("the file does not consist of ordinary text lines")
+                yield piece
 
 
 def _read_folder(path: Path, format: str | None, order: Order | None, compact: bool) -> History:
-    from crosswind.checkers.formats.columns import read_columns  # which imports numpy
+    """Read a folder of columns, a run of Crosswind (which has columns/), or a folder with a history file."""
+    from crosswind.checkers.formats.columns import read_columns  # This imports numpy, which is slow.
 
-    columns = next((each for each in (path, path / "columns") if (each / "columns.json").is_file()), None)
-    if columns is not None and order == "lines":
+    columns_folder = next(
+        (folder for folder in (path, path / "columns") if (folder / "columns.json").is_file()), None
+    )
+    if columns_folder is not None and order == "lines":
         raise HistoryError(
             f"{path}: a run's operations are always ordered by time_ns, not by line; omit --order"
         )
-    if format is None and columns == path:
+    if format is None and columns_folder == path:
         return History(read_columns(path))
-    if format is None and columns is not None:
-        return History(read_columns(path / "columns"), facts=_facts(path / "run.json"))
-    for name in _IN_FOLDERS:
+    if format is None and columns_folder is not None:
+        return History(read_columns(path / "columns"), facts=_run_facts(path / "run.json"))
+    for name in _HISTORY_FILE_NAMES:
         if (path / name).is_file():
             return read_history(path / name, format, order, compact=compact)
-    raise HistoryError(f"{path}: a folder without a history; expected columns/ or {', '.join(_IN_FOLDERS)}")
+    raise HistoryError(
+        f"{path}: a folder without a history; expected columns/ or {', '.join(_HISTORY_FILE_NAMES)}"
+    )
 
 
-def _facts(path: Path) -> RunFacts:
+def _run_facts(path: Path) -> RunFacts:
     """Return the facts from a run's record file, or {} if the file is missing or truncated."""
     try:
         facts = loads(content(path)).get("facts")
@@ -186,11 +205,13 @@ def _facts(path: Path) -> RunFacts:
 
 
 def _text(path: Path) -> str:
-    with io.BufferedReader(io.BytesIO(_pipe(path))) if path.is_fifo() else path.open("rb") as file:
+    """Return the text of a file or a pipe, which may be gzipped. Raises HistoryError if it is not text."""
+    file = io.BufferedReader(io.BytesIO(_read_pipe(path))) if path.is_fifo() else path.open("rb")
+    with file:
         raw = _unpacked(file, path)
     if not raw:
         raise HistoryError(f"{path}: an empty file")
-    if raw.startswith(b"PK\x03\x04"):
+    if raw.startswith(_ZIP):
         raise HistoryError(f"{path}: a workbook or a zip archive; save it as CSV, or unpack it")
     return _decoded(raw, path)
 
@@ -198,22 +219,22 @@ def _text(path: Path) -> str:
 def _unpacked(file: io.BufferedReader[Any], path: Path) -> bytes:
     if not file.peek(2).startswith(_GZIP):
         _expect_small(path.stat().st_size, path)
-        return _all_of(file, path)
+        return _read_all(file, path)
     try:
         with gzip.open(file) as unpacked:
-            return _all_of(unpacked, path)
+            return _read_all(unpacked, path)
     except (EOFError, gzip.BadGzipFile, zlib.error) as error:
         raise HistoryError(f"{path}: the gzip file is truncated or damaged ({error})") from None
 
 
-def _all_of(file: io.BufferedIOBase, path: Path) -> bytes:
+def _read_all(file: io.BufferedIOBase, path: Path) -> bytes:
     """Read a whole file in pieces, since read(MAX_BYTES) would reserve that much memory even for a small file."""
-    whole = io.BytesIO()
+    buffer = io.BytesIO()
     while piece := file.read(PIECE_BYTES):
-        _expect_small(whole.tell() + len(piece), path)
-        MEMORY.expect_room(whole.tell())  # for the text
-        whole.write(piece)
-    return whole.getvalue()
+        _expect_small(buffer.tell() + len(piece), path)
+        MEMORY.expect_room(buffer.tell())  # The decoded text will need as much again.
+        buffer.write(piece)
+    return buffer.getvalue()
 
 
 def _expect_small(size_bytes: int, path: Path) -> None:
@@ -223,47 +244,57 @@ def _expect_small(size_bytes: int, path: Path) -> None:
         )
 
 
-def _pipe(path: Path) -> bytes:
+def _read_pipe(path: Path) -> bytes:
     """Read all data from a pipe. Raises HistoryError if no process opens it for writing, rather than wait forever."""
     deadline_s = time.monotonic() + WRITER_WITHIN_S
     with open(os.open(path, os.O_RDONLY | os.O_NONBLOCK), "rb", buffering=0) as pipe:  # noqa: PTH123
-        while (first := pipe.read(1)) == b"":  # None: there is a writer, who has not written yet
+        # The read returns b"" while there is no writer, and None if the writer has not written yet.
+        while (first := pipe.read(1)) == b"":
             if time.monotonic() > deadline_s:
                 raise HistoryError(f"{path}: no process writes to this pipe")
             time.sleep(0.01)
         os.set_blocking(pipe.fileno(), True)
-        return (first or b"") + _all_of(io.BufferedReader(pipe), path)
+        return (first or b"") + _read_all(io.BufferedReader(pipe), path)
 
 
 def _decoded(raw: bytes, path: Path) -> str:
-    encoding = "UTF-16" if raw.startswith((b"\xff\xfe", b"\xfe\xff")) else "UTF-8"
+    """Decode a file as UTF-8 or UTF-16. Raises HistoryError if it is not text, or has only white space."""
+    encoding = "UTF-16" if raw.startswith(_UTF16_MARKS) else "UTF-8"
     try:
         text = raw.decode(encoding).removeprefix("\ufeff")
     except UnicodeDecodeError as error:
-        # Spreadsheets and the messages in logs use the local code page. Different bytes stay different texts.
+        # Spreadsheets and the messages in logs may use the local code page. In them, invalid bytes become escapes,
+        # so that different values stay different.
         text = raw.decode(encoding, "backslashreplace").removeprefix("\ufeff")
         if encoding == "UTF-16" or not (is_table(text) or is_log(text)):
             # The part before the error is text, and gives line and column.
-            before = raw[: error.start].decode(encoding).removeprefix("\ufeff")
-            raise HistoryError(f"{place(path, before, len(before))}: not text in {encoding}") from None
-    nul = text.find("\0")
-    if nul >= 0:
-        raise HistoryError(f"{place(path, text, nul)}: not a text file: it holds NUL characters")
+            valid_text = raw[: error.start].decode(encoding).removeprefix("\ufeff")
+            raise HistoryError(
+                f"{place(path, valid_text, len(valid_text))}: not text in {encoding}"
+            ) from None
+
+    nul_offset = text.find("\0")
+    if nul_offset >= 0:
+        raise HistoryError(f"{place(path, text, nul_offset)}: not a text file: it holds NUL characters")
     if text.isspace():
         raise HistoryError(f"{path}: the file contains nothing but white space")
     return text if "\n" in text else text.replace("\r", "\n")
 
 
-def _unwrapped(text: str) -> str:
+def _without_preamble(text: str) -> str:
     """Remove leading comments and a Markdown code fence from the text, without changing the line numbers."""
-    top = _TOP.match(text)
-    if top is None:
+    match = _PREAMBLE.match(text)
+    if match is None:
         return text
-    rest = text[top.end() :]
-    return "\n" * top[0].count("\n") + (rest.rstrip().removesuffix("```") if "```" in top[0] else rest)
+    preamble = match[0]
+    body = text[match.end() :]
+    if "```" in preamble:
+        body = body.rstrip().removesuffix("```")
+    return "\n" * preamble.count("\n") + body
 
 
 def _format_of(text: str, path: Path, format: str | None) -> Format:
+    """Return the format named `format`, or detect the format from the text. Raises HistoryError."""
     if format is not None:
         return FORMATS[format]
     if _JSON_OBJECT.match(text):
@@ -272,8 +303,8 @@ def _format_of(text: str, path: Path, format: str | None) -> Format:
         return FORMATS["json-lines" if is_ours else "jepsen-json"]
     if is_table(text):
         return FORMATS["csv"]
-    begins = _BEFORE_ANYTHING.match(text)
-    if _EDN.match(text, begins.end() if begins else 0):
+    white_space = _EDN_WHITE_SPACE.match(text)
+    if _EDN.match(text, white_space.end() if white_space else 0):
         return FORMATS["edn"]
     if is_history_txt(text):
         return FORMATS["history-txt"]

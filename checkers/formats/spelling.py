@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import re
 from functools import lru_cache
+from itertools import product
 from typing import Any
 
+# {our name of a field: its other spellings}
 _FIELDS = {
     "process": "processid clientid client threadid thread",
     "type": "",
@@ -22,14 +24,23 @@ _FIELDS = {
     "input": "argument arg",
     "output": "result",
 }
-_NAMES = {other: field for field, others in _FIELDS.items() for other in (field, *others.split())}
-_NAMES |= {
-    name + suffix + unit: field
-    for name, field in _NAMES.items()
-    if field in ("call", "return")
-    for suffix in ("", "time", "timestamp", "ts", "at")
-    for unit in ("", "ns", "us", "ms", "s")
-}
+
+
+def _spellings() -> dict[str, str]:
+    """Return {spelling: our name}. The two times of a call may have a suffix and a unit, as in start_time_ms."""
+    names = {}
+    for field, others in _FIELDS.items():
+        for spelling in (field, *others.split()):
+            names[spelling] = field
+
+    for spelling, field in list(names.items()):
+        if field in ("call", "return"):
+            for suffix, unit in product(("", "time", "timestamp", "ts", "at"), ("", "ns", "us", "ms", "s")):
+                names[spelling + suffix + unit] = field
+    return names
+
+
+_NAMES = _spellings()
 
 
 def plain(name: Any) -> str:
@@ -45,10 +56,12 @@ def fields_of(keys: tuple[Any, ...]) -> tuple[Any, ...]:
     A key is left unchanged if it is unknown, or if another key of the record is a better match for the same field.
     """
     fields = list(keys)
-    for at, key in sorted(enumerate(keys), key=lambda item: plain(item[1]) not in _FIELDS):
-        field = _NAMES.get(plain(key))
+    # Keys that differ from our name only in case or punctuation get the first choice.
+    positions = sorted(range(len(keys)), key=lambda position: plain(keys[position]) not in _FIELDS)
+    for position in positions:
+        field = _NAMES.get(plain(keys[position]))
         if field is not None and field not in fields:
-            fields[at] = field
+            fields[position] = field
     return tuple(fields)
 
 

@@ -18,15 +18,16 @@ from crosswind.checkers.formats.json_text import parse
 from crosswind.checkers.formats.spelling import fields_of, plain, uncapitalized
 from crosswind.checkers.history import History, HistoryError
 
-# The header is among so many first lines and characters.
+# The header is searched for in this many lines and characters.
 HEADER_LINES = 50
 _HEADER_CHARACTERS = 1 << 16
+# A line is the header if it has all fields of one of these sets.
 _NEEDED = ({"type", "f"}, {"type", "value"}, {"call", "return"}, {"process", "f"})
-_WORDS = {"": None, "nil": None, "null": None, "none": None, "true": True, "false": False}
-_WHOLE = re.compile(r"(-?(?:0|[1-9][0-9]{0,99}))(?:\.0{1,2})?")
+_CONSTANTS = {"": None, "nil": None, "null": None, "none": None, "true": True, "false": False}
+_INTEGER = re.compile(r"(-?(?:0|[1-9][0-9]{0,99}))(?:\.0{1,2})?")
 _DECIMAL = re.compile(r"-?(?:0|[1-9][0-9]{0,17})\.[0-9]+")
 _ROUNDED = re.compile(r"-?[0-9](?:[.,][0-9]+)?E\+[0-9]{2}")
-_FAILED = re.compile(r"#(?:N/A|NAME\?|(?:DIV/0|NULL|NUM|REF|VALUE)!)")
+_SPREADSHEET_ERROR = re.compile(r"#(?:N/A|NAME\?|(?:DIV/0|NULL|NUM|REF|VALUE)!)")
 _GROUPED = re.compile(r"-?[1-9][0-9]{0,2}[.,][0-9]{3}")
 
 
@@ -54,99 +55,124 @@ def read_table(text: str, path: Path, order: Order | None = None) -> History:
         raise HistoryError(
             f"{path}:{header.line}: expected a column named `type`, or columns named `start` and `end`"
         )
-    named = [field for field in header.fields if field]
-    if len(set(map(str.lower, named))) < len(named):
+    names = [field for field in header.fields if field]
+    if len(set(map(str.lower, names))) < len(names):
         raise HistoryError(f"{path}:{header.line}: two columns have the same name; remove or rename one")
-    limit = csv.field_size_limit(len(text))
+
+    # The csv module's limit on the size of a cell is global, so it is restored afterwards.
+    old_limit = csv.field_size_limit(len(text))
     try:
         rows = list(_rows(text, path, header))
     finally:
-        csv.field_size_limit(limit)
+        csv.field_size_limit(old_limit)
     return history_of(_records(rows, path, header), lambda line: f"{path}:{line}", order=order)
 
 
 def _header(text: str) -> _Header | None:
     lines = islice(io.StringIO(text[:_HEADER_CHARACTERS], newline=None), HEADER_LINES)
     for number, line in enumerate(lines, 1):
-        if "{" in line:  # EDN or JSON
+        if "{" in line:  # The file is EDN or JSON.
             return None
-        for delimiter in filter(line.__contains__, ",;\t|"):
+        for delimiter in ",;\t|":
+            if delimiter not in line:
+                continue
             cells = next(csv.reader([line], delimiter=delimiter, skipinitialspace=True))
             fields = fields_of(tuple(map(str.strip, cells)))
-            if any(needed <= set(fields) for needed in _NEEDED):
+            if any(needed_fields <= set(fields) for needed_fields in _NEEDED):
                 return _Header(number, delimiter, fields)
     return None
 
 
 def _rows(text: str, path: Path, header: _Header) -> Iterator[tuple[int, list[str]]]:
     """Yield (line number, cells) for each row. Skip empty rows, comments and repeated headers."""
-    lines = islice(io.StringIO(text, newline=None), header.line - 1, None)
-    rows = csv.reader(lines, delimiter=header.delimiter, skipinitialspace=True, strict=True)
-    width = max(at for at, field in enumerate(header.fields, 1) if field)
+    lines_from_header = islice(io.StringIO(text, newline=None), header.line - 1, None)
+    reader = csv.reader(lines_from_header, delimiter=header.delimiter, skipinitialspace=True, strict=True)
+    # Columns without a name at the end of the header do not count.
+    width = max(column for column, field in enumerate(header.fields, start=1) if field)
+    # The line on which the current row begins. A row may have several lines.
     line = header.line
-    names = None
+    header_cells = None
     try:
-        for row in rows:
+        for row in reader:
             cells = list(map(str.strip, row))
-            names = names or cells
-            is_comment = not any(cells[1:]) and "".join(cells).startswith("#")
+            if header_cells is None:
+                header_cells = cells  # The first row is the header itself.
             if any(cells[width:]):
                 raise HistoryError(
                     f"{path}:{line}: more cells than the header's {width}; put a value that contains"
                     f" {header.delimiter!r} in double quotes"
                 )
-            if any(cells) and cells != names and not is_comment:
+            is_comment = not any(cells[1:]) and "".join(cells).startswith("#")
+            if any(cells) and cells != header_cells and not is_comment:
                 yield line, cells
-            line = header.line + rows.line_num
+            line = header.line + reader.line_num  # The next row begins here.
     except csv.Error as error:
         raise HistoryError(f"{path}:{line}: not a row of CSV ({error}); check its quotes") from None
 
 
 def _records(rows: list[tuple[int, list[str]]], path: Path, header: _Header) -> Iterator[tuple[int, Any]]:
-    columns = {field: at for at, field in enumerate(header.fields)}
+    """Yield (line number, record) for each row, with the cells parsed as values. Raises HistoryError."""
+    text_fields = _text_fields(rows, header)
+    # Spreadsheets use another delimiter in countries where the comma marks decimals.
+    decimal_commas = header.delimiter != ","
+    if decimal_commas:
+        for field in set(header.fields) - text_fields:
+            if field:
+                _expect_ungrouped(_distinct_cells(rows, header, field), f"{path}: column {clipped(field)}")
 
-    def column(field: str) -> set[str]:
-        return {cells[columns[field]] for _, cells in rows if columns.get(field, len(cells)) < len(cells)}
+    # An empty cell usually means that the field is missing. In these fields it means nil.
+    has_call_records = "call" in header.fields
+    nil_if_empty = {"call", "return", "output"}
+    if has_call_records:
+        nil_if_empty.add("value")
 
-    texts = {"type", "f", "node", "error"}
-    if {"append", "get"} <= set(
-        map(plain, column("f"))
-    ):  # kv appends texts, also those that look like numbers
-        texts |= {"value", "input", "output"}
-    commas = header.delimiter != ","
-    for field in filter(None, columns.keys() - texts if commas else ()):
-        _expect_ungrouped(column(field), f"{path}: column {clipped(field)}")
     value_of = lru_cache(1 << 16)(_value)
     for line, cells in rows:
         record: dict[str, Any] = {}
         for field, cell in zip_longest(header.fields, cells, fillvalue=""):
-            if not field or not (
-                cell or field in ("call", "return", "output") or (field == "value" and "call" in columns)
-            ):
+            if not field or (not cell and field not in nil_if_empty):
                 continue
             try:
-                record[field] = _text(cell) if field in texts else value_of(cell, commas)
+                record[field] = _text(cell) if field in text_fields else value_of(cell, decimal_commas)
             except ValueError as error:
                 raise HistoryError(f"{path}:{line}: {field} {clipped(cell)} {error}") from None
-        if "call" not in columns and record.get("output") is not None:
+        if not has_call_records and record.get("output") is not None:
             record.setdefault("value", record["output"])
         if record.get("f"):
             record["f"] = uncapitalized(record["f"])
         yield line, record
 
 
-def _expect_ungrouped(cells: set[str], where: str) -> None:
+def _text_fields(rows: list[tuple[int, list[str]]], header: _Header) -> set[str]:
+    """Return the fields whose cells are texts, even if they look like numbers."""
+    text_fields = {"type", "f", "node", "error"}
+    operation_names = set(map(plain, _distinct_cells(rows, header, "f")))
+    # The kv model appends texts.
+    if {"append", "get"} <= operation_names:
+        text_fields |= {"value", "input", "output"}
+    return text_fields
+
+
+def _distinct_cells(rows: list[tuple[int, list[str]]], header: _Header, field: str) -> set[str]:
+    """Return the cells in the column of `field`, if there is such a column."""
+    if field not in header.fields:
+        return set()
+    column = header.fields.index(field)
+    return {cells[column] for _, cells in rows if column < len(cells)}
+
+
+def _expect_ungrouped(cells: set[str], location: str) -> None:
     """Raise HistoryError if it is unclear whether a column's separator marks thousands or decimals: 900, 1.000."""
     separated = [cell for cell in cells if _DECIMAL.fullmatch(cell.replace(",", "."))]
     if separated and all(map(_GROUPED.fullmatch, separated)) and any(map(str.isdigit, cells)):
         raise HistoryError(
-            f"{where}: the separator in {min(separated)} may mark decimals or thousands;"
+            f"{location}: the separator in {min(separated)} may mark decimals or thousands;"
             " save whole numbers without separators"
         )
 
 
 def _text(cell: str) -> str | None:
-    return None if _WORDS.get(cell.lower(), cell) is None else cell
+    return None if _CONSTANTS.get(cell.lower(), cell) is None else cell
 
 
 def _value(cell: str, decimal_commas: bool) -> Any:
@@ -155,18 +181,18 @@ def _value(cell: str, decimal_commas: bool) -> Any:
     Raises ValueError with a message that the caller appends to the cell's name and content.
     """
     number = cell.replace(",", ".") if decimal_commas else cell
-    if whole := _WHOLE.fullmatch(number):
-        return int(whole[1])
+    if integer := _INTEGER.fullmatch(number):
+        return int(integer[1])
     if _DECIMAL.fullmatch(number):
         return float(number)
-    if _FAILED.fullmatch(cell):
+    if _SPREADSHEET_ERROR.fullmatch(cell):
         raise ValueError("is a spreadsheet's error; put the recorded value back")
     if _ROUNDED.fullmatch(cell):
         raise ValueError(
             "may have been rounded by a spreadsheet; import that column as text, and save it again"
         )
     if not cell.startswith(("[", "{", "#{")):
-        return _WORDS.get(cell.lower(), cell)
+        return _CONSTANTS.get(cell.lower(), cell)
     with suppress(ValueError):
         return parse(cell)
     with suppress(ValueError, HistoryError):

@@ -18,23 +18,23 @@ from crosswind.checkers.formats.edn import Edn, clipped
 from crosswind.checkers.formats.jepsen import Order, history_of
 from crosswind.checkers.history import History, HistoryError
 
-_HEAD = "INFO  jepsen.util - "
-_IN_LOG = re.compile(r"jepsen\.util(?: -|:)\s+([0-9]+|:\w+)\s+:(\w*)(.*)")
+_LOG_PREFIX = "INFO  jepsen.util - "
+_LOG_LINE = re.compile(r"jepsen\.util(?: -|:)\s+([0-9]+|:\w+)\s+:(\w*)(.*)")
 _COLOUR = re.compile(r"\x1b\[[0-9;]*m")
 _BEGINNING = r"(?:[0-9]+|:[\w-]+)\s+:(?:invoke|info|ok|fail)\s"
 # Lines that somebody has pasted may have numbers.
-_NUMBER = rf"\s*(?:[0-9]+\s+(?={_BEGINNING}))?"
-_ALONE = re.compile(rf"{_NUMBER}([0-9]+|:[\w-]+)\s+:(\w*)(.*)")
-_FIRST = re.compile(_NUMBER + _BEGINNING)
+_LINE_NUMBER = rf"\s*(?:[0-9]+\s+(?={_BEGINNING}))?"
+_HISTORY_LINE = re.compile(rf"{_LINE_NUMBER}([0-9]+|:[\w-]+)\s+:(\w*)(.*)")
+_FIRST_HISTORY_LINE = re.compile(_LINE_NUMBER + _BEGINNING)
 _OPERATION = re.compile(r"\s+:([^\s:]+)\s+([^\t]*[^\t\s])(?:\t+\s*(.*\S))?\s*")
 
 
 def is_log(text: str) -> bool:
-    return _IN_LOG.search(text) is not None
+    return _LOG_LINE.search(text) is not None
 
 
 def is_history_txt(text: str) -> bool:
-    return _FIRST.match(text) is not None
+    return _FIRST_HISTORY_LINE.match(text) is not None
 
 
 def read_log(text: str, path: Path, order: Order | None = None) -> History:
@@ -42,8 +42,8 @@ def read_log(text: str, path: Path, order: Order | None = None) -> History:
 
     Raises HistoryError with path:line for an invalid operation, and also if the log has no operation at all.
     """
-    lines = _Lines(_COLOUR.sub("", text), path, _IN_LOG)
-    history = history_of(lines.records(), lambda at: f"{path}:{at}", nil_reads=None, order=order)
+    lines = _Lines(_COLOUR.sub("", text), path, _LOG_LINE)
+    history = history_of(lines.records(), lambda number: f"{path}:{number}", nil_reads=None, order=order)
     if not history.ops:
         raise HistoryError(f"{path}: found no client operation in its {lines.skipped} lines")
     history.facts["skipped_lines"] = lines.skipped
@@ -52,36 +52,47 @@ def read_log(text: str, path: Path, order: Order | None = None) -> History:
 
 def read_history_txt(text: str, path: Path, order: Order | None = None) -> History:
     """Read Jepsen's history.txt. Raises HistoryError with path:line for a line that is not an operation."""
-    return history_of(_Lines(text, path, _ALONE).records(), lambda at: f"{path}:{at}", order=order)
+    return history_of(
+        _Lines(text, path, _HISTORY_LINE).records(), lambda number: f"{path}:{number}", order=order
+    )
 
 
 class _Lines:
-    def __init__(self, text: str, path: Path, line: re.Pattern[str]) -> None:
+    """The lines of a log or of history.txt. `pattern` matches an operation's line; `skipped` counts the others."""
+
+    def __init__(self, text: str, path: Path, pattern: re.Pattern[str]) -> None:
         self._text = text
         self._path = path
-        self._line = line
+        self._pattern = pattern
+        # A cache of the result of `_value` for each text.
         self._values: dict[str, tuple[Any, str | None]] = {}
         self.skipped = 0
 
     def records(self) -> Iterator[tuple[int, dict[str, Any]]]:
         """Yield an op map for each operation's line, with the line's number."""
-        in_error = False
+        is_history_txt = self._pattern is _HISTORY_LINE
+        # The text of an error may continue on further lines.
+        follows_error = False
         for number, line in enumerate(self._text.split("\n"), 1):
-            found = self._line.match(line) if self._line is _ALONE else self._line.search(line)
-            if found is not None:
-                record = self._record(number, *found.groups())
-                in_error = record.get("error") is not None
+            match = self._pattern.match(line) if is_history_txt else self._pattern.search(line)
+            if match is not None:
+                record = self._record(number, *match.groups())
+                follows_error = record.get("error") is not None
                 yield number, record
-            elif line and _HEAD.startswith(line) and number == 1 + self._text.count("\n"):
+            elif line and _LOG_PREFIX.startswith(line) and self._is_last_line(number):
                 raise HistoryError(f"{self._path}:{number}: the line {clipped(line)} is cut short")
-            elif self._line is _ALONE and line.strip() and not in_error:  # an error may have many lines
-                raise HistoryError(
-                    f"{self._path}:{number}: expected PROCESS :TYPE :F VALUE, found {clipped(line)}"
-                )
-            else:
-                self.skipped += bool(line.strip())
+            elif line.strip():
+                if is_history_txt and not follows_error:
+                    raise HistoryError(
+                        f"{self._path}:{number}: expected PROCESS :TYPE :F VALUE, found {clipped(line)}"
+                    )
+                self.skipped += 1
+
+    def _is_last_line(self, number: int) -> bool:
+        return number == 1 + self._text.count("\n")
 
     def _record(self, number: int, process: str, kind: str, rest: str) -> dict[str, Any]:
+        """Return the op map of one line. `rest` is the line's text after the operation's type."""
         operation = _OPERATION.fullmatch(rest)
         if operation is None:
             raise HistoryError(
@@ -91,24 +102,26 @@ class _Lines:
         f, text, error = operation.groups()
         record = {"process": _process(process), "type": kind, "f": f}
         if text.startswith(":") and kind in ("info", "fail") and error is None:
-            return record | {"error": text[1:]}  # old clients put it in the value's place
+            # Old clients write the error in place of the value.
+            return record | {"error": text[1:]}
         if text not in self._values:
             self._values[text] = _value(text, f"{self._path}:{number}")
-        value, pasted = self._values[text]
-        return record | {"value": value, "error": pasted if error is None else error}
+        value, error_after_value = self._values[text]
+        return record | {"value": value, "error": error_after_value if error is None else error}
 
 
 def _process(name: str) -> int | str:
     return int(name) if name.isascii() and name.isdigit() and len(name) < 19 else name
 
 
-def _value(text: str, where: str) -> tuple[Any, str | None]:
+def _value(text: str, location: str) -> tuple[Any, str | None]:
     """Parse an operation's value, and return (value, error). The error is None if nothing follows the value.
 
     The text includes the error if the line's fields are separated by spaces instead of tabs.
     """
     try:
-        ((_, (value, *error)),) = Edn(f"[[{text}]]", where).collections()
+        ((_, values),) = Edn(f"[[{text}]]", location).collections()
+        value, *error_words = values
     except (HistoryError, ValueError):
-        raise HistoryError(f"{where}: {clipped(text)} is not a valid EDN value") from None
-    return value, " ".join(map(str, error)) or None
+        raise HistoryError(f"{location}: {clipped(text)} is not a valid EDN value") from None
+    return value, " ".join(map(str, error_words)) or None

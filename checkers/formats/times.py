@@ -13,7 +13,7 @@ from crosswind.checkers.formats.spelling import plain
 from crosswind.checkers.history import NEMESIS
 
 Time = int | float | None
-# Larger times are no number of nanoseconds.
+# A time of this size or more cannot be a number of nanoseconds.
 LATEST = 1 << 62
 _NUMBER = re.compile(r"[+-]?[0-9]{1,19}(\.[0-9]*)?([eE][+-]?[0-9]+)?")
 _TIME_OF_DAY = re.compile(r"[0-9]{2}:[0-9]{2}:[0-9]{2}")
@@ -36,16 +36,23 @@ def _parsed(text: str) -> Time:
     if not text:
         return None
     if number := _NUMBER.fullmatch(text):
-        return float(text) if any(number.groups()) else int(text)
+        has_fraction_or_exponent = any(number.groups())
+        return float(text) if has_fraction_or_exponent else int(text)
+
+    iso_text = f"1970-01-01T{text}" if _TIME_OF_DAY.match(text) else text.replace("/", "-")
     try:
-        when = datetime.fromisoformat(
-            f"1970-01-01T{text}" if _TIME_OF_DAY.match(text) else text.replace("/", "-")
-        )
+        moment = datetime.fromisoformat(iso_text)
     except ValueError:
         return math.nan
-    passed = (when if when.tzinfo else when.replace(tzinfo=UTC)) - datetime(1970, 1, 1, tzinfo=UTC)
-    rest = _NANOSECONDS.search(text)
-    return passed // timedelta(microseconds=1) * 1000 + (int(rest[1].ljust(3, "0")) if rest else 0)
+    if not moment.tzinfo:
+        moment = moment.replace(tzinfo=UTC)
+    since_1970 = moment - datetime(1970, 1, 1, tzinfo=UTC)
+    time_ns = since_1970 // timedelta(microseconds=1) * 1000
+
+    # A datetime keeps only microseconds, so any further digits are added here.
+    if further_digits := _NANOSECONDS.search(text):
+        time_ns += int(further_digits[1].ljust(3, "0"))
+    return time_ns
 
 
 def nanoseconds(times: Sequence[Time]) -> list[int | None]:
@@ -66,12 +73,12 @@ def find_clock(maps: Sequence[OpMap], others: Mapping[Any, Mapping[int, Any]]) -
 
     others: for each unknown field, a dict from an op map's position to the field's value in that op map
     """
-    clients = {at: op for at, op in enumerate(maps) if not str(op.process).startswith(NEMESIS)}
+    clients = {position: op for position, op in enumerate(maps) if not str(op.process).startswith(NEMESIS)}
     if any(op.time is not None for op in clients.values()):
         return None
     for field, values in others.items():
         # A timestamp that only completions have is the database's, not the recorder's.
-        if _CLOCK.fullmatch(plain(field)) and any(maps[at].type == "invoke" for at in values):
+        if _CLOCK.fullmatch(plain(field)) and any(maps[position].type == "invoke" for position in values):
             return field
     return next((field for field, values in others.items() if _runs_like_a_clock(clients, values)), None)
 
@@ -81,15 +88,19 @@ def _runs_like_a_clock(clients: Mapping[int, OpMap], values: Mapping[int, Any]) 
 
     Every line must have one, they must never decrease within a process, and some operation must take time.
     """
-    latest: dict[Any, float] = {}
-    advances = False
-    for at, op in clients.items():
+    latest_times: dict[Any, float] = {}
+    some_operation_takes_time = False
+    for position, op in clients.items():
         try:
-            time = time_of(values.get(at))
+            time = time_of(values.get(position))
         except ValueError:
             return False
-        if time is None or time < (before := latest.get(op.process, time)):
+        if time is None:
             return False
-        advances |= op.type != "invoke" and time > before
-        latest[op.process] = time
-    return advances
+        previous_time = latest_times.get(op.process, time)
+        if time < previous_time:
+            return False
+        if op.type != "invoke" and time > previous_time:
+            some_operation_takes_time = True
+        latest_times[op.process] = time
+    return some_operation_takes_time
