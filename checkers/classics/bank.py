@@ -20,8 +20,11 @@ from crosswind.checkers.verdict import Anomaly, Verdict, conclude
 from crosswind.checkers.words import count, listed
 
 NAME = "bank"
-# The error of a transfer by SqlClient, which never deletes an account. The account follows.
+# SqlClient, which never deletes an account, fails a transfer with this text and the account's name. A history stores an
+# error only as text, so the checker must look for it.
 _NOT_FOUND = "the SQL client found no single balance for account "
+# The most accounts that a message names.
+_MAX_NAMED = 8
 Sum = int | Fraction
 
 
@@ -43,44 +46,62 @@ def bank(
     """
     if initial is not None:
         balances = _balances(initial)
-        if balances is None or not all(type(each) in (int, float) for each in balances.values()):
+        if balances is None or not all(type(balance) in (int, float) for balance in balances.values()):
             raise HistoryError(
                 f"{NAME} cannot have the initial state {initial!r:.60};"
                 " expected an object that maps accounts to balances"
             )
         total = sum(map(_exact, balances.values()))
         accounts = balances
+
     calls = list(history.calls())
-    reads = [_Read.of(*pair) for pair in acknowledged(calls, "read") if is_recorded(history, pair[1])]
-    books = _books(history, calls, reads, total, accounts)
-    moved = [call for call in calls if call.invoke.f == "transfer" and call.type != "fail"]
-    wrong = [anomaly for read in reads if (anomaly := _wrong(read, books, negative_balances)) is not None]
-    # The read that the sum was learned from cannot contradict it.
-    enough = 1 if books.source is None else 2
+    reads = [
+        _Read.of(invoke, completion)
+        for invoke, completion in acknowledged(calls, "read")
+        if is_recorded(history, completion)
+    ]
+    transfers = [call for call in calls if call.invoke.f == "transfer" and call.type != "fail"]
+    expected = _expected(history, calls, reads, total, accounts)
+
+    anomalies = []
+    for read in reads:
+        anomaly = _read_anomaly(read, expected, negative_balances)
+        if anomaly is not None:
+            anomalies.append(anomaly)
+    anomalies += _missing_accounts(calls)
+
     return conclude(
         NAME,
-        f"{count(len(reads), 'read')}, each with {_shown(books.total)} in all, over"
-        f" {count(len(moved), 'transfer')}",
-        anomalies=[*wrong, *_not_found(calls)],
-        vacuous=[
-            *(
-                [f"{count(len(reads), 'read')} of the accounts, too few to compare"]
-                if len(reads) < enough
-                else []
-            ),
-            *([] if moved else ["no transfer can have happened"]),
-            *(["no read shows an account"] if reads and not any(read.balances for read in reads) else []),
-        ],
-        warnings=_unmoved(reads, moved),
+        f"{count(len(reads), 'read')}, each with {_shown(expected.total)} in all, over"
+        f" {count(len(transfers), 'transfer')}",
+        anomalies=anomalies,
+        vacuous=_why_vacuous(reads, transfers, expected),
+        warnings=_warn_if_nothing_moved(reads, transfers),
         evidence={
-            "total": books.total if isinstance(books.total, int) else _shown(books.total),
-            "accounts": sorted(books.accounts),
+            "total": expected.total if isinstance(expected.total, int) else _shown(expected.total),
+            "accounts": sorted(expected.accounts),
             "reads": len(reads),
-            "reads_without_some_account": sum(not books.accounts <= read.balances.keys() for read in reads),
-            "transfers": len(moved),
-            "transfers_acknowledged": sum(call.type == "ok" for call in moved),
+            "reads_without_some_account": sum(
+                not expected.accounts.issubset(read.balances) for read in reads
+            ),
+            "transfers": len(transfers),
+            "transfers_acknowledged": sum(call.type == "ok" for call in transfers),
         },
     )
+
+
+def _why_vacuous(reads: list[_Read], transfers: list[Call], expected: _Expected) -> list[str]:
+    """Return the reasons why this history could not have shown a violation."""
+    reasons = []
+    # The read that the sum was learned from cannot contradict it.
+    needed_reads = 1 if expected.source is None else 2
+    if len(reads) < needed_reads:
+        reasons.append(f"{count(len(reads), 'read')} of the accounts, too few to compare")
+    if not transfers:
+        reasons.append("no transfer can have happened")
+    if reads and not any(read.balances for read in reads):
+        reasons.append("no read shows an account")
+    return reasons
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,26 +112,26 @@ class _Read:
     balances: dict[str, Sum | None]
 
     @classmethod
-    def of(cls, invoke: Op, done: Op) -> _Read:
-        balances = _balances(done.value)
+    def of(cls, invoke: Op, completion: Op) -> _Read:
+        balances = _balances(completion.value)
         if balances is None:
             raise HistoryError(
-                f"op {done.index}: a read of the bank returned {done.value!r:.60};"
+                f"op {completion.index}: a read of the bank returned {completion.value!r:.60};"
                 " expected an object that maps accounts to balances"
             )
-        return cls(invoke, {str(name): _amount(done, balance) for name, balance in balances.items()})
+        return cls(invoke, {str(name): _amount(completion, balance) for name, balance in balances.items()})
 
     @property
     def total(self) -> Sum:
         return sum((balance for balance in self.balances.values() if balance is not None), start=0)
 
     @property
-    def nils(self) -> list[str]:
+    def accounts_without_balance(self) -> list[str]:
         return sorted(name for name, balance in self.balances.items() if balance is None)
 
 
 @dataclass(frozen=True, slots=True)
-class _Books:
+class _Expected:
     """The total and the accounts that every read must show.
 
     source: the read that determined the total; None if the total was given, or if no read is complete
@@ -123,7 +144,9 @@ class _Books:
 
 def _balances(value: Any) -> dict[Any, Any] | None:
     """Convert the value of a read to a dict from account to balance. Return None if it is neither a list nor a dict."""
-    return dict(enumerate(value)) if is_list(value) else value if isinstance(value, dict) else None
+    if is_list(value):
+        return dict(enumerate(value))
+    return value if isinstance(value, dict) else None
 
 
 def _amount(op: Op, balance: Any) -> Sum | None:
@@ -141,23 +164,31 @@ def _shown(total: Sum | None) -> str:
     return str(total)
 
 
-def _books(
+def _expected(
     history: History,
     calls: list[Call],
     reads: list[_Read],
     total: Sum | float | None,
     accounts: Collection[Any] | None,
-) -> _Books:
-    total = history.facts.get("total_amount") if total is None else total
-    accounts = history.facts.get("accounts") if accounts is None else accounts
-    known = frozenset(map(str, accounts) if accounts is not None else _in_use(calls, reads[:1]))
+) -> _Expected:
+    """Return what every read must show: from the arguments, or else from the run's facts, or else from the history."""
+    if total is None:
+        total = history.facts.get("total_amount")
+    if accounts is None:
+        accounts = history.facts.get("accounts")
+    if accounts is None:
+        accounts = list(_accounts_in_use(calls, reads[:1]))
+    account_names = frozenset(map(str, accounts))
+
     if total is not None:
-        return _Books(_exact(total), known, None)
-    whole = next((read for read in reads if not read.nils), None)
-    return _Books(None, known, None) if whole is None else _Books(whole.total, known, whole.invoke)
+        return _Expected(_exact(total), account_names, source=None)
+    for read in reads:
+        if not read.accounts_without_balance:
+            return _Expected(read.total, account_names, source=read.invoke)
+    return _Expected(None, account_names, source=None)
 
 
-def _in_use(calls: list[Call], reads: list[_Read]) -> Iterator[str]:
+def _accounts_in_use(calls: list[Call], reads: list[_Read]) -> Iterator[str]:
     for read in reads:
         yield from read.balances
     for call in calls:
@@ -166,26 +197,30 @@ def _in_use(calls: list[Call], reads: list[_Read]) -> Iterator[str]:
             yield from (str(value[end]) for end in ("from", "to") if end in value)
 
 
-def _wrong(read: _Read, books: _Books, negative_balances: bool) -> Anomaly | None:
+def _read_anomaly(read: _Read, expected: _Expected, negative_balances: bool) -> Anomaly | None:
     """Return the most serious anomaly of a read, ranked as in Jepsen's bank test, or None if the read is correct."""
     op = read.invoke
-    strange = sorted(read.balances.keys() - books.accounts)
-    below = sorted(name for name, balance in read.balances.items() if balance is not None and balance < 0)
+    unknown_accounts = sorted(read.balances.keys() - expected.accounts)
+    overdrawn_accounts = sorted(
+        name for name, balance in read.balances.items() if balance is not None and balance < 0
+    )
     ops: tuple[int, ...] = (op.index,)
-    if strange:
+    if unknown_accounts:
         kind = "unexpected-account"
-        message = f"shows {_some(strange)}, which the bank does not have"
-    elif read.nils:
+        message = f"shows {_list_accounts(unknown_accounts)}, which the bank does not have"
+    elif read.accounts_without_balance:
         kind = "nil-balance"
-        message = f"shows no balance for {_some(read.nils)}"
-    elif read.total != books.total:
+        message = f"shows no balance for {_list_accounts(read.accounts_without_balance)}"
+    elif read.total != expected.total:
         kind = "wrong-total"
-        message = f"shows {_shown(read.total)} in all; it should be {_shown(books.total)}"
-        if books.source is not None:
-            message += f", as in the first, {named(books.source)}"
-            ops = (books.source.index, op.index)
-    elif below and not negative_balances:
-        balances = listed(f"{name} at {_shown(read.balances[name])}" for name in below[:8])
+        message = f"shows {_shown(read.total)} in all; it should be {_shown(expected.total)}"
+        if expected.source is not None:
+            message += f", as in the first, {named(expected.source)}"
+            ops = (expected.source.index, op.index)
+    elif overdrawn_accounts and not negative_balances:
+        balances = listed(
+            f"{name} at {_shown(read.balances[name])}" for name in overdrawn_accounts[:_MAX_NAMED]
+        )
         kind = "negative-balance"
         message = f"shows {balances}, below zero"
     else:
@@ -193,42 +228,48 @@ def _wrong(read: _Read, books: _Books, negative_balances: bool) -> Anomaly | Non
     return Anomaly(kind, f"{named(op)} (process {op.process}) {message}", ops, time_ns=op.time_ns)
 
 
-def _not_found(calls: list[Call]) -> Iterator[Anomaly]:
+def _missing_accounts(calls: list[Call]) -> Iterator[Anomaly]:
     """Report the transfers that missed an account which an earlier read had shown.
 
     Reads scan the table, so they do not show that an index has lost a row.
     """
-    shown: dict[str, tuple[Op, Op]] = {}
-    for invoke, done in acknowledged(calls, "read"):
-        for account in _balances(done.value) or ():
-            shown.setdefault(str(account), (invoke, done))
+    # {account: (invocation, completion) of the first read that showed it}
+    first_reads: dict[str, tuple[Op, Op]] = {}
+    for invoke, completion in acknowledged(calls, "read"):
+        for account in _balances(completion.value) or ():
+            first_reads.setdefault(str(account), (invoke, completion))
+
     for call in calls:
-        op = call.invoke
-        error = str(call.completion and call.completion.error)
-        account = error.partition(_NOT_FOUND)[2]
-        if account and account in shown and precedes(shown[account][1], op):
-            read = shown[account][0]
-            message = (
-                f"{named(op)} found no single balance for account {account}, which {named(read)} had shown"
-            )
-            yield Anomaly("missing-account", message, (read.index, op.index), time_ns=op.time_ns)
+        if call.completion is None:
+            continue
+        _, _, account = str(call.completion.error).partition(_NOT_FOUND)
+        if not account or account not in first_reads:
+            continue
+        transfer = call.invoke
+        read, read_completion = first_reads[account]
+        if precedes(read_completion, transfer):
+            message = f"{named(transfer)} found no single balance for account {account}, which {named(read)} had shown"
+            yield Anomaly("missing-account", message, (read.index, transfer.index), time_ns=transfer.time_ns)
 
 
-def _unmoved(reads: list[_Read], moved: list[Call]) -> list[str]:
+def _warn_if_nothing_moved(reads: list[_Read], transfers: list[Call]) -> list[str]:
     """Return a warning if no read shows the effect of any transfer.
 
     A bank that drops all transfers also keeps its total, so it would pass the check.
     """
     if not reads or any(read.balances != reads[0].balances for read in reads):
         return []
-    between = sum(
-        precedes(reads[0].invoke, invoke) and precedes(done, reads[-1].invoke)
-        for invoke, done in acknowledged(moved, "transfer")
+    transfer_count = sum(
+        precedes(reads[0].invoke, invoke) and precedes(completion, reads[-1].invoke)
+        for invoke, completion in acknowledged(transfers, "transfer")
     )
-    told = f"all reads show the same balances, despite {count(between, 'acknowledged transfer')} between them"
-    return [told] if between else []
+    if not transfer_count:
+        return []
+    return [
+        f"all reads show the same balances, despite {count(transfer_count, 'acknowledged transfer')} between them"
+    ]
 
 
-def _some(names: list[str]) -> str:
-    more = f" and {len(names) - 8} more" if len(names) > 8 else ""
-    return f"account{'s' if len(names) > 1 else ''} {listed(names[:8])}{more}"
+def _list_accounts(names: list[str]) -> str:
+    more = f" and {len(names) - _MAX_NAMED} more" if len(names) > _MAX_NAMED else ""
+    return f"account{'s' if len(names) > 1 else ''} {listed(names[:_MAX_NAMED])}{more}"

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import json
+import math
 from collections.abc import Hashable, Iterable, Iterator
 from typing import Any
 
 from crosswind.checkers.history import Call, History, HistoryError, Op, order
 
-# No balance and no count is longer; adding up such numbers would take long.
-_BITS = 4096
+# No real balance or count has more bits, and adding up longer numbers would take long.
+_MAX_BITS = 4096
 
 
 def acknowledged(calls: Iterable[Call], f: str) -> Iterator[tuple[Op, Op]]:
@@ -85,11 +86,17 @@ def elements(op: Op) -> list[Any]:
 
 def number(op: Op, value: Any) -> int | float:
     """Return `value` if it is a finite number that is not too large. Raises HistoryError otherwise."""
-    whole = type(value) is int and value.bit_length() <= _BITS
-    # This excludes infinities and nan.
-    if whole or (type(value) is float and abs(value) < float("inf")):
+    is_integer = type(value) is int and value.bit_length() <= _MAX_BITS
+    is_finite_float = type(value) is float and math.isfinite(value)
+    if is_integer or is_finite_float:
         return value  # type: ignore[no-any-return]
-    shown = "nil" if value is None else "a huge number" if type(value) is int else f"{value!r:.60}"
+
+    if value is None:
+        shown = "nil"
+    elif type(value) is int:
+        shown = "a huge number"
+    else:
+        shown = f"{value!r:.60}"
     raise HistoryError(f"op {op.index}: {op.f} has {shown} where a number was expected")
 
 

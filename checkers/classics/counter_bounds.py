@@ -16,7 +16,7 @@ from crosswind.checkers.verdict import ANOMALIES_NAMED, Anomaly, Verdict, conclu
 from crosswind.checkers.words import asker, count
 
 NAME = "counter-bounds"
-_FEW = 8
+_MAX_ADDS_SHOWN = 8
 
 
 def counter_bounds(history: History) -> Verdict:
@@ -27,17 +27,22 @@ def counter_bounds(history: History) -> Verdict:
     calls = list(history.calls())
     reads = _bounded_reads(history, calls)
     adds = [call for call in calls if call.invoke.f != "read" and call.type != "fail"]
-    wrong = [read for read in reads if not read.low <= read.value <= read.high]
-    # Those that are not named need no reasons.
-    anomalies = [read.anomaly(adds if at < ANOMALIES_NAMED else ()) for at, read in enumerate(wrong)]
+
+    wrong_reads = [read for read in reads if not read.low <= read.value <= read.high]
+    # A verdict describes only its first anomalies, so the others need no list of additions.
+    anomalies = [read.anomaly(adds) for read in wrong_reads[:ANOMALIES_NAMED]]
+    anomalies += [read.anomaly(()) for read in wrong_reads[ANOMALIES_NAMED:]]
+
+    vacuous = []
+    if not reads:
+        vacuous.append("no read of the counter was answered")
+    if not adds:
+        vacuous.append("no addition can have happened")
     return conclude(
         NAME,
         f"{count(len(reads), 'read')}, each between the smallest and the largest possible sum",
         anomalies=anomalies,
-        vacuous=[
-            *([] if reads else ["no read of the counter was answered"]),
-            *([] if adds else ["no addition can have happened"]),
-        ],
+        vacuous=vacuous,
         evidence={
             "reads": len(reads),
             "adds": len(adds),
@@ -49,8 +54,8 @@ def counter_bounds(history: History) -> Verdict:
 
 def amount_of(op: Op) -> int:
     """Return by how much an operation changes the counter. An increment or decrement without a value counts as 1."""
-    by = 1 if op.value is None and op.f != "add" else whole_number(op)
-    return -by if op.f == "decrement" else by
+    amount = 1 if op.value is None and op.f != "add" else whole_number(op)
+    return -amount if op.f == "decrement" else amount
 
 
 @dataclass(slots=True)
@@ -72,11 +77,13 @@ class _Read:
             bound = f"at most {self.high} can have been counted"
             kind = "above-bounds"
         read = self.call.invoke
-        done = self.call.completion
-        by_then = [add.invoke.index for add in adds if done is not None and precedes(add.invoke, done)]
+        completion = self.call.completion
+        started_adds = [
+            add.invoke.index for add in adds if completion is not None and precedes(add.invoke, completion)
+        ]
         message = f"{named(read)} ({asker(self.call)}) returned {self.value}, but {bound} by then"
-        shown = by_then if len(by_then) <= _FEW else []
-        return Anomaly(kind, message, tuple(sorted([read.index, *shown])), time_ns=read.time_ns)
+        shown_adds = started_adds if len(started_adds) <= _MAX_ADDS_SHOWN else []
+        return Anomaly(kind, message, tuple(sorted([read.index, *shown_adds])), time_ns=read.time_ns)
 
 
 def _bounded_reads(history: History, calls: list[Call]) -> list[_Read]:
@@ -85,26 +92,31 @@ def _bounded_reads(history: History, calls: list[Call]) -> list[_Read]:
     The bounds come from the additions that certainly happened and those that may have happened. Positive and negative
     amounts are summed separately.
     """
-    steps: list[tuple[Op, Call]] = [(call.invoke, call) for call in calls]
-    steps += [(call.completion, call) for call in calls if call.completion is not None]
+    events: list[tuple[Op, Call]] = [(call.invoke, call) for call in calls]
+    events += [(call.completion, call) for call in calls if call.completion is not None]
+    events.sort(key=lambda event: order(event[0]))
+
+    # An addition is possible from its invocation on, and certain once it is acknowledged.
     certain_up = certain_down = possible_up = possible_down = 0
-    begun: dict[int, tuple[int, int]] = {}
+    # {index of a read's invocation: (certain_up, certain_down) at that moment}
+    certain_at_start: dict[int, tuple[int, int]] = {}
     reads: list[_Read] = []
-    for op, call in sorted(steps, key=lambda step: order(step[0])):
+    for op, call in events:
+        is_invocation = op is call.invoke
         if call.invoke.f == "read":
-            if op is call.invoke:
-                begun[op.index] = certain_up, certain_down
+            if is_invocation:
+                certain_at_start[op.index] = certain_up, certain_down
             elif op.type == "ok" and is_recorded(history, op):
-                up, down = begun[call.invoke.index]
-                reads.append(_Read(call, whole_number(op), up + possible_down, possible_up + down))
-            continue
-        if call.type == "fail":
-            continue
-        amount = amount_of(call.invoke)
-        if op is call.invoke:
-            possible_up += max(0, amount)
-            possible_down += min(0, amount)
-        elif op.type == "ok":
-            certain_up += max(0, amount)
-            certain_down += min(0, amount)
+                required_up, required_down = certain_at_start[call.invoke.index]
+                low = required_up + possible_down
+                high = required_down + possible_up
+                reads.append(_Read(call, whole_number(op), low, high))
+        elif call.type != "fail":
+            amount = amount_of(call.invoke)
+            if is_invocation:
+                possible_up += max(0, amount)
+                possible_down += min(0, amount)
+            elif op.type == "ok":
+                certain_up += max(0, amount)
+                certain_down += min(0, amount)
     return reads

@@ -9,7 +9,7 @@ a read counts as final if it is the last operation of its process and started af
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from math import gcd
 
 from crosswind.checkers.classics.calls import acknowledged, is_recorded, precedes, whole_number
@@ -20,11 +20,11 @@ from crosswind.checkers.verdict import Anomaly, Verdict, conclude
 from crosswind.checkers.words import count
 
 NAME = "counter-final"
-# An anomaly shows the additions if they are so few.
-_FEW = 8
-# The work that the search for a sum may take: bits of a table of all sums, or else members of a set of them.
-_BITS = 1 << 28
-_SUMS = 1 << 20
+# An anomaly lists the additions if there are at most this many.
+_MAX_ADDS_SHOWN = 8
+# The limits on the search for a sum. It uses a bit table of all sums if that is small enough, and otherwise a set.
+_MAX_TABLE_WORK = 1 << 28
+_MAX_SET_WORK = 1 << 20
 
 
 def counter_final(history: History) -> Verdict:
@@ -33,111 +33,142 @@ def counter_final(history: History) -> Verdict:
     adds = [
         (call, amount_of(call.invoke)) for call in calls if call.invoke.f != "read" and call.type != "fail"
     ]
-    last_change = max((_last_heard(call) for call, _ in adds), key=order, default=None)
+    last_change = max((_last_known_op(call) for call, _ in adds), key=order, default=None)
     reads = _final_reads(history, calls, last_change)
+
     anomalies = []
     unknown = []
-    # All reads after the last change have the same possible sums.
-    answers: dict[tuple[int | None, int], tuple[bool | None, str]] = {}
-    for read, done in reads:
-        value = whole_number(done)
-        question = None if last_change is None or precedes(last_change, read) else read.index, value
-        if question not in answers:
-            answers[question] = _explained(value, read, done, adds)
-        possible, expected = answers[question]
-        returned = f"the final {named_with_node(read, done)} returned {value}"
-        if possible is None:
-            unknown.append(f"{returned}; too many additions may have happened to try all their sums")
-        elif not possible:
-            ops = sorted(
-                [read.index, *(call.invoke.index for call, _ in (adds if len(adds) <= _FEW else ()))]
-            )
+    # All reads after the last change have the same possible sums, so each of their values is explained only once.
+    settled_explanations: dict[int, tuple[bool | None, str]] = {}
+    for read, completion in reads:
+        value = whole_number(completion)
+        if last_change is None or precedes(last_change, read):
+            if value not in settled_explanations:
+                settled_explanations[value] = _explain(value, read, completion, adds)
+            is_possible, expected = settled_explanations[value]
+        else:
+            is_possible, expected = _explain(value, read, completion, adds)
+
+        result = f"the final {named_with_node(read, completion)} returned {value}"
+        if is_possible is None:
+            unknown.append(f"{result}; too many additions may have happened to try all their sums")
+        elif not is_possible:
+            ops = [read.index]
+            if len(adds) <= _MAX_ADDS_SHOWN:
+                ops += [call.invoke.index for call, _ in adds]
             anomalies.append(
-                Anomaly("wrong-sum", f"{returned}, but {expected}", tuple(ops), time_ns=read.time_ns)
+                Anomaly("wrong-sum", f"{result}, but {expected}", tuple(sorted(ops)), time_ns=read.time_ns)
             )
-    sure = [_last_heard(call) for call, _ in adds if call.type == "ok"]
-    vacuous = []
-    if not reads:
-        vacuous.append("no final read was answered; end with a read at every node, marked :final? true")
-    elif not any(precedes(done, reads[-1][0]) for done in sure):
-        vacuous.append("no addition was acknowledged before a final read, so none could be lost")
-    values = sorted({value for concurrent, value in answers if concurrent is None})
-    apart = f"the final reads range from {min(values, default=0)} to {max(values, default=0)}"
+
+    warnings = list(unanswered(history))
+    settled_values = settled_explanations.keys()
+    if len(settled_values) > 1 and not anomalies:
+        warnings.append(
+            f"the final reads range from {min(settled_values)} to {max(settled_values)}:"
+            " nodes disagree about additions that crashed"
+        )
+
+    acknowledgements = [_last_known_op(call) for call, _ in adds if call.type == "ok"]
     return conclude(
         NAME,
         f"{count(len(reads), 'final read')} counted every acknowledged addition",
         anomalies=anomalies,
         unknown=unknown,
-        vacuous=vacuous,
-        evidence={"final_reads": len(reads), "adds": len(adds), "acknowledged": len(sure)},
-        warnings=[
-            *unanswered(history),
-            *(
-                [f"{apart}: nodes disagree about additions that crashed"]
-                if values[1:] and not anomalies
-                else []
-            ),
-        ],
+        vacuous=_why_vacuous(reads, acknowledgements),
+        evidence={"final_reads": len(reads), "adds": len(adds), "acknowledged": len(acknowledgements)},
+        warnings=warnings,
     )
 
 
-def _last_heard(call: Call) -> Op:
+def _why_vacuous(reads: Sequence[tuple[Op, Op]], acknowledgements: Sequence[Op]) -> list[str]:
+    """Return the reason why the final reads could not have shown a loss, if there is one."""
+    if not reads:
+        return ["no final read was answered; end with a read at every node, marked :final? true"]
+    last_read, _ = reads[-1]
+    if not any(precedes(acknowledgement, last_read) for acknowledgement in acknowledgements):
+        return ["no addition was acknowledged before a final read, so none could be lost"]
+    return []
+
+
+def _last_known_op(call: Call) -> Op:
     return call.completion if call.completion is not None and call.type == "ok" else call.invoke
 
 
 def _final_reads(history: History, calls: Sequence[Call], last_change: Op | None) -> list[tuple[Op, Op]]:
-    last = {call.invoke.process: call.invoke for call in calls}.values()
-    final = marked(history) or {op.index for op in last if last_change is None or precedes(last_change, op)}
-    reads = acknowledged(calls, "read")
-    return [(read, done) for read, done in reads if read.index in final and is_recorded(history, done)]
+    """Return (invocation, completion) of each final read that was answered."""
+    final_indices: Collection[int] = marked(history)
+    if not final_indices:
+        last_ops = {call.invoke.process: call.invoke for call in calls}.values()
+        final_indices = {op.index for op in last_ops if last_change is None or precedes(last_change, op)}
+    return [
+        (read, completion)
+        for read, completion in acknowledged(calls, "read")
+        if read.index in final_indices and is_recorded(history, completion)
+    ]
 
 
-def _explained(value: int, read: Op, done: Op, adds: Sequence[tuple[Call, int]]) -> tuple[bool | None, str]:
+def _explain(
+    value: int, read: Op, completion: Op, adds: Sequence[tuple[Call, int]]
+) -> tuple[bool | None, str]:
     """Return a pair: whether `value` is a possible result of the read, and a description of the expected sum.
 
     The first item is None if there are too many possible sums to try.
     """
-    certain = 0
-    optional = []
+    certain_sum = 0
+    optional_amounts = []
     for call, amount in adds:
-        if call.type == "ok" and precedes(_last_heard(call), read):
-            certain += amount
-        elif amount and precedes(call.invoke, done):
-            optional.append(amount)
-    expected = f"the additions acknowledged before it started sum to {certain}"
-    if optional:
-        expected += (
-            f", and no choice among the {len(optional)} that may have happened makes up the difference"
-        )
-    return _is_subset_sum(value - certain, optional), expected
+        if call.type == "ok" and precedes(_last_known_op(call), read):
+            certain_sum += amount
+        elif amount and precedes(call.invoke, completion):
+            optional_amounts.append(amount)
+    expected = f"the additions acknowledged before it started sum to {certain_sum}"
+    if optional_amounts:
+        expected += f", and no choice among the {len(optional_amounts)} that may have happened makes up the difference"
+    return _is_subset_sum(value - certain_sum, optional_amounts), expected
 
 
-def _is_subset_sum(wanted: int, amounts: Sequence[int]) -> bool | None:
-    """Return whether some of the amounts, none of them 0, add up to `wanted`; None if that takes too long."""
-    if wanted in (0, sum(amounts)):
+def _is_subset_sum(target: int, amounts: Sequence[int]) -> bool | None:
+    """Return whether some of the amounts, none of them 0, add up to `target`; None if that takes too long."""
+    if target in (0, sum(amounts)):
         return True
-    # Start from the sum of all negative amounts: leaving one of them out adds its size.
-    wanted -= sum(amount for amount in amounts if amount < 0)
+
+    # Make all amounts positive. Start from the sum of the negative ones: leaving one of them out then adds its size.
+    target -= sum(amount for amount in amounts if amount < 0)
     unit = gcd(*amounts)
-    if not 0 <= wanted <= sum(map(abs, amounts)) or wanted % unit:
+    if not 0 <= target <= sum(map(abs, amounts)) or target % unit:
         return False
-    wanted //= unit
-    # Bundles of 1, 2, 4, … equal amounts make up any number of them.
+    target //= unit
+
+    # Bundles of 1, 2, 4, … equal amounts, and one of the remainder, can make up any number of them.
     bundles = []
-    for size, times in Counter(map(abs, amounts)).items():
-        bundles += [size // unit * min(1 << bit, times + 1 - (1 << bit)) for bit in range(times.bit_length())]
-    if sum(bundles) * len(bundles) <= _BITS:
+    for size, remaining in Counter(map(abs, amounts)).items():
+        bundles += [size // unit * part for part in _doubling_parts(remaining)]
+
+    if sum(bundles) * len(bundles) <= _MAX_TABLE_WORK:
+        # Bit n of this integer says whether n is a possible sum.
         table = 1
         for bundle in bundles:
             table |= table << bundle
-        return bool(table >> wanted & 1)
+        return bool((table >> target) & 1)
+
     sums = {0}
     work = 0
     for bundle in bundles:
-        sums |= {one + bundle for one in sums if one + bundle <= wanted}
+        sums |= {total + bundle for total in sums if total + bundle <= target}
         work += len(sums)
-        if wanted in sums:
+        if target in sums:
             return True
-        if work > _SUMS:
+        if work > _MAX_SET_WORK:
             return None
     return False
+
+
+def _doubling_parts(total: int) -> list[int]:
+    """Split a number into 1, 2, 4, … and a remainder. For example, 10 becomes [1, 2, 4, 3]."""
+    parts = []
+    size = 1
+    while total > 0:
+        parts.append(min(size, total))
+        total -= size
+        size *= 2
+    return parts

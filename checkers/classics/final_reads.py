@@ -23,15 +23,17 @@ def named_with_node(read: Op, done: Op) -> str:
 
 def unanswered(history: History) -> tuple[str, ...]:
     """Return a warning if no final read at some node succeeded. Reads that name no node are grouped by process."""
-    final = marked(history)
-    calls = [call for call in history.calls() if call.invoke.index in final]
-    served = {_source(call) for call in calls if call.type == "ok"}
-    silent = [call for call in calls if _source(call) not in served]
+    final_indices = marked(history)
+    calls = [call for call in history.calls() if call.invoke.index in final_indices]
+    answering_sources = {_source(call) for call in calls if call.type == "ok"}
+    unanswered_calls = [call for call in calls if _source(call) not in answering_sources]
     # The harness repeats its reads, and judges by itself which nodes must answer.
-    if not silent or "wanted" in history.facts["final_reads"]:
+    if not unanswered_calls or "wanted" in history.facts["final_reads"]:
         return ()
-    first = f"{named(silent[0].invoke)} ({asker(silent[0])})"
-    return (f"{count(len(silent), 'final read')} got no answer, such as {first}; data may be missing there",)
+    example = f"{named(unanswered_calls[0].invoke)} ({asker(unanswered_calls[0])})"
+    return (
+        f"{count(len(unanswered_calls), 'final read')} got no answer, such as {example}; data may be missing there",
+    )
 
 
 def _source(call: Call) -> str | int:

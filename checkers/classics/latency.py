@@ -48,8 +48,8 @@ def latencies(history: History) -> list[Latency]:
     rows = list(_rows(None, calls, end_ns - start_ns))
     for fault in history.faults():
         until_ns = end_ns if fault.healed_ns is None else fault.healed_ns
-        inside = [call for call in calls if fault.inject_ns <= call.invoke.time_ns < until_ns]
-        rows += _rows(_name(fault), inside, until_ns - fault.inject_ns)
+        calls_during_fault = [call for call in calls if fault.inject_ns <= call.invoke.time_ns < until_ns]
+        rows += _rows(_name(fault), calls_during_fault, until_ns - fault.inject_ns)
     return rows
 
 
@@ -66,21 +66,27 @@ def latency(history: History, *, bound_ms: float, share: float = 0.99) -> Verdic
     worst_ms = 0.0
     functions = sorted({call.invoke.f for call in calls if call.type != "fail"})
     for f in functions:
-        mine = [call for call in calls if call.invoke.f == f and call.type != "fail"]
-        waited_ms = _share_ms(mine, share, lambda call: _took_ns(call, end_ns))
-        at_most_ms = _share_ms(
-            mine, share, lambda call: _took_ns(call, end_ns) if call.type == "ok" else math.inf
+        calls_of_f = [call for call in calls if call.invoke.f == f and call.type != "fail"]
+        # The true quantile is between these two: a crashed operation took at least as long as its client waited.
+        waited_ms = _quantile_ms(calls_of_f, share, lambda call: _took_ns(call, end_ns))
+        at_most_ms = _quantile_ms(
+            calls_of_f, share, lambda call: _took_ns(call, end_ns) if call.type == "ok" else math.inf
         )
+
         worst_ms = max(worst_ms, waited_ms)
-        name = f"p{share * 100:g} of {len(mine)} {f} operations"
+        name = f"p{share * 100:g} of {len(calls_of_f)} {f} operations"
         if waited_ms > bound_ms:
-            slow = [call for call in mine if _took_ns(call, end_ns) / 1e6 > bound_ms]
-            message = f"{name} is {waited_ms:.1f} ms, over {bound_ms:g} ms; {len(slow)} took longer than that"
-            ops = tuple(call.invoke.index for call in slow[:20])
-            anomalies.append(Anomaly("too-slow", message, ops, time_ns=slow[0].invoke.time_ns))
+            slow_calls = [call for call in calls_of_f if _took_ns(call, end_ns) / 1e6 > bound_ms]
+            message = (
+                f"{name} is {waited_ms:.1f} ms, over {bound_ms:g} ms; {len(slow_calls)} took longer than that"
+            )
+            ops = tuple(call.invoke.index for call in slow_calls[:20])
+            anomalies.append(Anomaly("too-slow", message, ops, time_ns=slow_calls[0].invoke.time_ns))
         elif at_most_ms > bound_ms:
-            crashed = sum(call.type == "info" for call in mine)
-            unknown.append(f"{name} depends on {crashed} that crashed before the bound of {bound_ms:g} ms")
+            crashed_count = sum(call.type == "info" for call in calls_of_f)
+            unknown.append(
+                f"{name} depends on {crashed_count} that crashed before the bound of {bound_ms:g} ms"
+            )
     return conclude(
         NAME,
         f"p{share * 100:g} of each of {len(functions)} functions is at most {worst_ms:.1f} ms",
@@ -107,22 +113,30 @@ def _span(history: History) -> tuple[int, int]:
 def _rows(during: str | None, calls: Sequence[Call], duration_ns: int) -> Iterator[Latency]:
     for f in sorted({call.invoke.f for call in calls}):
         for outcome in OUTCOMES:
-            mine = [call for call in calls if call.invoke.f == f and call.type == outcome]
-            if mine:
-                yield _row(f, outcome, during, mine, duration_ns)
+            matching_calls = [call for call in calls if call.invoke.f == f and call.type == outcome]
+            if matching_calls:
+                yield _row(f, outcome, during, matching_calls, duration_ns)
 
 
 def _row(f: str, outcome: OpType, during: str | None, calls: Sequence[Call], duration_ns: int) -> Latency:
-    ordered = sorted(
+    latencies_ns = sorted(
         call.completion.time_ns - call.invoke.time_ns for call in calls if call.completion is not None
     )
-    p50, p95, p99, most = (
-        (round(quantile(ordered, share) / 1e6, 3) for share in (0.5, 0.95, 0.99, 1.0))
-        if ordered
-        else (None, None, None, None)
+
+    def quantile_ms(share: float) -> float | None:
+        return round(quantile(latencies_ns, share) / 1e6, 3) if latencies_ns else None
+
+    return Latency(
+        f,
+        outcome,
+        during,
+        calls=len(calls),
+        per_s=round(len(calls) * NS_PER_S / duration_ns, 3) if duration_ns > 0 else None,
+        p50_ms=quantile_ms(0.5),
+        p95_ms=quantile_ms(0.95),
+        p99_ms=quantile_ms(0.99),
+        max_ms=quantile_ms(1.0),
     )
-    per_s = round(len(calls) * NS_PER_S / duration_ns, 3) if duration_ns > 0 else None
-    return Latency(f, outcome, during, len(calls), per_s, p50, p95, p99, most)
 
 
 def _name(fault: FaultWindow) -> str:
@@ -134,5 +148,5 @@ def _took_ns(call: Call, end_ns: int) -> int:
     return (call.completion.time_ns if call.completion is not None else end_ns) - call.invoke.time_ns
 
 
-def _share_ms(calls: Iterable[Call], share: float, took_ns: Callable[[Call], float]) -> float:
+def _quantile_ms(calls: Iterable[Call], share: float, took_ns: Callable[[Call], float]) -> float:
     return quantile(sorted(map(took_ns, calls)), share) / 1e6

@@ -36,12 +36,12 @@ a record's offset, the record still precedes all records that were sent after it
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
-from collections import defaultdict
+from collections import defaultdict, deque
 from collections.abc import Callable, Collection, Hashable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field
 from itertools import accumulate, pairwise
-from typing import Any
+from typing import Any, NamedTuple
 
 from crosswind.checkers.classics.calls import identity, named, precedes
 from crosswind.checkers.classics.log_cycles import Polled, uncommitted_polls
@@ -52,9 +52,9 @@ from crosswind.checkers.verdict import Anomaly, Verdict, conclude
 from crosswind.checkers.words import count
 
 NAME = "log"
-_MOVES = ("assign", "subscribe")
-_IGNORED = ("crash", "debug-topic-partitions")
-_RECORDS = ("send", "poll", "txn")
+_ASSIGNMENT_FUNCTIONS = ("assign", "subscribe")
+_IGNORED_FUNCTIONS = ("crash", "debug-topic-partitions")
+_RECORD_FUNCTIONS = ("send", "poll", "txn")
 
 
 def log(history: History, *, at_least_once: bool = False, competing_consumers: bool = False) -> Verdict:
@@ -63,86 +63,85 @@ def log(history: History, *, at_least_once: bool = False, competing_consumers: b
     at_least_once:       whether a record may be stored twice and polls may go back, as after a retry or a rebalance
     competing_consumers: whether a group's members compete for single records, instead of being assigned whole logs
     """
-    logs: dict[str, _Log] = {}
-    anomalies: list[Anomaly] = []
     delivery = "at-least-once" if at_least_once else history.facts.get("delivery")
+    allows_repeats = delivery == "at-least-once"
     compete = competing_consumers or bool(history.facts.get("competing_consumers"))
-    at_least_once = delivery == "at-least-once"
     groups = Groups(delivery, compete=compete)
-    seen_somewhere = {
-        (str(key), identity(value))
-        for call in history.calls()
-        for poll in _polls(call)
-        for key, records in poll
-        for _, value in records
-    }
+
+    # Collect what was sent to each log, and what was polled from it.
+    logs: dict[str, _Log] = {}
+    polled_values = _polled_values(history)
     for call in history.calls():
-        _read_sends(logs, call, seen_somewhere)
-    anomalies += _read_polls(history, logs, groups, repeats=at_least_once)
-    anomalies += uncommitted_polls(list(_polled(history, logs)))
-    crashed = [call for call in history.calls() if call.type == "info" and _was_to_poll(call)]
-    missing = 0
-    for one in logs.values():
-        polled = one.polled_at()
-        was_passed = one.passed()
-        highest = max(polled, default=-1)
-        for name, offset in one.missing(highest):
-            if crashed and offset > one.replayed and not was_passed(offset):
-                missing += 1
-            else:
-                anomalies.append(one.lost(name, offset, highest, polled[highest]))
-        certain = list(one.overtaken(highest, one.replayed if crashed else highest))
-        anomalies += certain
-        missing += len(list(one.overtaken(highest, highest))) - len(certain)
-        anomalies += one.sent_back(repeats=at_least_once)
-        anomalies += one.conflicts(repeats=at_least_once)
-        anomalies += one.skipped(polled)
-        anomalies += groups.judge(str(one.key), one.records())
-    seen = sum(len(one.polled) for one in logs.values())
-    sent = sum(len(one.done) for one in logs.values())
-    unpolled = sum(one.unpolled() for one in logs.values())
-    tail = (
-        f"no poll got as far as {count(unpolled, 'stored record')}, so a loss would not show; poll to the end"
-    )
+        _read_sends(logs, call, polled_values)
+    anomalies = list(_read_polls(history, logs, groups, allows_repeats=allows_repeats))
+    anomalies += uncommitted_polls(list(_committed_polls(history, logs)))
+
+    crashed_polls = [call for call in history.calls() if call.type == "info" and _includes_poll(call)]
+    maybe_lost_count = 0
+    for key_log in logs.values():
+        losses, inconclusive_count = key_log.losses(has_crashed_polls=bool(crashed_polls))
+        maybe_lost_count += inconclusive_count
+        anomalies += losses
+        anomalies += key_log.reordered_sends(allows_repeats=allows_repeats)
+        anomalies += key_log.conflicts(allows_repeats=allows_repeats)
+        anomalies += key_log.skipped()
+        anomalies += groups.judge(str(key_log.key), key_log.records())
+
+    unknown = _repeated_values(logs)
+    if maybe_lost_count:
+        unknown.append(_describe_maybe_lost(maybe_lost_count, crashed_polls))
+
+    polled_count = sum(len(key_log.polled) for key_log in logs.values())
+    unpolled_count = sum(key_log.unpolled_count() for key_log in logs.values())
+    warnings = []
+    if unpolled_count and polled_count and not anomalies and not maybe_lost_count:
+        warnings.append(
+            f"no poll got as far as {count(unpolled_count, 'stored record')}, so a loss would not show; poll to the end"
+        )
+    warnings += groups.warnings
+
     return conclude(
         NAME,
-        f"{count(seen, 'record')} of {count(len(logs), 'log')} polled, in order and without gaps{groups.summary}",
+        f"{count(polled_count, 'record')} of {count(len(logs), 'log')} polled, in order and without gaps"
+        + groups.summary,
         anomalies=anomalies,
-        unknown=[
-            *(
-                f"{one.shown[name]!r} was sent to log {one.key!r} twice; every record needs a value of its own"
-                for one in logs.values()
-                for name in one.repeated
-            ),
-            *([_open(missing, crashed)] if missing else []),
-        ],
-        vacuous=[] if seen else ["no record was ever polled"],
+        unknown=unknown,
+        vacuous=[] if polled_count else ["no record was ever polled"],
         evidence={
             "logs": len(logs),
-            "acknowledged": sent,
-            "polled": seen,
-            "unpolled": unpolled,
+            "acknowledged": sum(len(key_log.acknowledged) for key_log in logs.values()),
+            "polled": polled_count,
+            "unpolled": unpolled_count,
             **groups.evidence,
         },
-        warnings=[*([tail] if unpolled and seen and not (anomalies or missing) else []), *groups.warnings],
+        warnings=warnings,
     )
+
+
+class _Gap(NamedTuple):
+    """A jump in the offsets that one process polled. `previous_op` is the poll or the `assign` before the jump."""
+
+    previous_offset: int
+    offset: int
+    previous_op: Op
+    op: Op
 
 
 @dataclass(slots=True)
 class _Log:
-    """The records of one key's log. Values are indexed by their `identity`.
+    """The records of one key's log. A `value_id` is the `identity` of a value, by which the fields are indexed.
 
-    sent:     for each value that may have been sent, the invocation of its send
-    refused:  for each value whose send failed or was aborted, the invocation of that send
-    errors:   the reasons why those sends failed
-    stored:   the offsets of the records that are certainly in the log; None if the client did not learn the offset
-    done:     the completions of acknowledged sends
-    repeated: the values that were sent more than once
-    polled:   for each value, the first poll that returned it
-    at:       {offset: {value: the send or poll that reported this value at this offset}}
-    shown:    the original value for each identity
-    gaps:     the places where a process' polls skipped offsets: (offset before, offset after, the two operations)
-    replayed: the highest offset reached by a process that started polling at offset 0
+    sent:         for each value that may have been sent, the invocation of its send
+    refused:      for each value whose send failed or was aborted, the invocation of that send
+    errors:       the reasons why those sends failed
+    stored:       the offsets of the records that are certainly in the log; None if the client did not learn the offset
+    acknowledged: the completions of acknowledged sends
+    repeated:     the values that were sent more than once
+    polled:       for each value, the first poll that returned it
+    reports:      {offset: {value: the send or poll that reported this value at this offset}}
+    values:       the original value for each identity
+    gaps:         the places where a process' polls skipped offsets
+    replayed:     the highest offset reached by a process that started polling at offset 0
     """
 
     key: Any
@@ -150,258 +149,393 @@ class _Log:
     refused: dict[Hashable, Op] = field(default_factory=dict)
     errors: dict[Hashable, str] = field(default_factory=dict)
     stored: dict[Hashable, int | None] = field(default_factory=dict)
-    done: dict[Hashable, Op] = field(default_factory=dict)
+    acknowledged: dict[Hashable, Op] = field(default_factory=dict)
     repeated: set[Hashable] = field(default_factory=set)
     polled: dict[Hashable, Op] = field(default_factory=dict)
-    at: dict[int, dict[Hashable, Op]] = field(default_factory=lambda: defaultdict(dict))
-    shown: dict[Hashable, Any] = field(default_factory=dict)
-    gaps: list[tuple[int, int, Op, Op]] = field(default_factory=list)
+    reports: dict[int, dict[Hashable, Op]] = field(default_factory=lambda: defaultdict(dict))
+    values: dict[Hashable, Any] = field(default_factory=dict)
+    gaps: list[_Gap] = field(default_factory=list)
     replayed: int = -1
 
-    def poll(
+    def note_send(self, call: Call, value: Any, offset: int | None, *, is_stored: bool) -> None:
+        """Record that a call sent or tried to send a value. `is_stored` says whether it is certainly in the log."""
+        value_id = identity(value)
+        self.values[value_id] = value
+        if call.type == "fail":
+            self.refused[value_id] = call.invoke
+            if call.completion is not None and call.completion.error:
+                self.errors[value_id] = call.completion.error
+            return
+
+        if value_id in self.sent:
+            self.repeated.add(value_id)
+        else:
+            self.sent[value_id] = call.invoke
+        if is_stored:
+            self.stored[value_id] = offset
+            if call.completion is not None and call.type == "ok":
+                self.acknowledged[value_id] = call.completion
+            if offset is not None:
+                self.reports[offset].setdefault(value_id, call.invoke)
+
+    def note_poll(
         self,
         call: Call,
         records: list[tuple[int, Any]],
-        position: dict[str, tuple[int, Op]],
+        positions: dict[str, tuple[int, Op]],
         *,
-        repeats: bool,
+        allows_repeats: bool,
         in_order: bool = True,
         gapless: bool = True,
     ) -> Iterator[Anomaly]:
+        """Record the (offset, value) pairs that one poll returned from this log, and yield the anomalies among them.
+
+        positions: {key of a log: (the offset that the process polled last, the operation that did)}; this is updated
+        in_order:  whether the offsets must increase
+        gapless:   whether the process must get every record
+        """
         op = call.invoke
         key = str(self.key)
-        for at, (offset, value) in enumerate(records):
-            name = identity(value)
-            self.shown[name] = value
-            self.at[offset].setdefault(name, op)
-            last, before = position.get(key, (offset - 1, op))
-            # A poll may start further back. Within a poll, only a record that was delivered can come again.
-            if in_order and offset <= last and not (repeats and (at == 0 or name in self.polled)):
-                after = f"offset {last}" + ("" if before is op else f", which {named(before)} had returned")
-                if before.f == "assign":
-                    after = f"{named(before)} had asked for offset {last + 1}"
-                yield self._anomaly(
-                    "reordered", f"{named(op)} returned offset {offset} after {after}", before, op
-                )
-            elif gapless and offset > last + 1:
-                self.gaps.append((last, offset, before, op))
-            position[key] = offset, op
-            if name not in self.polled:
-                self.polled[name] = op
-                yield from self._unexpected(call, name, value)
+        for number, (offset, value) in enumerate(records):
+            value_id = identity(value)
+            self.values[value_id] = value
+            self.reports[offset].setdefault(value_id, op)
 
-    def _unexpected(self, call: Call, name: Hashable, value: Any) -> Iterator[Anomaly]:
-        op = call.invoke
-        sent = self.sent.get(name)
-        refused = self.refused.get(name)
-        told = f"{named(op)} returned {value!r}"
-        if sent is None and refused is not None:
-            why = f" ({self.errors[name]})" if name in self.errors else ""
-            yield self._anomaly(
-                "unexpected", f"{told}, but {named(refused)} is recorded as failed{why}", refused, op
-            )
-        elif sent is None:
-            yield self._anomaly("unexpected", f"{told}, which no send brought", op)
-        elif call.completion is not None and precedes(call.completion, sent):
-            yield self._anomaly("unexpected", f"{told} before {named(sent)} sent it", op, sent)
+            # If the process has no position yet, it may start anywhere.
+            previous_offset, previous_op = positions.get(key, (offset - 1, op))
+            # With repeats, a poll may start further back. Within a poll, only a delivered record can come again.
+            may_go_back = allows_repeats and (number == 0 or value_id in self.polled)
+            if in_order and offset <= previous_offset and not may_go_back:
+                yield self._reordered_poll(op, offset, previous_op, previous_offset)
+            elif gapless and offset > previous_offset + 1:
+                self.gaps.append(_Gap(previous_offset, offset, previous_op, op))
+            positions[key] = offset, op
 
-    def missing(self, highest: int) -> Iterator[tuple[Hashable, int]]:
-        """Yield the identity and offset of each stored record up to offset `highest` that no poll returned."""
-        for name, offset in self.stored.items():
-            if name not in self.polled and offset is not None and offset <= highest:
-                yield name, offset
+            if value_id not in self.polled:
+                self.polled[value_id] = op
+                yield from self._unexpected(call, value_id, value)
 
-    def overtaken(self, highest: int, up_to: int) -> Iterator[Anomaly]:
+    def _reordered_poll(self, op: Op, offset: int, previous_op: Op, previous_offset: int) -> Anomaly:
+        if previous_op.f == "assign":
+            earlier = f"{named(previous_op)} had asked for offset {previous_offset + 1}"
+        elif previous_op is op:
+            earlier = f"offset {previous_offset}"
+        else:
+            earlier = f"offset {previous_offset}, which {named(previous_op)} had returned"
+        return self._anomaly(
+            "reordered", f"{named(op)} returned offset {offset} after {earlier}", previous_op, op
+        )
+
+    def _unexpected(self, call: Call, value_id: Hashable, value: Any) -> Iterator[Anomaly]:
+        """Yield an anomaly if no send can explain that `call` polled this value."""
+        poll = call.invoke
+        send = self.sent.get(value_id)
+        failed_send = self.refused.get(value_id)
+        result = f"{named(poll)} returned {value!r}"
+        if send is None and failed_send is not None:
+            error = f" ({self.errors[value_id]})" if value_id in self.errors else ""
+            message = f"{result}, but {named(failed_send)} is recorded as failed{error}"
+            yield self._anomaly("unexpected", message, failed_send, poll)
+        elif send is None:
+            yield self._anomaly("unexpected", f"{result}, which no send brought", poll)
+        elif call.completion is not None and precedes(call.completion, send):
+            yield self._anomaly("unexpected", f"{result} before {named(send)} sent it", poll, send)
+
+    def losses(self, *, has_crashed_polls: bool) -> tuple[list[Anomaly], int]:
+        """Return the `lost` anomalies, and the number of further missing records, which a crashed poll may have got."""
+        polls = self._polls_by_offset()
+        highest_offset = max(polls, default=-1)
+        was_jumped_over = self._gap_test()
+        anomalies = []
+        inconclusive_count = 0
+
+        # First the missing records whose offsets the polls have reached.
+        for value_id, offset in self.stored.items():
+            if value_id in self.polled or offset is None or offset > highest_offset:
+                continue
+            if has_crashed_polls and offset > self.replayed and not was_jumped_over(offset):
+                inconclusive_count += 1
+            else:
+                anomalies.append(self._lost(value_id, offset, highest_offset, polls[highest_offset]))
+
+        # Then the others. If a poll has crashed, only a process that started at offset 0 can prove their loss.
+        trusted_offset = self.replayed if has_crashed_polls else highest_offset
+        all_overtaken = list(self._overtaken(highest_offset, up_to=highest_offset))
+        certainly_overtaken = list(self._overtaken(highest_offset, up_to=trusted_offset))
+        anomalies += certainly_overtaken
+        inconclusive_count += len(all_overtaken) - len(certainly_overtaken)
+        return anomalies, inconclusive_count
+
+    def _overtaken(self, highest_offset: int, up_to: int) -> Iterator[Anomaly]:
         """Yield a `lost` anomaly for each record that was never polled, although a later record was polled.
 
-        This check is for lost records whose offset is unknown or is above `highest`.
+        This check is for lost records whose offset is unknown or is above `highest_offset`.
 
-        highest: the highest offset that was polled
-        up_to:   a later record proves a loss only if its offset is at most this value
+        highest_offset: the highest offset that was polled
+        up_to:          a later record proves a loss only if its offset is at most this value
         """
-        last = max(
-            (name for offset, name, *_ in self.records() if offset <= up_to and name in self.sent),
-            key=lambda name: order(self.sent[name]),
-            default=None,
-        )
-        if last is None:
+        polled_ids = [
+            value_id for offset, value_id, _, _ in self.records() if offset <= up_to and value_id in self.sent
+        ]
+        if not polled_ids:
             return
-        later = self.sent[last]
-        poll = self.polled[last]
-        for name, done in self.done.items():
-            offset = self.stored[name]
-            if (offset is None or offset > highest) and name not in self.polled and precedes(done, later):
+        last_sent_id = max(polled_ids, key=lambda value_id: order(self.sent[value_id]))
+        later_send = self.sent[last_sent_id]
+        poll = self.polled[last_sent_id]
+
+        for value_id, acknowledgement in self.acknowledged.items():
+            offset = self.stored[value_id]
+            is_beyond_polls = offset is None or offset > highest_offset
+            if is_beyond_polls and value_id not in self.polled and precedes(acknowledgement, later_send):
+                send = self.sent[value_id]
                 message = (
-                    f"{named(self.sent[name])} of {self.shown[name]!r} was acknowledged before {named(later)} began,"
+                    f"{named(send)} of {self.values[value_id]!r} was acknowledged before {named(later_send)} began,"
                     f" but no successful poll returned it, though {named(poll)} returned the later record"
                 )
-                yield self._anomaly("lost", message, self.sent[name], later, poll)
+                yield self._anomaly("lost", message, send, later_send, poll)
 
-    def passed(self) -> Callable[[int], bool]:
+    def _gap_test(self) -> Callable[[int], bool]:
         """Return a function that takes an offset and returns whether the polls of some process skipped that offset."""
-        gaps = sorted((last, following) for last, following, *_ in self.gaps)
-        furthest = [-1, *accumulate((following for _, following in gaps), max)]
-        return lambda offset: furthest[bisect_left(gaps, (offset, -1))] > offset
+        gaps = sorted((gap.previous_offset, gap.offset) for gap in self.gaps)
+        starts = [start for start, _ in gaps]
+        # For each number n, the furthest end of the first n gaps.
+        furthest_ends = [-1, *accumulate((end for _, end in gaps), max)]
 
-    def lost(self, name: Hashable, offset: int, highest: int, by: Op) -> Anomaly:
-        send = self.sent[name]
-        where = f"{named(send)} of {self.shown[name]!r} was acknowledged at offset {offset}"
-        if name not in self.done:
-            where = (
-                f"{named(send)} crashed but happened, as another of its records was polled; {self.shown[name]!r} is"
+        def is_in_gap(offset: int) -> bool:
+            earlier_gap_count = bisect_left(starts, offset)
+            return furthest_ends[earlier_gap_count] > offset
+
+        return is_in_gap
+
+    def _lost(self, value_id: Hashable, offset: int, highest_offset: int, furthest_poll: Op) -> Anomaly:
+        send = self.sent[value_id]
+        value = self.values[value_id]
+        if value_id in self.acknowledged:
+            proof = f"{named(send)} of {value!r} was acknowledged at offset {offset}"
+        else:
+            proof = (
+                f"{named(send)} crashed but happened, as another of its records was polled; {value!r} is"
                 f" at offset {offset}"
             )
         message = (
-            f"{where}, but no successful poll returned it, though {named(by)} got as far as offset {highest}"
+            f"{proof}, but no successful poll returned it, though {named(furthest_poll)} got as far as"
+            f" offset {highest_offset}"
         )
-        return self._anomaly("lost", message, send, by)
+        return self._anomaly("lost", message, send, furthest_poll)
 
-    def sent_back(self, *, repeats: bool) -> Iterator[Anomaly]:
+    def reordered_sends(self, *, allows_repeats: bool) -> Iterator[Anomaly]:
         """Yield a `reordered` anomaly for each record that got a smaller offset than an earlier record.
 
         Record A is earlier than B if A was acknowledged before B was sent, or if one operation sent A before B.
-        With `repeats`, the second case is allowed, because a retried send may change the order.
+        With `allows_repeats`, the second case is allowed, because a retried send may change the order.
         """
-        told = [
-            (offset, name)
-            for name, offset in self.stored.items()
-            if offset is not None and name in self.done and name not in self.repeated
-        ]
-        for (first, one), (offset, name) in pairwise(() if repeats else told):
-            if offset < first and self.sent[one] is self.sent[name]:
-                message = (
-                    f"{named(self.sent[name])} sent {self.shown[one]!r} before {self.shown[name]!r}, but they got the"
-                    f" offsets {first} and {offset}"
-                )
-                yield self._anomaly("reordered", message, self.sent[name])
-        ended = sorted(told, key=lambda one: order(self.done[one[1]]))
-        at = 0
-        highest: tuple[int, Hashable] = (-1, None)
-        for offset, name in sorted(told, key=lambda one: order(self.sent[one[1]])):
-            while at < len(ended) and precedes(self.done[ended[at][1]], self.sent[name]):
-                highest = max(highest, ended[at], key=lambda one: one[0])
-                at += 1
-            if offset < highest[0]:
-                before = self.sent[highest[1]]
-                send = self.sent[name]
-                message = (
-                    f"{named(send)} got offset {offset}, although {named(before)} had been acknowledged at offset"
-                    f" {highest[0]} before it began"
-                )
-                yield self._anomaly("reordered", message, before, send)
+        offsets = {
+            value_id: offset
+            for value_id, offset in self.stored.items()
+            if offset is not None and value_id in self.acknowledged and value_id not in self.repeated
+        }
+        if not allows_repeats:
+            yield from self._reordered_within_operations(offsets)
+        yield from self._reordered_in_real_time(offsets)
 
-    def conflicts(self, *, repeats: bool) -> Iterator[Anomaly]:
-        places: dict[Hashable, list[int]] = defaultdict(list)
-        for offset, told in sorted(self.at.items()):
-            if len(told) > 1:
-                (one, by), (other, also) = list(told.items())[:2]
+    def _reordered_within_operations(self, offsets: dict[Hashable, int]) -> Iterator[Anomaly]:
+        """Compare neighbours in `offsets`, where the values of one operation are in the order of their sends."""
+        for (first_id, first_offset), (second_id, second_offset) in pairwise(offsets.items()):
+            send = self.sent[second_id]
+            if second_offset < first_offset and self.sent[first_id] is send:
                 message = (
-                    f"offset {offset} holds {self.shown[one]!r} by {named(by)} and {self.shown[other]!r} by"
-                    f" {named(also)}"
+                    f"{named(send)} sent {self.values[first_id]!r} before {self.values[second_id]!r}, but they got the"
+                    f" offsets {first_offset} and {second_offset}"
                 )
-                yield self._anomaly("conflict", message, by, also)
-            for name in told:
-                places[name].append(offset)
-        for name, offsets in places.items():
-            if len(offsets) > 1 and not repeats and name not in self.repeated:
-                ops = [self.at[offset][name] for offset in offsets[:2]]
-                message = f"{self.shown[name]!r} is at offset {offsets[0]} and at offset {offsets[1]}"
+                yield self._anomaly("reordered", message, send)
+
+    def _reordered_in_real_time(self, offsets: dict[Hashable, int]) -> Iterator[Anomaly]:
+        """Compare the offset of each send with the highest one that was acknowledged before the send began."""
+        by_invocation = sorted(offsets, key=lambda value_id: order(self.sent[value_id]))
+        by_completion = deque(sorted(offsets, key=lambda value_id: order(self.acknowledged[value_id])))
+        highest_offset = -1
+        highest_id: Hashable = None
+        for value_id in by_invocation:
+            send = self.sent[value_id]
+            while by_completion and precedes(self.acknowledged[by_completion[0]], send):
+                completed_id = by_completion.popleft()
+                if offsets[completed_id] > highest_offset:
+                    highest_offset = offsets[completed_id]
+                    highest_id = completed_id
+            if offsets[value_id] < highest_offset:
+                earlier_send = self.sent[highest_id]
+                message = (
+                    f"{named(send)} got offset {offsets[value_id]}, although {named(earlier_send)} had been"
+                    f" acknowledged at offset {highest_offset} before it began"
+                )
+                yield self._anomaly("reordered", message, earlier_send, send)
+
+    def conflicts(self, *, allows_repeats: bool) -> Iterator[Anomaly]:
+        """Yield an anomaly for each offset with two values, and for each value with two offsets."""
+        offsets_by_value: dict[Hashable, list[int]] = defaultdict(list)
+        for offset, reports in sorted(self.reports.items()):
+            if len(reports) > 1:
+                (first_id, first_op), (second_id, second_op), *_ = reports.items()
+                message = (
+                    f"offset {offset} holds {self.values[first_id]!r} by {named(first_op)} and"
+                    f" {self.values[second_id]!r} by {named(second_op)}"
+                )
+                yield self._anomaly("conflict", message, first_op, second_op)
+            for value_id in reports:
+                offsets_by_value[value_id].append(offset)
+
+        for value_id, offsets in offsets_by_value.items():
+            if len(offsets) > 1 and not allows_repeats and value_id not in self.repeated:
+                ops = [self.reports[offset][value_id] for offset in offsets[:2]]
+                message = f"{self.values[value_id]!r} is at offset {offsets[0]} and at offset {offsets[1]}"
                 yield self._anomaly("conflict", message, *ops)
 
-    def skipped(self, polled: dict[int, Op]) -> Iterator[Anomaly]:
-        """Yield an anomaly for each poll that skipped a record which another poll returned.
+    def skipped(self) -> Iterator[Anomaly]:
+        """Yield an anomaly for each poll that skipped a record which another poll returned."""
+        if not self.gaps:
+            return
+        polls = self._polls_by_offset()
+        offsets = sorted(polls)
+        for previous_offset, offset, previous_op, op in self.gaps:
+            offsets_in_gap = offsets[bisect_right(offsets, previous_offset) : bisect_left(offsets, offset)]
+            if not offsets_in_gap:
+                continue
+            skipped_offset = offsets_in_gap[0]
+            other_poll = polls[skipped_offset]
+            if other_poll is op:
+                continue
 
-        polled: the result of `polled_at`
-        """
-        offsets = sorted(polled)
-        for last, offset, before, op in self.gaps:
-            between = offsets[bisect_right(offsets, last) : bisect_left(offsets, offset)]
-            by = polled[between[0]] if between else op
-            if by is not op:
-                after = f"offset {last}" + ("" if before is op else f" of {named(before)}")
-                if before.f == "assign":
-                    after = f"{named(before)} had asked for offset {last + 1}"
-                message = (
-                    f"{named(op)} went on at offset {offset} after {after}, without offset {between[0]}, which"
-                    f" {named(by)} returned"
-                )
-                yield self._anomaly("skipped", message, before, by, op)
+            if previous_op.f == "assign":
+                earlier = f"{named(previous_op)} had asked for offset {previous_offset + 1}"
+            elif previous_op is op:
+                earlier = f"offset {previous_offset}"
+            else:
+                earlier = f"offset {previous_offset} of {named(previous_op)}"
+            message = (
+                f"{named(op)} went on at offset {offset} after {earlier}, without offset {skipped_offset}, which"
+                f" {named(other_poll)} returned"
+            )
+            yield self._anomaly("skipped", message, previous_op, other_poll, op)
 
     def records(self) -> Iterator[tuple[int, Hashable, Any, Op]]:
         """Yield the offset, the identity and the value of each polled record, and a poll that returned it."""
-        for offset, told in self.at.items():
-            for name in told:
-                if name in self.polled:
-                    yield offset, name, self.shown[name], self.polled[name]
+        for offset, reports in self.reports.items():
+            for value_id in reports:
+                if value_id in self.polled:
+                    yield offset, value_id, self.values[value_id], self.polled[value_id]
 
-    def unpolled(self) -> int:
-        return sum(name not in self.polled for name in self.stored)
+    def unpolled_count(self) -> int:
+        return sum(value_id not in self.polled for value_id in self.stored)
 
-    def polled_at(self) -> dict[int, Op]:
+    def _polls_by_offset(self) -> dict[int, Op]:
         """Return a dict from each offset that was polled to a poll that returned it."""
-        return {offset: by for offset, _, _, by in self.records()}
+        return {offset: poll for offset, _, _, poll in self.records()}
 
     def _anomaly(self, kind: str, message: str, *ops: Op) -> Anomaly:
         indices = tuple(sorted({op.index for op in ops}))
         return Anomaly(kind, f"log {self.key!r}: {message}", indices, time_ns=max(op.time_ns for op in ops))
 
 
+def _polled_values(history: History) -> set[tuple[str, Hashable]]:
+    """Return the key and the value's identity of every record that an acknowledged poll returned."""
+    values = set()
+    for call in history.calls():
+        for poll in _polls(call):
+            for key, records in poll:
+                for _, value in records:
+                    values.add((str(key), identity(value)))
+    return values
+
+
+def _repeated_values(logs: dict[str, _Log]) -> list[str]:
+    """Return a message for each value that was sent twice, and therefore cannot be judged."""
+    messages = []
+    for key_log in logs.values():
+        for value_id in key_log.repeated:
+            value = key_log.values[value_id]
+            messages.append(
+                f"{value!r} was sent to log {key_log.key!r} twice; every record needs a value of its own"
+            )
+    return messages
+
+
 def _read_polls(
-    history: History, logs: dict[str, _Log], groups: Groups, *, repeats: bool
+    history: History, logs: dict[str, _Log], groups: Groups, *, allows_repeats: bool
 ) -> Iterator[Anomaly]:
     """Record the results of all polls in `logs` and `groups`, and yield the anomalies that single polls show."""
-    # Of each process, the offset of each log that it polled last, and the operation that did.
+    # {process: {key of a log: (the offset that it polled last, the operation that did)}}
     positions: dict[Any, dict[str, tuple[int, Op]]] = defaultdict(dict)
-    subscribed: set[Any] = set()
-    of_members: list[tuple[str, Call]] = []
-    from_start: dict[Any, Collection[str]] = {}  # the logs that a process was assigned from offset 0
+    # {process: the keys of the logs that it was assigned from offset 0}
+    replayed_keys: dict[Any, Collection[str]] = {}
+    subscribers: set[Any] = set()
+    # (group, call) for the calls of the members of consumer groups.
+    member_calls: list[tuple[str, Call]] = []
+
     for call in sorted(history.calls(), key=lambda call: order(call.completion or call.invoke)):
+        if call.type == "fail":
+            continue
         process = call.invoke.process
-        if call.invoke.f in _MOVES and call.type != "fail":
-            (subscribed.add if call.invoke.f == "subscribe" else subscribed.discard)(process)
-            starts = _starts(call.invoke)
+        if call.invoke.f in _ASSIGNMENT_FUNCTIONS:
+            if call.invoke.f == "subscribe":
+                subscribers.add(process)
+            else:
+                subscribers.discard(process)
+            starts = _start_offsets(call.invoke)
             positions[process] = {key: (offset - 1, call.invoke) for key, offset in starts.items()}
-            from_start[process] = {key for key, offset in starts.items() if offset == 0}
+            replayed_keys[process] = {key for key, offset in starts.items() if offset == 0}
             groups.move(call.invoke)
-        elif call.type != "fail" and call.invoke.f in _RECORDS and (group := groups.of(process)) is not None:
-            of_members.append((group, call))
+            continue
+
+        group = groups.of(process)
+        if call.invoke.f in _RECORD_FUNCTIONS and group is not None:
+            member_calls.append((group, call))
+        competes = groups.compete and process in subscribers
+        in_order = not (competes and groups.may_redeliver)
         for poll in _polls(call):
-            if process in subscribed:
+            if process in subscribers:
+                # A rebalance may have moved the subscriber since its last poll.
                 positions.pop(process, None)
-            competes = groups.compete and process in subscribed
-            in_order = not (competes and groups.may_redeliver)
             for key, records in poll:
-                one = logs.setdefault(str(key), _Log(key))
-                yield from one.poll(
+                key_log = logs.setdefault(str(key), _Log(key))
+                yield from key_log.note_poll(
                     call,
                     records,
                     positions[process],
-                    repeats=repeats,
+                    allows_repeats=allows_repeats,
                     in_order=in_order,
                     gapless=not competes,
                 )
-                if records and str(key) in from_start.get(process, ()):
-                    one.replayed = max(one.replayed, records[-1][0])
-    for group, call in of_members:
+                if records and str(key) in replayed_keys.get(process, ()):
+                    last_offset, _ = records[-1]
+                    key_log.replayed = max(key_log.replayed, last_offset)
+
+    # Whether a crashed call has committed can be deduced only now that all polls are known.
+    _note_member_calls(member_calls, logs, groups)
+
+
+def _note_member_calls(member_calls: list[tuple[str, Call]], logs: dict[str, _Log], groups: Groups) -> None:
+    for group, call in member_calls:
         outcome = _outcome(call, logs)
         if outcome != "fail":
-            groups.polled(group, call, _answered(call), is_certain=outcome == "ok")
+            groups.polled(group, call, _poll_results(call), is_certain=outcome == "ok")
 
 
-def _polled(history: History, logs: dict[str, _Log]) -> Iterator[Polled]:
+def _committed_polls(history: History, logs: dict[str, _Log]) -> Iterator[Polled]:
     """Yield the records that committed transactions polled. Include only stored records that were sent exactly once."""
     calls = {call.invoke.index: call for call in history.calls()}
-    senders = {
-        (key, name): calls[one.sent[name].index]
-        for key, one in logs.items()
-        for name in one.stored
-        if name not in one.repeated
-    }
-    stored = {call.invoke.index for call in senders.values()}
+    # {(key, identity of the value): the call that sent the record}
+    senders = {}
+    for log_key, key_log in logs.items():
+        for value_id in key_log.stored:
+            if value_id not in key_log.repeated:
+                senders[log_key, value_id] = calls[key_log.sent[value_id].index]
+    committed_indices = {call.invoke.index for call in senders.values()}
+
     for index, call in calls.items():
         polls = list(_polls(call))
-        if call.type == "info" and index in stored and call.completion is not None:
-            with suppress(HistoryError):  # a client that crashed need not record what it had polled
+        # A crashed call whose records are stored has committed, so its polls count too.
+        if call.type == "info" and index in committed_indices and call.completion is not None:
+            with suppress(HistoryError):  # A client that crashed need not record what it had polled.
                 polls = list(_polls_of(call.completion))
         for poll in polls:
             for key, records in poll:
@@ -411,10 +545,10 @@ def _polled(history: History, logs: dict[str, _Log]) -> Iterator[Polled]:
                         yield Polled(sender, call, key, value)
 
 
-def _starts(move: Op) -> dict[str, int]:
+def _start_offsets(op: Op) -> dict[str, int]:
     """Return the start offset for each key that an `assign` operation specifies; {} if it specifies none."""
-    said = move.value if move.f == "assign" and isinstance(move.value, dict) else {}
-    return {str(key): offset for key, offset in said.items() if type(offset) is int}
+    offsets = op.value if op.f == "assign" and isinstance(op.value, dict) else {}
+    return {str(key): offset for key, offset in offsets.items() if type(offset) is int}
 
 
 def _outcome(call: Call, logs: dict[str, _Log]) -> str:
@@ -423,7 +557,7 @@ def _outcome(call: Call, logs: dict[str, _Log]) -> str:
     A crashed call committed if its records were polled. It did not commit if a consumer that started at offset 0
     passed their offsets without receiving them.
     """
-    sends = list(_attempted(call)) if call.type == "info" else []
+    sends = list(_attempted_sends(call)) if call.type == "info" else []
     if any(identity(value) in logs[str(key)].stored for key, value, _ in sends):
         return "ok"
     if any(offset is not None and offset <= logs[str(key)].replayed for key, _, offset in sends):
@@ -431,97 +565,93 @@ def _outcome(call: Call, logs: dict[str, _Log]) -> str:
     return call.type
 
 
-def _answered(call: Call) -> list[tuple[Any, list[tuple[int, Any]]]] | None:
+def _poll_results(call: Call) -> list[tuple[Any, list[tuple[int, Any]]]] | None:
     """Return the (key, records) pairs of all polls in a call; None if the call crashed without recording them."""
     if call.type == "ok":
         return [answer for poll in _polls(call) for answer in poll]
-    if not _was_to_poll(call):
+    if not _includes_poll(call):
         return []
     if call.completion is not None:
         with suppress(HistoryError):
             polls = list(_polls_of(call.completion))
-            if len(polls) == sum(micro[0] == "poll" for micro in _micro_operations(call.invoke)):
+            requested_count = sum(name == "poll" for name, *_ in _micro_operations(call.invoke))
+            if len(polls) == requested_count:
                 return [answer for poll in polls for answer in poll]
     return None
 
 
-def _open(missing: int, crashed: list[Call]) -> str:
+def _describe_maybe_lost(record_count: int, crashed_polls: list[Call]) -> str:
     return (
-        f"no poll returned {count(missing, 'acknowledged record')}, though polls got further; a poll that crashed,"
-        f" such as {named(crashed[0].invoke)}, may have returned them, or they are lost"
+        f"no poll returned {count(record_count, 'acknowledged record')}, though polls got further; a poll that crashed,"
+        f" such as {named(crashed_polls[0].invoke)}, may have returned them, or they are lost"
     )
 
 
-def _was_to_poll(call: Call) -> bool:
-    return call.invoke.f in _RECORDS and any(m[0] == "poll" for m in _micro_operations(call.invoke))
+def _includes_poll(call: Call) -> bool:
+    return call.invoke.f in _RECORD_FUNCTIONS and any(
+        micro[0] == "poll" for micro in _micro_operations(call.invoke)
+    )
 
 
-def _read_sends(logs: dict[str, _Log], call: Call, seen: Collection[tuple[str, Hashable]]) -> None:
+def _read_sends(logs: dict[str, _Log], call: Call, polled_values: Collection[tuple[str, Hashable]]) -> None:
     """Record in `logs` every record that a call sent or tried to send. Raises HistoryError.
 
-    seen: the key and value of every record that any poll returned
+    polled_values: the key and value of every record that any poll returned
     """
-    if call.invoke.f in (*_MOVES, *_IGNORED):
+    if call.invoke.f in (*_ASSIGNMENT_FUNCTIONS, *_IGNORED_FUNCTIONS):
         return
-    if call.invoke.f not in _RECORDS:
-        known = ", ".join((*_RECORDS, *_MOVES, *_IGNORED))
+    if call.invoke.f not in _RECORD_FUNCTIONS:
+        supported = ", ".join((*_RECORD_FUNCTIONS, *_ASSIGNMENT_FUNCTIONS, *_IGNORED_FUNCTIONS))
         raise HistoryError(
-            f"op {call.invoke.index}: {NAME} has no operation {call.invoke.f}; it supports {known}"
+            f"op {call.invoke.index}: {NAME} has no operation {call.invoke.f}; it supports {supported}"
         )
-    sends = list(_acknowledged(call) if call.type == "ok" else _attempted(call))
-    is_stored = call.type == "ok" or (
-        call.type == "info" and any((str(key), identity(value)) in seen for key, value, _ in sends)
-    )
+
+    sends = list(_acknowledged_sends(call) if call.type == "ok" else _attempted_sends(call))
+    if call.type == "info":
+        # A call is a transaction: if one of its records was polled, all of them are stored.
+        is_stored = any((str(key), identity(value)) in polled_values for key, value, _ in sends)
+    else:
+        is_stored = call.type == "ok"
     for key, value, offset in sends:
-        one = logs.setdefault(str(key), _Log(key))
-        name = identity(value)
-        one.shown[name] = value
-        if call.type == "fail":
-            one.refused[name] = call.invoke
-            if call.completion is not None and call.completion.error:
-                one.errors[name] = call.completion.error
-            continue
-        if name in one.sent:
-            one.repeated.add(name)
-        one.sent.setdefault(name, call.invoke)
-        if is_stored:
-            one.stored[name] = offset
-            if call.completion is not None and call.type == "ok":
-                one.done[name] = call.completion
-            if offset is not None:
-                one.at[offset].setdefault(name, call.invoke)
+        key_log = logs.setdefault(str(key), _Log(key))
+        key_log.note_send(call, value, offset, is_stored=is_stored)
 
 
-def _acknowledged(call: Call) -> Iterator[tuple[Any, Any, int | None]]:
+def _acknowledged_sends(call: Call) -> Iterator[tuple[Any, Any, int | None]]:
     """Yield the key, value and offset of each record that an acknowledged call sent. Raises HistoryError."""
-    done = call.completion
-    assert done is not None  # it is ok
+    completion = call.completion
+    assert completion is not None  # The call is acknowledged.
     # Some clients record the records only with the answer, which then stands for both.
-    told = call.invoke.value not in (None, done.value)
-    asked = [[key, value] for key, value, _ in _attempted(call)] if told else None
-    for _, key, answer in _sends(done):
+    invocation_has_records = call.invoke.value not in (None, completion.value)
+    requested_sends = (
+        [[key, value] for key, value, _ in _attempted_sends(call)] if invocation_has_records else None
+    )
+    for _, key, answer in _sends(completion):
         if not (is_list(answer) and len(answer) == 2 and isinstance(answer[0], int | None)):
-            raise HistoryError(f"op {done.index}: a send returned {answer!r:.60}; expected [offset, value]")
-        offset, value = answer
-        if asked is not None and [key, value] not in asked:
             raise HistoryError(
-                f"op {done.index}: reports a send of {value!r:.60},"
+                f"op {completion.index}: a send returned {answer!r:.60}; expected [offset, value]"
+            )
+        offset, value = answer
+        if requested_sends is not None and [key, value] not in requested_sends:
+            raise HistoryError(
+                f"op {completion.index}: reports a send of {value!r:.60},"
                 f" but its invocation (op {call.invoke.index}) has no such send"
             )
         yield key, value, offset
 
 
-def _attempted(call: Call) -> Iterator[tuple[Any, Any, int | None]]:
+def _attempted_sends(call: Call) -> Iterator[tuple[Any, Any, int | None]]:
     """Yield the key, value and offset of each record that a call tried to send. Raises HistoryError.
 
     The offset is None unless the call crashed after it had learned the offset.
     """
-    told = call.completion.value if call.type == "info" and call.completion is not None else None
-    offsets = {
-        (str(micro[1]), identity(micro[2][1])): micro[2][0]
-        for micro in (told if isinstance(told, list) else [])
-        if isinstance(micro, list) and len(micro) == 3 and _is_record(micro[2])
-    }
+    # {(key, identity of the value): offset}. A crashed call may have recorded anything, so other values are ignored.
+    offsets = {}
+    if call.type == "info" and call.completion is not None and isinstance(call.completion.value, list):
+        for micro in call.completion.value:
+            if isinstance(micro, list) and len(micro) == 3 and _is_record(micro[2]):
+                _, key, (offset, value) = micro
+                offsets[str(key), identity(value)] = offset
     for _, key, value in _sends(call.invoke):
         yield key, value, offsets.get((str(key), identity(value)))
 
@@ -530,22 +660,22 @@ def _sends(op: Op) -> list[list[Any]]:
     sends = [micro for micro in _micro_operations(op) if micro[0] == "send"]
     for micro in sends:
         if len(micro) != 3:
-            raise _unknown(op, micro)
+            raise _malformed(op, micro)
     return sends
 
 
 def _polls(call: Call) -> Iterator[list[tuple[Any, list[tuple[int, Any]]]]]:
     """Yield a list of (key, records) pairs for each poll in an acknowledged call. Raises HistoryError."""
-    if call.invoke.f in _RECORDS and call.completion is not None and call.type == "ok":
+    if call.invoke.f in _RECORD_FUNCTIONS and call.completion is not None and call.type == "ok":
         yield from _polls_of(call.completion)
 
 
-def _polls_of(done: Op) -> Iterator[list[tuple[Any, list[tuple[int, Any]]]]]:
-    for micro in _micro_operations(done):
+def _polls_of(completion: Op) -> Iterator[list[tuple[Any, list[tuple[int, Any]]]]]:
+    for micro in _micro_operations(completion):
         if micro[0] == "poll" and len(micro) > 1 and micro[1] is not None:
             if not isinstance(micro[1], dict):
-                raise _unknown(done, micro)
-            yield [(key, _records(done, records)) for key, records in micro[1].items()]
+                raise _malformed(completion, micro)
+            yield [(key, _records(completion, records)) for key, records in micro[1].items()]
 
 
 def _records(op: Op, records: Any) -> list[tuple[int, Any]]:
@@ -566,13 +696,13 @@ def _is_record(value: Any) -> bool:
 
 def _micro_operations(op: Op) -> list[list[Any]]:
     micros = op.value
-    if is_list(micros) and all(is_list(m) and m and m[0] in ("send", "poll") for m in micros):
+    if is_list(micros) and all(is_list(micro) and micro and micro[0] in ("send", "poll") for micro in micros):
         return list(micros)
-    raise _unknown(op, micros)
+    raise _malformed(op, micros)
 
 
-def _unknown(op: Op, found: Any) -> HistoryError:
+def _malformed(op: Op, value: Any) -> HistoryError:
     return HistoryError(
-        f'op {op.index}: {found!r:.60}; expected a list of ["send", key, value] and'
+        f'op {op.index}: {value!r:.60}; expected a list of ["send", key, value] and'
         ' ["poll", {key: [[offset, value]]}]'
     )

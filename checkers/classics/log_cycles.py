@@ -19,8 +19,8 @@ from crosswind.checkers.transactions.cycles import worst_cycles
 from crosswind.checkers.transactions.order import Graph, Step
 from crosswind.checkers.verdict import Anomaly, Dependency
 
-# Steps of a long cycle that are told.
-_STEPS = 20
+# The most steps of a cycle that a message describes.
+_MAX_STEPS_SHOWN = 20
 
 
 class Polled(NamedTuple):
@@ -39,20 +39,27 @@ class Polled(NamedTuple):
 
 def uncommitted_polls(polled: Sequence[Polled]) -> Iterator[Anomaly]:
     """Yield anomalies for transactions that polled their own records, and for a shortest cycle among transactions."""
-    between: dict[tuple[int, int], Polled] = {}
-    for one in polled:
-        between.setdefault((one.sender.invoke.index, one.poller.invoke.index), one)
-    others = []
-    for one in between.values():
-        op = one.poller.invoke
-        end = _returned(one.poller)
-        if one.sender.invoke.index == op.index:
-            message = f"log {one.key!r}: {named(op)} polled {one.value!r}, its own send, before it committed"
-            yield Anomaly("precommitted-read", message, (op.index,), time_ns=op.time_ns)
-        elif end is None or not precedes(end, one.sender.invoke):  # or else the record is `unexpected`
-            others.append(one)
-    if {one.sender.invoke.index for one in others} & {one.poller.invoke.index for one in others}:
-        yield from _cycles(others)
+    # One record is enough for each pair of a sender and a poller.
+    first_records: dict[tuple[int, int], Polled] = {}
+    for record in polled:
+        first_records.setdefault((record.sender.invoke.index, record.poller.invoke.index), record)
+
+    dependencies = []
+    for record in first_records.values():
+        poll = record.poller.invoke
+        poll_end = _returned(record.poller)
+        if record.sender.invoke.index == poll.index:
+            message = f"log {record.key!r}: {named(poll)} polled {record.value!r}, its own send, before it committed"
+            yield Anomaly("precommitted-read", message, (poll.index,), time_ns=poll.time_ns)
+        elif poll_end is None or not precedes(poll_end, record.sender.invoke):
+            # A record that was polled before it was sent is left out, because it is reported as `unexpected`.
+            dependencies.append(record)
+
+    # There can be a cycle only if some transaction is both a sender and a poller.
+    senders = {record.sender.invoke.index for record in dependencies}
+    pollers = {record.poller.invoke.index for record in dependencies}
+    if senders & pollers:
+        yield from _cycles(dependencies)
 
 
 def _returned(call: Call) -> Op | None:
@@ -60,26 +67,45 @@ def _returned(call: Call) -> Op | None:
 
 
 def _cycles(polled: Sequence[Polled]) -> Iterator[Anomaly]:
-    by_index = {call.invoke.index: call for one in polled for call in (one.sender, one.poller)}
-    calls = [by_index[index] for index in sorted(by_index)]
-    number = {call.invoke.index: t for t, call in enumerate(calls)}
-    events = [(call.invoke, t) for t, call in enumerate(calls)]
-    events += [(end, t) for t, call in enumerate(calls) if (end := _returned(call)) is not None]
-    graph = Graph(len(calls), 1, len(events) - len(calls) + 1)
-    for at, one in enumerate(polled):
-        sender = number[one.sender.invoke.index]
-        poller = number[one.poller.invoke.index]
-        graph.link(sender, poller, Step(sender, poller, WR, read=at))
+    """Yield anomalies for the cycles in the order of commits that the polled records and real time imply."""
+    # The transactions are the nodes of the graph, and are numbered in the order of their invocations.
+    calls_by_index = {}
+    for record in polled:
+        calls_by_index[record.sender.invoke.index] = record.sender
+        calls_by_index[record.poller.invoke.index] = record.poller
+    calls = [calls_by_index[index] for index in sorted(calls_by_index)]
+    numbers = {call.invoke.index: number for number, call in enumerate(calls)}
+
+    invocations = [(call.invoke, number) for number, call in enumerate(calls)]
+    returns = []
+    for number, call in enumerate(calls):
+        end = _returned(call)
+        if end is not None:
+            returns.append((end, number))
+    moment_count = len(returns) + 1
+    graph = Graph(len(calls), 1, moment_count)
+
+    # A sender commits before its poller.
+    for record_number, record in enumerate(polled):
+        sender = numbers[record.sender.invoke.index]
+        poller = numbers[record.poller.invoke.index]
+        graph.link(sender, poller, Step(sender, poller, WR, read=record_number))
+
+    # Real time is a chain of further nodes, the moments. Each return leads to a new moment, and each moment leads to
+    # the transactions that are invoked before the next one.
     moment = graph.moment
-    for op, t in sorted(events, key=lambda event: order(event[0])):
+    for op, number in sorted(invocations + returns, key=lambda event: order(event[0])):
         if op.type == "invoke":
-            graph.link(moment, t, None)
+            graph.link(moment, number, None)
         else:
             graph.link(moment, moment + 1, None)
             moment += 1
-            graph.link(t, moment, Step(t, -1, REALTIME))
-    if stuck := graph.sort(range(len(graph.out))):
-        for cycle in worst_cycles(graph, stuck):
+            graph.link(number, moment, Step(number, -1, REALTIME))
+
+    # The nodes that a topological sort leaves over include all cycles.
+    unsortable = graph.sort(range(len(graph.out)))
+    if unsortable:
+        for cycle in worst_cycles(graph, unsortable):
             yield _anomaly(cycle.steps, calls, polled)
 
 
@@ -95,13 +121,15 @@ def _anomaly(steps: Sequence[Step], calls: Sequence[Call], polled: Sequence[Poll
             relation = "realtime"
             why = f"{named(source)} returned before {named(target)} was invoked"
         cycle.append(Dependency(source.index, target.index, relation, why))
-    told = [each.why for each in cycle]
-    if len(told) > _STEPS:
-        told[_STEPS - 1 : -1] = [f"and so on through {len(told) - _STEPS} more"]
+
+    explanations = [dependency.why for dependency in cycle]
+    if len(explanations) > _MAX_STEPS_SHOWN:
+        omission = f"and so on through {len(explanations) - _MAX_STEPS_SHOWN} more"
+        explanations = [*explanations[: _MAX_STEPS_SHOWN - 1], omission, explanations[-1]]
     ops = [calls[step.source].invoke for step in steps]
     return Anomaly(
         "G1c-realtime" if any(step.relation == REALTIME for step in steps) else "G1c",
-        f"{'; '.join(told)}. None of these can have committed first, so a poll returned an uncommitted record",
+        f"{'; '.join(explanations)}. None of these can have committed first, so a poll returned an uncommitted record",
         tuple(sorted(op.index for op in ops)),
         time_ns=max(op.time_ns for op in ops),
         cycle=tuple(cycle),

@@ -21,7 +21,7 @@ from collections import defaultdict
 from collections.abc import Hashable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from itertools import groupby, pairwise
-from typing import Any
+from typing import Any, NamedTuple
 
 from crosswind.checkers.classics.calls import identity, named, precedes
 from crosswind.checkers.history import Call, Op, order
@@ -33,21 +33,38 @@ Record = tuple[int, Hashable, Any, Op]
 Answers = Sequence[tuple[Any, Sequence[tuple[int, Any]]]]  # each key with its offsets and values
 
 
+class _PolledRecord(NamedTuple):
+    """A Record with names for its fields."""
+
+    offset: int
+    value_id: Hashable
+    value: Any
+    poll: Op
+
+
+class _Skip(NamedTuple):
+    """A run of records that a group lacks, the next offset that it certainly received, and the first poll of that."""
+
+    records: list[_PolledRecord]
+    next_offset: int
+    next_poll: Call
+
+
 @dataclass(slots=True)
 class _Group:
     """The records that the members of one consumer group received.
 
-    got:    for each log key and offset, the calls that received the record
-    maybe:  for each log key, the offsets that crashed calls received
-    values: for each log key, the records in `got` or `maybe`
-    blind:  the crashed polls whose result was not recorded
-    keys:   the logs to which members have subscribed, according to the history
+    received:         for each log key and offset, the calls that received the record
+    maybe_received:   for each log key, the offsets that crashed calls received
+    values:           for each log key, the records in `received` or `maybe_received`
+    unrecorded_polls: the crashed polls whose result was not recorded
+    keys:             the logs to which members have subscribed, according to the history
     """
 
-    got: dict[str, dict[int, list[Call]]] = field(default_factory=lambda: defaultdict(dict))
-    maybe: dict[str, set[int]] = field(default_factory=lambda: defaultdict(set))
+    received: dict[str, dict[int, list[Call]]] = field(default_factory=lambda: defaultdict(dict))
+    maybe_received: dict[str, set[int]] = field(default_factory=lambda: defaultdict(set))
     values: dict[str, set[Hashable]] = field(default_factory=lambda: defaultdict(set))
-    blind: list[Call] = field(default_factory=list)
+    unrecorded_polls: list[Call] = field(default_factory=list)
     keys: set[str] = field(default_factory=set)
 
 
@@ -61,21 +78,31 @@ class Groups:
     def __init__(self, delivery: str | None, *, compete: bool = False) -> None:
         self.compete = compete
         self.may_redeliver = delivery != "at-most-once"
-        self._once = delivery if delivery in ("at-most-once", "exactly-once") else None
+        self._no_repeats_promise = delivery if delivery in ("at-most-once", "exactly-once") else None
         self._may_lose = delivery not in ("at-least-once", "exactly-once")
         self._in_order = delivery != "at-least-once" and not compete
         self._groups: dict[str, _Group] = defaultdict(_Group)
+        # {process: the name of its group}
         self._members: dict[Any, str] = {}
-        self._got = self._again = self._excused = self._behind = 0
+
+        # `judge` counts the records that groups received, those that they received more than once, those that crashed
+        # polls may have taken, and those that they never got as far as.
+        self._received_count = 0
+        self._redelivered_count = 0
+        self._tolerated_count = 0
+        self._unreached_count = 0
 
     def move(self, op: Op) -> None:
         """Update the group membership of a process after its `assign` or `subscribe` operation."""
         self._members.pop(op.process, None)
-        said = op.value if isinstance(op.value, dict) else {"keys": op.value}
-        if op.f == "subscribe" and ("group" in said or self.compete):
-            name = self._members[op.process] = str(said.get("group", "unnamed"))
-            keys = said.get("keys")
-            self._groups[name].keys.update(map(str, keys if isinstance(keys, list | tuple) else ()))
+        subscription = op.value if isinstance(op.value, dict) else {"keys": op.value}
+        if op.f == "subscribe" and ("group" in subscription or self.compete):
+            name = str(subscription.get("group", "unnamed"))
+            self._members[op.process] = name
+            group = self._groups[name]
+            keys = subscription.get("keys")
+            if isinstance(keys, list | tuple):
+                group.keys.update(map(str, keys))
 
     def of(self, process: Any) -> str | None:
         """Return the group of which a process is a member now."""
@@ -89,118 +116,171 @@ class Groups:
         """
         group = self._groups[name]
         if answers is None:
-            group.blind.append(call)
+            group.unrecorded_polls.append(call)
         for key, records in answers or ():
             for offset, value in records:
                 group.values[str(key)].add(identity(value))
                 if is_certain:
-                    group.got[str(key)].setdefault(offset, []).append(call)
+                    group.received[str(key)].setdefault(offset, []).append(call)
                 else:
-                    group.maybe[str(key)].add(offset)
+                    group.maybe_received[str(key)].add(offset)
 
     def judge(self, key: str, records: Iterable[Record]) -> Iterator[Anomaly]:
         """Yield the consumer groups' anomalies for the log `key`.
 
         records: all records of that log that any poll returned
         """
-        in_order = sorted(records, key=lambda record: record[0]) if self._groups else []
+        if not self._groups:
+            return
+        sorted_records = sorted(map(_PolledRecord._make, records), key=lambda record: record.offset)
         for name, group in self._groups.items():
-            yield from self._skipped(f"log {key}: the group {name!r}", group, key, in_order)
-            if self._in_order and not group.blind:
-                yield from _reordered(f"log {key}: the group {name!r}", group.got[key], group.maybe[key])
-            for offset, (first, *others) in sorted(group.got[key].items()):
-                self._got = self._got + 1
-                self._again = self._again + bool(others)
-                if others and self._once:
-                    one = first.invoke
-                    other = others[0].invoke
-                    message = (
-                        f"log {key}: the group {name!r} got offset {offset} in {named(one)} and again in"
-                        f" {named(other)}, but delivery is {self._once}"
-                    )
-                    yield _anomaly("redelivered", message, one, other)
+            label = f"log {key}: the group {name!r}"
+            yield from self._skipped(label, group, key, sorted_records)
+            if self._in_order and not group.unrecorded_polls:
+                yield from _reordered(label, group.received[key], group.maybe_received[key])
+            yield from self._redelivered(label, group.received[key])
 
-    def _skipped(self, who: str, group: _Group, key: str, records: Sequence[Record]) -> Iterator[Anomaly]:
-        got = group.got[key]
-        maybe = group.maybe[key]
-        values = group.values[key]
-        # Each run of records that the group lacks, with the next record that it certainly got.
-        runs: list[tuple[list[Record], int]] = []
-        pending: list[list[Record]] = []
-        for lacks, some in groupby(
-            records, lambda it: not (it[0] in got or it[0] in maybe or it[1] in values)
-        ):
-            if lacks:
-                pending.append(list(some))
-            elif (following := next((it[0] for it in some if it[0] in got), None)) is not None:
-                runs += [(run, following) for run in pending]
-                pending = []
-        if got or key in group.keys:
-            self._behind += sum(map(len, pending))
-        blind = sorted(group.blind, key=lambda it: order(it.invoke), reverse=True) if self._may_lose else []
-        # How long the last crashed poll may have taken turns with other members, and when it ended.
-        taking_until: Op | None = None
-        crashed_at: Op | None = None
-        before = {later[0]: earlier[0] for earlier, later in pairwise(records)} if blind else {}
-        for run, following in sorted(runs, key=lambda it: order(_end(got[it[1]][0]))):
-            passed = got[following][0]
-            is_excused = taking_until is not None and precedes(passed.invoke, taking_until)
-            if crashed_at and (parting := got.get(before.get(run[0][0], -1))):
-                # The poll that took the record before this run may have cut the crashed poll's run in two.
-                is_excused |= precedes(parting[0].invoke, crashed_at)
-            if not is_excused and blind and precedes(blind[-1].invoke, _end(passed)):
-                is_excused = True
-                crashed = blind.pop()
-                if self.compete:
-                    crashed_at = _end(crashed)
-                    taking_until = max(crashed_at, _end(passed), key=order)
-            if is_excused:
-                self._excused += len(run)
+    def _redelivered(self, label: str, received: dict[int, list[Call]]) -> Iterator[Anomaly]:
+        """Count the received records, and yield an anomaly for each that came twice against the system's promise."""
+        for offset, calls in sorted(received.items()):
+            self._received_count += 1
+            if len(calls) == 1:
                 continue
-            offset, _, value, by = run[0]
-            more = f" and {count(len(run) - 1, 'record')} after it" if run[1:] else ""
-            message = (
-                f"{who} went on at offset {following} in {named(passed.invoke)}, but no member ever got"
-                f" {value!r} at offset {offset}{more}; {named(by)} shows that it is in the log"
-            )
-            if self.compete and self.may_redeliver:
-                message += "; if the system delivers it again only later, raise catch_up_s"
-            yield _anomaly("group-skipped", message, passed.invoke, by)
+            self._redelivered_count += 1
+            if self._no_repeats_promise:
+                first = calls[0].invoke
+                second = calls[1].invoke
+                message = (
+                    f"{label} got offset {offset} in {named(first)} and again in"
+                    f" {named(second)}, but delivery is {self._no_repeats_promise}"
+                )
+                yield _anomaly("redelivered", message, first, second)
+
+    def _skipped(
+        self, label: str, group: _Group, key: str, records: Sequence[_PolledRecord]
+    ) -> Iterator[Anomaly]:
+        """Yield an anomaly for each run of records that the group moved past, unless a crashed poll can explain it."""
+        received = group.received[key]
+        skips, unreached_count = _find_skips(group, key, records)
+        if received or key in group.keys:
+            self._unreached_count += unreached_count
+
+        # Each crashed poll can explain one skip. The earliest one is last in this list, and is used first.
+        unused_crashes = []
+        if self._may_lose:
+            unused_crashes = sorted(group.unrecorded_polls, key=lambda call: order(call.invoke), reverse=True)
+        previous_offsets = {}
+        if unused_crashes:
+            previous_offsets = {later.offset: earlier.offset for earlier, later in pairwise(records)}
+        # With competing members, one crashed poll can explain several skips. These say when the poll that was used
+        # last has crashed, and until when it may have taken turns with other members.
+        crashed_at: Op | None = None
+        taking_turns_until: Op | None = None
+
+        for skip in sorted(skips, key=lambda skip: order(_end(skip.next_poll))):
+            next_poll = skip.next_poll
+            is_tolerated = taking_turns_until is not None and precedes(next_poll.invoke, taking_turns_until)
+            if crashed_at and not is_tolerated:
+                # The poll that took the record before this run may have cut the crashed poll's run in two.
+                polls_before_run = received.get(previous_offsets.get(skip.records[0].offset, -1))
+                if polls_before_run:
+                    is_tolerated = precedes(polls_before_run[0].invoke, crashed_at)
+            if not is_tolerated and unused_crashes and precedes(unused_crashes[-1].invoke, _end(next_poll)):
+                is_tolerated = True
+                crashed_poll = unused_crashes.pop()
+                if self.compete:
+                    crashed_at = _end(crashed_poll)
+                    taking_turns_until = max(crashed_at, _end(next_poll), key=order)
+
+            if is_tolerated:
+                self._tolerated_count += len(skip.records)
+            else:
+                yield self._skip_anomaly(label, skip)
+
+    def _skip_anomaly(self, label: str, skip: _Skip) -> Anomaly:
+        first, *others = skip.records
+        more = f" and {count(len(others), 'record')} after it" if others else ""
+        message = (
+            f"{label} went on at offset {skip.next_offset} in {named(skip.next_poll.invoke)}, but no member ever got"
+            f" {first.value!r} at offset {first.offset}{more}; {named(first.poll)} shows that it is in the log"
+        )
+        if self.compete and self.may_redeliver:
+            message += "; if the system delivers it again only later, raise catch_up_s"
+        return _anomaly("group-skipped", message, skip.next_poll.invoke, first.poll)
 
     @property
     def summary(self) -> str:
-        again = f", {self._again} of them more than once" if self._again else ""
-        how = ", in any order" if self.compete else ""
-        return f"; consumer groups got {self._got}{how}{again}" if self._groups else ""
+        repeats = f", {self._redelivered_count} of them more than once" if self._redelivered_count else ""
+        ordering = ", in any order" if self.compete else ""
+        return f"; consumer groups got {self._received_count}{ordering}{repeats}" if self._groups else ""
 
     @property
     def evidence(self) -> dict[str, int]:
-        return {"polled_by_groups": self._got, "redelivered": self._again} if self._groups else {}
+        return (
+            {"polled_by_groups": self._received_count, "redelivered": self._redelivered_count}
+            if self._groups
+            else {}
+        )
 
     @property
     def warnings(self) -> list[str]:
-        said = (
-            f"a group never got {count(self._excused, 'record')}, which polls that crashed may have taken; if the"
-            ' system delivers such records again, state delivery = "at-least-once"'
-        )
-        tail = (
-            f"a group never got as far as {count(self._behind, 'record')} that other polls returned, so a skip"
-            " would not show; let the group poll to the end"
-        )
-        return ([said] if self._excused else []) + ([tail] if self._behind else [])
+        warnings = []
+        if self._tolerated_count:
+            warnings.append(
+                f"a group never got {count(self._tolerated_count, 'record')}, which polls that crashed may have taken;"
+                ' if the system delivers such records again, state delivery = "at-least-once"'
+            )
+        if self._unreached_count:
+            warnings.append(
+                f"a group never got as far as {count(self._unreached_count, 'record')} that other polls returned,"
+                " so a skip would not show; let the group poll to the end"
+            )
+        return warnings
 
 
-def _reordered(who: str, got: dict[int, list[Call]], maybe: set[int]) -> Iterator[Anomaly]:
+def _find_skips(group: _Group, key: str, records: Sequence[_PolledRecord]) -> tuple[list[_Skip], int]:
+    """Return the runs of records that the group moved past, and how many records at the end it never reached."""
+    received = group.received[key]
+    maybe_received = group.maybe_received[key]
+    values = group.values[key]
+
+    def is_lacking(record: _PolledRecord) -> bool:
+        return not (record.offset in received or record.offset in maybe_received or record.value_id in values)
+
+    skips: list[_Skip] = []
+    # The runs of lacking records after which the group has not certainly received a record yet.
+    open_runs: list[list[_PolledRecord]] = []
+    for are_lacking, run in groupby(records, is_lacking):
+        if are_lacking:
+            open_runs.append(list(run))
+            continue
+        next_offset = next((record.offset for record in run if record.offset in received), None)
+        if next_offset is not None:
+            skips += [_Skip(open_run, next_offset, received[next_offset][0]) for open_run in open_runs]
+            open_runs = []
+    return skips, sum(map(len, open_runs))
+
+
+def _reordered(label: str, received: dict[int, list[Call]], maybe_received: set[int]) -> Iterator[Anomaly]:
     """Yield an anomaly for each record whose first poll started after the group had received a later record."""
-    earliest: tuple[Op, int, Op] | None = None  # of higher offsets: a completion, the offset, its invocation
-    for offset, calls in sorted(got.items(), reverse=True):
-        asked = min((call.invoke for call in calls), key=order)
-        if earliest and offset not in maybe and precedes(earliest[0], asked):
-            _, later, by = earliest
-            message = f"{who} got offset {later} in {named(by)}, and offset {offset} only in {named(asked)}"
-            yield _anomaly("reordered", message, asked, by)
-        if earliest is None or precedes(_end(calls[0]), earliest[0]):
-            earliest = _end(calls[0]), offset, calls[0].invoke
+    # Among the polls of higher offsets, the one that ended first, and its offset.
+    earliest_poll: Call | None = None
+    earliest_offset = 0
+    for offset, calls in sorted(received.items(), reverse=True):
+        first_invocation = min((call.invoke for call in calls), key=order)
+        if (
+            earliest_poll is not None
+            and offset not in maybe_received
+            and precedes(_end(earliest_poll), first_invocation)
+        ):
+            message = (
+                f"{label} got offset {earliest_offset} in {named(earliest_poll.invoke)},"
+                f" and offset {offset} only in {named(first_invocation)}"
+            )
+            yield _anomaly("reordered", message, first_invocation, earliest_poll.invoke)
+        if earliest_poll is None or precedes(_end(calls[0]), _end(earliest_poll)):
+            earliest_poll = calls[0]
+            earliest_offset = offset
 
 
 def _end(call: Call) -> Op:

@@ -20,7 +20,7 @@ from itertools import pairwise
 from typing import Any
 
 from crosswind.checkers.classics.calls import acknowledged, failure, identity, named
-from crosswind.checkers.history import History, HistoryError, Op
+from crosswind.checkers.history import Call, History, HistoryError, Op
 from crosswind.checkers.op import is_list
 from crosswind.checkers.verdict import Anomaly, Verdict, conclude
 from crosswind.checkers.words import count
@@ -35,46 +35,42 @@ def long_fork(history: History) -> Verdict:
     Raises HistoryError for an operation that is not a list of "r" and "w" micro-operations.
     """
     calls = list(history.calls())
-    writers: dict[Hashable, list[Op]] = {}
-    written: set[tuple[Hashable, Hashable]] = set()
-    refused: dict[tuple[Hashable, Hashable], Op] = {}
-    for call in calls:
-        for kind, key, value in _micro_ops(call.invoke):
-            if kind == "w" and call.type == "fail" and call.completion is not None:
-                refused[identity(key), identity(value)] = call.completion
-            elif kind == "w":
-                writers.setdefault(identity(key), []).append(call.invoke)
-                written.add((identity(key), identity(value)))
-    reads = [
-        read
-        for f in {call.invoke.f for call in calls}
-        for read in _reads(acknowledged(calls, f))
-        if read.keys
-    ]
+    writes = _Writes.of(calls)
+    reads = []
+    for f in {call.invoke.f for call in calls}:
+        reads += [read for read in _reads(acknowledged(calls, f)) if read.keys]
     reads.sort(key=lambda read: read.op.index)
-    changed = {key for key, ops in writers.items() if len(ops) > 1}
+
+    # Reads can be compared only if they read the same keys, and each of those was written at most once.
+    rewritten_keys = {key for key, ops in writes.by_key.items() if len(ops) > 1}
     groups: dict[Group, list[_Read]] = {}
     for read in reads:
-        if len(read.keys) > 1 and not changed.intersection(read.keys):
+        if len(read.keys) > 1 and rewritten_keys.isdisjoint(read.keys):
             groups.setdefault(read.group, []).append(read)
-    judged = {group: members for group, members in groups.items() if len(members) > 1}
-    forks = [fork for members in judged.values() for fork in _forks(members, writers)]
-    forks += [
-        _unexpected(read, seen, refused.get(seen)) for read in reads for seen in read.seen.items() - written
-    ]
+    judged_groups = [members for members in groups.values() if len(members) > 1]
+    judged_reads = [read for members in judged_groups for read in members]
+
+    anomalies: list[Anomaly] = []
+    for members in judged_groups:
+        anomalies += _forks(members, writes.by_key)
+    for read in reads:
+        for key, value in read.seen.items() - writes.possible:
+            anomalies.append(_unexpected(read, key, writes.failed.get((key, value))))
+
+    unknown = []
+    if rewritten_keys:
+        unknown.append(f"reads of {count(len(rewritten_keys), 'key')} with several writes cannot be compared")
     vacuous = []
-    if not judged:
+    if not judged_reads:
         vacuous.append("no two reads of the same keys were answered")
-    elif not any(read.seen for members in judged.values() for read in members):
+    elif not any(read.seen for read in judged_reads):
         vacuous.append("no read of a group of keys saw a write")
     return conclude(
         NAME,
-        f"{count(sum(map(len, judged.values())), 'read')} of {count(len(judged), 'group')} of keys; each group's"
+        f"{count(len(judged_reads), 'read')} of {count(len(judged_groups), 'group')} of keys; each group's"
         " writes were seen in one order",
-        anomalies=forks,
-        unknown=[f"reads of {count(len(changed), 'key')} with several writes cannot be compared"]
-        if changed
-        else [],
+        anomalies=anomalies,
+        unknown=unknown,
         vacuous=vacuous,
         evidence={
             "reads": len(reads),
@@ -84,6 +80,34 @@ def long_fork(history: History) -> Verdict:
             "late_reads": sum(len(read.seen) == len(read.keys) for read in reads),
         },
     )
+
+
+@dataclass(frozen=True, slots=True)
+class _Writes:
+    """The writes of a history. Keys and values are given by their `identity`.
+
+    by_key:   the invocations of the writes that did not fail
+    possible: (key, value) of those writes
+    failed:   the completion of each failed write, by (key, value)
+    """
+
+    by_key: dict[Hashable, list[Op]]
+    possible: set[tuple[Hashable, Hashable]]
+    failed: dict[tuple[Hashable, Hashable], Op]
+
+    @classmethod
+    def of(cls, calls: Sequence[Call]) -> _Writes:
+        writes = cls(by_key={}, possible=set(), failed={})
+        for call in calls:
+            for kind, key, value in _micro_ops(call.invoke):
+                if kind != "w":
+                    continue
+                if call.type == "fail" and call.completion is not None:
+                    writes.failed[identity(key), identity(value)] = call.completion
+                else:
+                    writes.by_key.setdefault(identity(key), []).append(call.invoke)
+                    writes.possible.add((identity(key), identity(value)))
+        return writes
 
 
 @dataclass(frozen=True, slots=True)
@@ -103,17 +127,17 @@ class _Read:
         return frozenset(self.keys)
 
 
-def _unexpected(read: _Read, seen: tuple[Hashable, Hashable], refused: Op | None) -> Anomaly:
+def _unexpected(read: _Read, key: Hashable, refused: Op | None) -> Anomaly:
     why = "that no transaction wrote"
     if refused is not None:
         why = f"whose write is recorded as failed{failure(refused)}"
-    message = f"{named(read.op)} saw a value of key {read.keys[seen[0]]!r} {why}"
+    message = f"{named(read.op)} saw a value of key {read.keys[key]!r} {why}"
     return Anomaly("unexpected-value", message, (read.op.index,), time_ns=read.op.time_ns)
 
 
 def _reads(pairs: Iterator[tuple[Op, Op]]) -> Iterator[_Read]:
-    for invoke, done in pairs:
-        steps = list(_micro_ops(done))
+    for invoke, completion in pairs:
+        steps = list(_micro_ops(completion))
         if all(kind == "r" for kind, _, _ in steps):
             keys = {identity(key): key for _, key, _ in steps}
             seen = {identity(key): identity(value) for _, key, value in steps if value is not None}
@@ -137,24 +161,29 @@ def _forks(members: Sequence[_Read], writers: dict[Hashable, list[Op]]) -> Itera
     The reads are sorted by how many writes they saw. Without a fork, each has seen all writes that the previous one
     saw, so it is enough to compare neighbours.
     """
-    different: dict[frozenset[Hashable], _Read] = {}
+    # {the keys whose writes a read saw: the first such read}
+    distinct_reads: dict[frozenset[Hashable], _Read] = {}
     for read in members:
-        different.setdefault(frozenset(read.seen), read)
-    for (few, one), (many, other) in pairwise(sorted(different.items(), key=lambda item: len(item[0]))):
-        if not few <= many:
-            yield _fork(one, min(few - many, key=repr), other, min(many - few, key=repr), writers)
+        distinct_reads.setdefault(frozenset(read.seen), read)
+    for fewer_keys, more_keys in pairwise(sorted(distinct_reads, key=len)):
+        if not fewer_keys <= more_keys:
+            first_key = min(fewer_keys - more_keys, key=repr)
+            second_key = min(more_keys - fewer_keys, key=repr)
+            yield _fork(distinct_reads[fewer_keys], first_key, distinct_reads[more_keys], second_key, writers)
 
 
 def _fork(
-    one: _Read, mine: Hashable, other: _Read, its: Hashable, writers: dict[Hashable, list[Op]]
+    first: _Read, first_key: Hashable, second: _Read, second_key: Hashable, writers: dict[Hashable, list[Op]]
 ) -> Anomaly:
-    by = [op for key in (mine, its) for op in writers.get(key, ())]
-    written = f" (written by {named(by[0])} and {named(by[1])})" if len(by) == 2 else ""
-    a = one.keys[mine]
-    b = one.keys[its]
+    """Return the anomaly for two reads, each of which saw the write of its own key but not that of the other's."""
+    writes = [*writers.get(first_key, ()), *writers.get(second_key, ())]
+    written_by = f" (written by {named(writes[0])} and {named(writes[1])})" if len(writes) == 2 else ""
+    first_name = repr(first.keys[first_key])
+    second_name = repr(first.keys[second_key])
     message = (
-        f"{named(one.op)} saw the write of key {a!r} but not that of key {b!r}, {named(other.op)} saw that of"
-        f" {b!r} but not that of {a!r}{written}; no order of the two writes explains both"
+        f"{named(first.op)} saw the write of key {first_name} but not that of key {second_name},"
+        f" {named(second.op)} saw that of {second_name} but not that of {first_name}{written_by};"
+        " no order of the two writes explains both"
     )
-    ops = tuple(sorted(op.index for op in (*by, one.op, other.op)))
-    return Anomaly("long-fork", message, ops, time_ns=max(one.op.time_ns, other.op.time_ns))
+    ops = tuple(sorted(op.index for op in (*writes, first.op, second.op)))
+    return Anomaly("long-fork", message, ops, time_ns=max(first.op.time_ns, second.op.time_ns))

@@ -7,7 +7,7 @@ completed last is the only final read.
 
 from __future__ import annotations
 
-from collections.abc import Hashable, Iterator
+from collections.abc import Container, Hashable, Iterator
 
 from crosswind.checkers.classics.calls import elements, identity, named, place, precedes
 from crosswind.checkers.classics.final_reads import marked, named_with_node, unanswered
@@ -22,70 +22,95 @@ NAME = "set-final"
 def set_final(history: History) -> Verdict:
     """Judge the final reads. Raises HistoryError for a read that did not return a list."""
     calls = list(history.calls())
-    gone = removed(calls)
-    asked = added(calls, gone)
-    reads = answered_reads(history)
-    marks = marked(history)
+    removed_keys = removed(calls)
+    adds = added(calls, removed_keys)
     evidence = {
-        "attempted": sum(element.invoke is not None for element in asked.values()),
-        "acknowledged": sum(element.acknowledged is not None for element in asked.values()),
+        "attempted": sum(element.invoke is not None for element in adds.values()),
+        "acknowledged": sum(element.acknowledged is not None for element in adds.values()),
     }
+
+    # A read is a pair (invocation, completion).
+    reads = answered_reads(history)
+    final_indices = marked(history)
     if not reads:
         return conclude(NAME, "", vacuous=["the set was never read"], evidence=evidence)
-    last = max(reads, key=lambda pair: order(pair[1]))
-    final = [pair for pair in reads if pair[0].index in marks] if marks else [last]
-    if not final:
+    if final_indices:
+        final_reads = [(read, completion) for read, completion in reads if read.index in final_indices]
+    else:
+        final_reads = [max(reads, key=lambda pair: order(pair[1]))]
+    if not final_reads:
         return conclude(NAME, "", unknown=["no final read was answered"], evidence=evidence)
-    # The first anomaly of each element.
-    anomalies: dict[Hashable, Anomaly] = {}
-    shown: set[Hashable] = set()
-    for read, done in final:
-        for key, lost in _lost(asked, read, done):
-            anomalies.setdefault(key, lost)
-        for value in elements(done):
-            key = identity(value)
-            if key not in gone:
-                shown.add(key)
-                if strange := unexpected(value, asked.get(key), read, done):
-                    anomalies.setdefault(key, strange)
+    last_read, _ = final_reads[-1]
+
+    anomalies, shown_keys = _check_reads(final_reads, adds, removed_keys)
     warnings = list(unanswered(history))
-    if not marks and not anomalies:
-        beside = (read for read, done in reads if precedes(last[0], done) and any(_lost(asked, read, done)))
-        if other := next(beside, None):
-            warnings.append(
-                f"{named(other)} overlaps the final read and lacks acknowledged elements;"
-                " if it is a final read too, mark both with :final? true"
-            )
-    latest = final[-1][0]
-    due = sum(e.acknowledged is not None and precedes(e.acknowledged, latest) for e in asked.values())
-    recovered = sum(key in shown for key, e in asked.items() if e.invoke and not e.acknowledged)
-    subject = f"{len(final)} final reads show" if final[1:] else f"the final {named(latest)} shows"
+    if not final_indices and not anomalies:
+        warnings += _warn_of_overlapping_read(reads, last_read, adds)
+
+    due_count = sum(
+        element.acknowledged is not None and precedes(element.acknowledged, last_read)
+        for element in adds.values()
+    )
+    crashed_keys = {key for key, element in adds.items() if element.invoke and not element.acknowledged}
+    if len(final_reads) > 1:
+        reads_show = f"{len(final_reads)} final reads show"
+    else:
+        reads_show = f"the final {named(last_read)} shows"
     return conclude(
         NAME,
-        f"{subject} {count(due, 'element')}, all that had been acknowledged",
-        anomalies=list(anomalies.values()),
-        unknown=[REMOVES] if gone else [],
-        vacuous=[] if due else ["no add was acknowledged before the final read, so none could be lost"],
-        evidence=evidence | {"judged": due, "shown": len(shown), "recovered": recovered},
+        f"{reads_show} {count(due_count, 'element')}, all that had been acknowledged",
+        anomalies=anomalies,
+        unknown=[REMOVES] if removed_keys else [],
+        vacuous=[] if due_count else ["no add was acknowledged before the final read, so none could be lost"],
+        evidence=evidence
+        | {"judged": due_count, "shown": len(shown_keys), "recovered": len(crashed_keys & shown_keys)},
         warnings=warnings,
     )
 
 
-def _lost(asked: dict[Hashable, Added], read: Op, done: Op) -> Iterator[tuple[Hashable, Anomaly]]:
-    """Yield an anomaly for each element that the read lacks although its add was acknowledged before the read began."""
-    shown = set(map(identity, elements(done)))
-    for key, element in asked.items():
-        if (
-            key not in shown
-            and element.invoke
-            and element.acknowledged
-            and precedes(element.acknowledged, read)
-        ):
+def _check_reads(
+    final_reads: list[tuple[Op, Op]], adds: dict[Hashable, Added], removed_keys: Container[Hashable]
+) -> tuple[list[Anomaly], set[Hashable]]:
+    """Return the first anomaly of each element, and the keys of all elements that the final reads show."""
+    anomalies: dict[Hashable, Anomaly] = {}
+    shown_keys: set[Hashable] = set()
+    for read, completion in final_reads:
+        for key, loss in _lost(adds, read, completion):
+            anomalies.setdefault(key, loss)
+        for value in elements(completion):
+            key = identity(value)
+            if key in removed_keys:
+                continue
+            shown_keys.add(key)
+            if anomaly := unexpected(value, adds.get(key), read, completion):
+                anomalies.setdefault(key, anomaly)
+    return list(anomalies.values()), shown_keys
+
+
+def _warn_of_overlapping_read(
+    reads: list[tuple[Op, Op]], final_read: Op, adds: dict[Hashable, Added]
+) -> list[str]:
+    """Return a warning if a read that overlaps the presumed final read would have failed as a final read."""
+    for read, completion in reads:
+        if precedes(final_read, completion) and any(_lost(adds, read, completion)):
+            warning = (
+                f"{named(read)} overlaps the final read and lacks acknowledged elements;"
+                " if it is a final read too, mark both with :final? true"
+            )
+            return [warning]
+    return []
+
+
+def _lost(adds: dict[Hashable, Added], read: Op, completion: Op) -> Iterator[tuple[Hashable, Anomaly]]:
+    """Yield (key, anomaly) for each element that the read lacks, though it was acknowledged before the read began."""
+    shown_keys = set(map(identity, elements(completion)))
+    for key, element in adds.items():
+        if key in shown_keys or element.invoke is None or element.acknowledged is None:
+            continue
+        if precedes(element.acknowledged, read):
             message = (
                 f"element {element.value!r} was acknowledged{place(element.acknowledged)} before the final"
-                f" {named_with_node(read, done)} started, but this read does not show it"
+                f" {named_with_node(read, completion)} started, but this read does not show it"
             )
-            yield (
-                key,
-                Anomaly("lost-element", message, (element.invoke.index, read.index), time_ns=read.time_ns),
-            )
+            ops = element.invoke.index, read.index
+            yield key, Anomaly("lost-element", message, ops, time_ns=read.time_ns)

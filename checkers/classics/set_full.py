@@ -33,87 +33,107 @@ from crosswind.checkers.words import count
 NAME = "set-full"
 _QUANTILES = (0.0, 0.5, 0.95, 0.99, 1.0)
 # How many elements of each kind the evidence names.
-_NAMED = 20
+_MAX_NAMED = 20
 
 
 def set_full(history: History, *, linearizable: bool = False) -> Verdict:
     """Check each element of the set against all reads. Raises HistoryError if a read did not return a list."""
     calls = list(history.calls())
-    gone = removed(calls)
-    asked = added(calls, gone)
-    reads = [
-        _Read(read, done, {name: value for value in elements(done) if (name := identity(value)) not in gone})
-        for read, done in answered_reads(history)
-    ]
-    marks = marked(history)
-    final = [read for read in reads if read.invoke.index in marks]
+    removed_keys = removed(calls)
+    adds = added(calls, removed_keys)
+    reads = [_Read.of(invoke, completion, removed_keys) for invoke, completion in answered_reads(history)]
+    final_indices = marked(history)
+    final_reads = [read for read in reads if read.invoke.index in final_indices]
+    # For each element, the read that completed first among those that show it.
     first_shown: dict[Hashable, _Read] = {}
-    for read in sorted(reads, key=lambda read: order(read.done)):
+    for read in sorted(reads, key=lambda read: order(read.completion)):
         for key in read.shown:
             first_shown.setdefault(key, read)
-    lives = _lives(asked, reads, final, first_shown)
-    kinds = Counter(life.outcome for life in lives)
-    stale = [life for life in lives if life.outcome == "stable" and life.missed is not None]
-    unread = [life for life in lives if life.outcome == "never-read" and life.element.acknowledged]
+
+    fates = _fates(adds, reads, final_reads, first_shown)
+    outcome_counts = Counter(fate.outcome for fate in fates)
+    stale = [fate for fate in fates if fate.outcome == "stable" and fate.missed is not None]
+    unread = [fate for fate in fates if fate.outcome == "never-read" and fate.element.acknowledged]
+
+    anomalies = [_lost(fate) for fate in fates if fate.outcome == "lost"]
+    anomalies += _duplicates(reads)
+    anomalies += _unexpected(adds, first_shown)
+    if linearizable:
+        anomalies += [_stale(fate) for fate in stale]
+
+    summary = (
+        f"{count(outcome_counts['stable'], 'element')} stayed once known, {len(stale)} of them stale at first"
+    )
     warnings = list(unanswered(history))
     if unread and reads:
         warnings.append(
             f"no read started after {count(len(unread), 'element')} had been acknowledged, such as"
             f" {unread[0].element.value!r}, so a loss would not show; end with a read at every node"
         )
-    anomalies = [
-        *(_lost(life) for life in lives if life.outcome == "lost"),
-        *_duplicates(reads),
-        *_unexpected(asked, first_shown),
-        *(_stale(life) for life in stale if linearizable),
-    ]
-    summary = f"{count(kinds['stable'], 'element')} stayed once known, {len(stale)} of them stale at first"
-    removes = {}
+
+    unknown = []
+    remove_evidence = {}
     if judges_removes(history):
-        wrong, removes["removed"], undecided = removed_elements(history, linearizable=linearizable)
-        anomalies += wrong
-        summary += f"; {count(removes['removed'], 'removed element')} stayed away"
-        if undecided:
+        removes = removed_elements(history, linearizable=linearizable)
+        anomalies += removes.anomalies
+        remove_evidence["removed"] = removes.judged
+        summary += f"; {count(removes.judged, 'removed element')} stayed away"
+        if removes.undecided:
             warnings.append(
-                f"the final reads differ in {count(len(undecided), 'element')}, such as {undecided[0]!r}; a remove with"
-                " an unknown outcome may have taken effect between them, or the replicas have diverged"
+                f"the final reads differ in {count(len(removes.undecided), 'element')}, such as"
+                f" {removes.undecided[0]!r}; a remove with an unknown outcome may have taken effect between them,"
+                " or the replicas have diverged"
             )
-    looked = kinds["stable"] + kinds["lost"]
+    elif removed_keys:
+        unknown.append(REMOVES)
+
+    judged_count = outcome_counts["stable"] + outcome_counts["lost"]
     return conclude(
         NAME,
         summary,
         anomalies=anomalies,
-        unknown=[REMOVES] if gone and not removes else [],
-        vacuous=[] if looked else ["no read started after an element was known, so none could be missing"],
+        unknown=unknown,
+        vacuous=[]
+        if judged_count
+        else ["no read started after an element was known, so none could be missing"],
         warnings=warnings,
         evidence={
             "linearizable": linearizable,
             "reads": len(reads),
-            "final_reads": len(final),
-            "attempted": len(lives),
-            "stable": kinds["stable"],
-            "lost": kinds["lost"],
-            "never_read": kinds["never-read"],
+            "final_reads": len(final_reads),
+            "attempted": len(fates),
+            "stable": outcome_counts["stable"],
+            "lost": outcome_counts["lost"],
+            "never_read": outcome_counts["never-read"],
             "stale": len(stale),
-            "lost_elements": _named(lives, "lost"),
-            "never_read_elements": _named(lives, "never-read"),
-            "stale_elements": [life.element.value for life in stale[:_NAMED]],
-            "stable_latency_ms": _spread(lives, "stable"),
-            "lost_latency_ms": _spread(lives, "lost"),
-            **removes,
+            "lost_elements": _first_values(fates, "lost"),
+            "never_read_elements": _first_values(fates, "never-read"),
+            "stale_elements": [fate.element.value for fate in stale[:_MAX_NAMED]],
+            "stable_latency_ms": _latency_quantiles_ms(fates, "stable"),
+            "lost_latency_ms": _latency_quantiles_ms(fates, "lost"),
+            **remove_evidence,
         },
     )
 
 
 @dataclass(frozen=True, slots=True)
 class _Read:
+    """A read of the set. `shown` has the elements that it returned, by their `identity`, without removed ones."""
+
     invoke: Op
-    done: Op
+    completion: Op
     shown: dict[Hashable, Any]
+
+    @classmethod
+    def of(cls, invoke: Op, completion: Op, removed_keys: frozenset[Hashable]) -> _Read:
+        shown = {identity(value): value for value in elements(completion)}
+        for key in shown.keys() & removed_keys:
+            del shown[key]
+        return cls(invoke, completion, shown)
 
 
 @dataclass(frozen=True, slots=True)
-class _Life:
+class _Fate:
     """The outcome of one element (stable, lost or never-read), and the operations that determined the outcome.
 
     known:  the first completion that proved that the element was in the set
@@ -132,32 +152,39 @@ class _Life:
     latency_ns: int = 0
 
 
-def _lives(
-    asked: dict[Hashable, Added],
+def _fates(
+    adds: dict[Hashable, Added],
     reads: Sequence[_Read],
-    final: Sequence[_Read],
+    final_reads: Sequence[_Read],
     first_shown: dict[Hashable, _Read],
-) -> list[_Life]:
+) -> list[_Fate]:
     """Return the outcome of each element: stable, lost or never-read. `reads` must be in order of invocation."""
-    shown: dict[Hashable, _Read] = {}
+    last_shown: dict[Hashable, _Read] = {}
     for read in reads:
-        shown.update(dict.fromkeys(read.shown, read))
-    absent = _last_without(asked, reads)
-    finally_absent = _last_without(asked, final)
-    lives = []
-    for key, element in asked.items():
+        last_shown.update(dict.fromkeys(read.shown, read))
+    last_absent = _last_without(adds, reads)
+    finally_absent = _last_without(adds, final_reads)
+    fates = []
+    for key, element in adds.items():
         if element.invoke is not None:
-            known = _known(element, first_shown.get(key))
-            lives.append(
-                _life(element, known, reads, shown.get(key), absent.get(key), finally_absent.get(key))
+            first_proof = _first_proof(element, first_shown.get(key))
+            fates.append(
+                _classify(
+                    element,
+                    first_proof,
+                    reads,
+                    last_shown.get(key),
+                    last_absent.get(key),
+                    finally_absent.get(key),
+                )
             )
-    return lives
+    return fates
 
 
-def _last_without(asked: dict[Hashable, Added], reads: Sequence[_Read]) -> dict[Hashable, _Read]:
+def _last_without(adds: dict[Hashable, Added], reads: Sequence[_Read]) -> dict[Hashable, _Read]:
     """Return the last read that lacks each element."""
     absent: dict[Hashable, _Read] = {}
-    never_absent = set(asked)
+    never_absent = set(adds)
     # Backwards from the last read, so that each element is looked for only until it is first missing.
     for read in reversed(reads):
         absent.update(dict.fromkeys(never_absent.difference(read.shown), read))
@@ -165,115 +192,129 @@ def _last_without(asked: dict[Hashable, Added], reads: Sequence[_Read]) -> dict[
     return absent
 
 
-def _known(element: Added, first: _Read | None) -> Op | None:
-    proofs = [op for op in (element.acknowledged, first.done if first else None) if op is not None]
+def _first_proof(element: Added, first: _Read | None) -> Op | None:
+    proofs = [op for op in (element.acknowledged, first.completion if first else None) if op is not None]
     return min(proofs, key=order, default=None)
 
 
-def _life(
+def _classify(
     element: Added,
     known: Op | None,
     reads: Sequence[_Read],
     shown: _Read | None,
     absent: _Read | None,
     finally_absent: _Read | None,
-) -> _Life:
+) -> _Fate:
     """Classify an element as stable, lost or never-read.
 
+    known:          the first completion that proved that the element was in the set
     shown:          the last read that contains the element
     absent:         the last read that lacks the element
     finally_absent: the last final read that lacks the element
     """
     if known is None:
-        return _Life(element, "never-read", None, None, None)
+        return _Fate(element, "never-read", None, None, None)
     missed = absent if absent is not None and precedes(known, absent.invoke) else None
+
+    # The element's latency is measured until the start of the read `latency_end`.
     if missed is not None and missed is reads[-1]:
-        since = max(order(known), order(shown.invoke if shown else known))
-        missed = reads[bisect_right(reads, since, key=lambda read: order(read.invoke))]
+        # The last read lacks the element. Find the first read that started after the last sign of it.
         outcome = "lost"
-        until = shown
+        last_sign = max(order(known), order(shown.invoke)) if shown else order(known)
+        missed = reads[bisect_right(reads, last_sign, key=lambda read: order(read.invoke))]
+        latency_end = shown
     elif finally_absent is not None and precedes(known, finally_absent.invoke):
         outcome = "lost"
-        until = finally_absent
         missed = finally_absent
+        latency_end = finally_absent
     elif shown is not None and shown is reads[-1]:
         outcome = "stable"
-        until = missed
+        latency_end = missed
     else:
         outcome = "never-read"
-        until = None
-    latency_ns = 0 if until is None else max(0, until.invoke.time_ns - known.time_ns)
-    return _Life(element, outcome, known, shown, missed, latency_ns)
+        latency_end = None
+
+    latency_ns = 0 if latency_end is None else max(0, latency_end.invoke.time_ns - known.time_ns)
+    return _Fate(element, outcome, known, shown, missed, latency_ns)
 
 
-def _lost(life: _Life) -> Anomaly:
-    assert life.element.invoke is not None
-    assert life.missed is not None
-    shown = life.shown
-    missed = life.missed.invoke
+def _lost(fate: _Fate) -> Anomaly:
+    assert fate.element.invoke is not None
+    assert fate.missed is not None
+    shown = fate.shown
+    missed = fate.missed.invoke
     if shown is not None and precedes(missed, shown.invoke):
-        but = f"this final read does not show it, although {_name(shown)} does"
+        symptom = f"this final read does not show it, although {_name(shown)} does"
     else:
-        last = f"; {_name(shown)} was the last to show it" if shown is not None else ""
-        but = f"neither this read nor any later one shows it{last}"
-    ops = (life.element.invoke.index, *([shown.invoke.index] if shown else []), missed.index)
-    return Anomaly("lost-element", f"{_known_before(life)}, but {but}", ops, time_ns=missed.time_ns)
+        symptom = "neither this read nor any later one shows it"
+        if shown is not None:
+            symptom += f"; {_name(shown)} was the last to show it"
+
+    ops = [fate.element.invoke.index]
+    if shown is not None:
+        ops.append(shown.invoke.index)
+    ops.append(missed.index)
+    return Anomaly(
+        "lost-element", f"{_known_before(fate)}, but {symptom}", tuple(ops), time_ns=missed.time_ns
+    )
 
 
-def _stale(life: _Life) -> Anomaly:
-    assert life.element.invoke is not None
-    assert life.missed is not None
-    message = f"{_known_before(life)}, but this read does not show it, as a linearizable set must"
-    missed = life.missed.invoke
-    return Anomaly("stale-read", message, (life.element.invoke.index, missed.index), time_ns=missed.time_ns)
+def _stale(fate: _Fate) -> Anomaly:
+    assert fate.element.invoke is not None
+    assert fate.missed is not None
+    message = f"{_known_before(fate)}, but this read does not show it, as a linearizable set must"
+    missed = fate.missed.invoke
+    return Anomaly("stale-read", message, (fate.element.invoke.index, missed.index), time_ns=missed.time_ns)
 
 
-def _known_before(life: _Life) -> str:
-    assert life.element.invoke is not None
-    assert life.known is not None
-    assert life.missed is not None
-    how = "had been read" if life.known.f == "read" else "was acknowledged"
-    element = f"element {life.element.value!r} of {named(life.element.invoke)}"
-    return f"{element} {how}{place(life.known)} before {_name(life.missed)} started"
+def _known_before(fate: _Fate) -> str:
+    assert fate.element.invoke is not None
+    assert fate.known is not None
+    assert fate.missed is not None
+    how = "had been read" if fate.known.f == "read" else "was acknowledged"
+    element = f"element {fate.element.value!r} of {named(fate.element.invoke)}"
+    return f"{element} {how}{place(fate.known)} before {_name(fate.missed)} started"
 
 
 def _name(read: _Read) -> str:
-    has_node = read.done.node or read.invoke.node
-    return named_with_node(read.invoke, read.done) if has_node else named(read.invoke)
+    has_node = read.completion.node or read.invoke.node
+    return named_with_node(read.invoke, read.completion) if has_node else named(read.invoke)
 
 
 def _duplicates(reads: Sequence[_Read]) -> list[Anomaly]:
     anomalies = []
     for read in reads:
-        every = elements(read.done)
-        if len(every) == len(read.shown):
+        values = elements(read.completion)
+        if len(values) == len(read.shown):
             continue
-        for key, times in Counter(map(identity, every)).items():
+        for key, times in Counter(map(identity, values)).items():
             if times > 1:
-                value = next(value for value in every if identity(value) == key)
+                value = next(value for value in values if identity(value) == key)
                 message = f"{named(read.invoke)} shows element {value!r} {times} times"
                 ops = (read.invoke.index,)
                 anomalies.append(Anomaly("duplicate-element", message, ops, time_ns=read.invoke.time_ns))
     return anomalies
 
 
-def _unexpected(asked: dict[Hashable, Added], first_shown: dict[Hashable, _Read]) -> list[Anomaly]:
+def _unexpected(adds: dict[Hashable, Added], first_shown: dict[Hashable, _Read]) -> list[Anomaly]:
     """Return an anomaly for each element that a read returned before any add of it had started.
 
     Among the reads that contain the element, only the one that completed first is checked. If the add had started
     by then, it had also started before the other reads completed.
     """
-    found = (
-        unexpected(read.shown[key], asked.get(key), read.invoke, read.done)
+    results = (
+        unexpected(read.shown[key], adds.get(key), read.invoke, read.completion)
         for key, read in first_shown.items()
     )
-    return [anomaly for anomaly in found if anomaly is not None]
+    return [anomaly for anomaly in results if anomaly is not None]
 
 
-def _named(lives: Sequence[_Life], outcome: str) -> list[Any]:
-    return [life.element.value for life in lives if life.outcome == outcome][:_NAMED]
+def _first_values(fates: Sequence[_Fate], outcome: str) -> list[Any]:
+    return [fate.element.value for fate in fates if fate.outcome == outcome][:_MAX_NAMED]
 
 
-def _spread(lives: Sequence[_Life], outcome: str) -> dict[str, float]:
-    ordered = sorted(life.latency_ns for life in lives if life.outcome == outcome)
-    return {f"p{q * 100:g}": round(quantile(ordered, q) / 1e6, 3) for q in _QUANTILES} if ordered else {}
+def _latency_quantiles_ms(fates: Sequence[_Fate], outcome: str) -> dict[str, float]:
+    latencies_ns = sorted(fate.latency_ns for fate in fates if fate.outcome == outcome)
+    if not latencies_ns:
+        return {}
+    return {f"p{share * 100:g}": round(quantile(latencies_ns, share) / 1e6, 3) for share in _QUANTILES}

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Hashable, Iterator, Sequence
+from itertools import product
 from typing import NamedTuple
 
 from crosswind.checkers.classics.calls import attempted, elements, identity, named, place, precedes
@@ -20,7 +21,10 @@ from crosswind.checkers.classics.sets import Added, added, answered_reads, unexp
 from crosswind.checkers.history import History, Op, order
 from crosswind.checkers.verdict import Anomaly
 
-_Read = tuple[Op, Op]
+
+class _Read(NamedTuple):
+    invoke: Op
+    completion: Op
 
 
 class Removed(NamedTuple):
@@ -44,91 +48,139 @@ def judges_removes(history: History) -> bool:
 def removed_elements(history: History, *, linearizable: bool) -> Removed:
     """Check the elements that may have been removed. Each such element has one remove that succeeded or crashed."""
     calls = list(history.calls())
-    reads = answered_reads(history)
-    marks = marked(history)
-    removes = {identity(invoke.value): (invoke, done) for invoke, done in attempted(calls, "remove")}
+    reads = [_Read(invoke, completion) for invoke, completion in answered_reads(history)]
+    # {key of the element: (invocation of its remove, acknowledgement or None if the remove crashed)}
+    removes = {
+        identity(invoke.value): (invoke, completion) for invoke, completion in attempted(calls, "remove")
+    }
     if not removes or not reads:
         return Removed([], 0)
-    asked = added(calls, ())
-    last = reads[-1][0]
-    showing: defaultdict[Hashable, list[_Read]] = defaultdict(list)
+
+    adds = added(calls, ())
+    final_indices = marked(history)
+    final_reads = [read for read in reads if read.invoke.index in final_indices]
+    last_read = reads[-1].invoke
+    # These reads must not be stale.
+    fresh_indices = final_indices | {last_read.index}
+    reads_by_element: defaultdict[Hashable, list[_Read]] = defaultdict(list)
     for read in reads:
-        for key in removes.keys() & map(identity, elements(read[1])):
-            showing[key].append(read)
-    anomalies = []
+        for key in removes.keys() & map(identity, elements(read.completion)):
+            reads_by_element[key].append(read)
+
+    anomalies: list[Anomaly] = []
     undecided = []
-    final = [read for read in reads if read[0].index in marks]
-    for key, (remove, done) in removes.items():
-        shown = showing[key]
-        first = min(shown, key=lambda read: order(read[1]), default=None)
-        if first and (strange := unexpected(remove.value, asked.get(key), *first)):
-            anomalies.append(strange)
-        late = [read for read in shown if done and precedes(done, read[0])]
-        if done and (back := [read for read in late if read[0] is last or read[0].index in marks]):
-            anomalies.append(_back(remove, done, back[0], shown, reads))
-        elif done and late and linearizable:
-            anomalies.append(
-                _stale(f"{_removed(remove, done, late[0])}, but this read shows it", remove, late[0])
-            )
-        elif linearizable and key in asked:
-            anomalies += _missed(asked[key], remove, shown, reads)
-        if not done and key in asked and (acknowledged := asked[key].acknowledged):
-            with_it = [read for read in shown if read[0].index in marks]
-            without = [it for it in final if it not in with_it and precedes(acknowledged, it[0])]
-            if pair := next(((a, b) for a in without for b in with_it if precedes(a[1], b[0])), None):
-                anomalies.append(_diverged(remove, *pair))
-            elif with_it and without:
+    for key, (remove, acknowledgement) in removes.items():
+        element = adds.get(key)
+        showing_reads = reads_by_element[key]
+        anomalies += _shown_too_early(remove, element, showing_reads)
+
+        # No read that started after the remove was acknowledged should show the element.
+        late_reads = [
+            read for read in showing_reads if acknowledgement and precedes(acknowledgement, read.invoke)
+        ]
+        fresh_late_reads = [read for read in late_reads if read.invoke.index in fresh_indices]
+        if acknowledgement and fresh_late_reads:
+            anomalies.append(_revived(remove, acknowledgement, fresh_late_reads[0], showing_reads, reads))
+        elif acknowledgement and late_reads and linearizable:
+            message = f"{_describe_remove(remove, acknowledgement, late_reads[0])}, but this read shows it"
+            anomalies.append(_stale(message, remove, late_reads[0]))
+        elif linearizable and element is not None:
+            anomalies += _missed(element, remove, showing_reads, reads)
+
+        # After a crashed remove, the final reads may show the element or not, but it must not come back.
+        if acknowledgement is None and element is not None and element.acknowledged:
+            having = [read for read in showing_reads if read.invoke.index in final_indices]
+            lacking = [
+                read
+                for read in final_reads
+                if read not in having and precedes(element.acknowledged, read.invoke)
+            ]
+            if divergence := _diverged(remove, lacking, having):
+                anomalies.append(divergence)
+            elif having and lacking:
                 undecided.append(remove.value)
-    judged = sum(done is not None and precedes(done, last) for _, done in removes.values())
+
+    judged = sum(
+        acknowledgement is not None and precedes(acknowledgement, last_read)
+        for _, acknowledgement in removes.values()
+    )
     return Removed(anomalies, judged, undecided)
 
 
-def _diverged(remove: Op, lacking: _Read, showing: _Read) -> Anomaly:
-    message = (
-        f"element {remove.value!r} is missing from the final {named_with_node(*lacking)}, but the later final"
-        f" {named_with_node(*showing)} shows it; {named(remove)} had an unknown outcome, but cannot explain both"
-    )
-    ops = remove.index, lacking[0].index, showing[0].index
-    return Anomaly("revived-element", message, ops, time_ns=showing[0].time_ns)
+def _shown_too_early(remove: Op, element: Added | None, showing_reads: Sequence[_Read]) -> Iterator[Anomaly]:
+    """Yield an anomaly if a read showed the element before any add could have inserted it."""
+    if showing_reads:
+        first_read = min(showing_reads, key=lambda read: order(read.completion))
+        if anomaly := unexpected(remove.value, element, first_read.invoke, first_read.completion):
+            yield anomaly
 
 
-def _back(remove: Op, done: Op, read: _Read, shown: Sequence[_Read], reads: Sequence[_Read]) -> Anomaly:
-    with_it = {invoke.index for invoke, _ in shown}
-    lacking = [
-        it for it, end in reads if precedes(done, it) and precedes(end, read[0]) and it.index not in with_it
-    ][-1:]
-    gone = f", although {named(lacking[0])} did not" if lacking else ""
-    message = f"{_removed(remove, done, read)}, but this read shows it{gone}"
-    ops = tuple(op.index for op in (remove, *lacking, read[0]))
-    return Anomaly("revived-element", message, ops, time_ns=read[0].time_ns)
+def _diverged(remove: Op, lacking: Sequence[_Read], having: Sequence[_Read]) -> Anomaly | None:
+    """Return an anomaly if one of the final reads `lacking` the element ended before one `having` it began."""
+    for earlier, later in product(lacking, having):
+        if precedes(earlier.completion, later.invoke):
+            message = (
+                f"element {remove.value!r} is missing from the final {named_with_node(*earlier)}, but the later final"
+                f" {named_with_node(*later)} shows it; {named(remove)} had an unknown outcome, but cannot explain both"
+            )
+            ops = remove.index, earlier.invoke.index, later.invoke.index
+            return Anomaly("revived-element", message, ops, time_ns=later.invoke.time_ns)
+    return None
 
 
-def _missed(element: Added, remove: Op, shown: Sequence[_Read], reads: Sequence[_Read]) -> Iterator[Anomaly]:
+def _revived(
+    remove: Op, acknowledgement: Op, read: _Read, showing_reads: Sequence[_Read], all_reads: Sequence[_Read]
+) -> Anomaly:
+    """Return the anomaly for a read that shows a removed element. Name the last read before it that did not, if any."""
+    showing_indices = {invoke.index for invoke, _ in showing_reads}
+    last_lacking = None
+    for invoke, completion in all_reads:
+        is_between = precedes(acknowledgement, invoke) and precedes(completion, read.invoke)
+        if is_between and invoke.index not in showing_indices:
+            last_lacking = invoke
+
+    message = f"{_describe_remove(remove, acknowledgement, read)}, but this read shows it"
+    ops = [remove.index]
+    if last_lacking is not None:
+        message += f", although {named(last_lacking)} did not"
+        ops.append(last_lacking.index)
+    ops.append(read.invoke.index)
+    return Anomaly("revived-element", message, tuple(ops), time_ns=read.invoke.time_ns)
+
+
+def _missed(
+    element: Added, remove: Op, showing_reads: Sequence[_Read], all_reads: Sequence[_Read]
+) -> Iterator[Anomaly]:
     """Yield an anomaly for the first read that lacks an element while the element must have been in the set.
 
     That period starts when the element is first acknowledged or read, and ends when it may have been removed.
     """
-    known = min(filter(None, (element.acknowledged, *(done for _, done in shown))), key=order, default=None)
-    with_it = {invoke.index for invoke, _ in shown}
-    still_there = max((remove, *(invoke for invoke, _ in shown)), key=order)
-    for read in reads:
-        is_between = known and precedes(known, read[0]) and precedes(read[1], still_there)
-        if is_between and read[0].index not in with_it:
+    proofs = [element.acknowledged] if element.acknowledged else []
+    proofs += [read.completion for read in showing_reads]
+    if not proofs:
+        return
+    present_from = min(proofs, key=order)
+    present_until = max([remove, *(read.invoke for read in showing_reads)], key=order)
+
+    showing_indices = {read.invoke.index for read in showing_reads}
+    for read in all_reads:
+        is_between = precedes(present_from, read.invoke) and precedes(read.completion, present_until)
+        if is_between and read.invoke.index not in showing_indices:
             message = (
                 f"element {remove.value!r} was there before {named_with_node(*read)} started, and until"
-                f" {named(still_there)} started, but the earlier read does not show it"
+                f" {named(present_until)} started, but the earlier read does not show it"
             )
             yield _stale(message, element.invoke or remove, read)
             return
 
 
-def _removed(remove: Op, done: Op, read: _Read) -> str:
+def _describe_remove(remove: Op, acknowledgement: Op, read: _Read) -> str:
     return (
-        f"{named(remove)} of element {remove.value!r} was acknowledged{place(done)}"
+        f"{named(remove)} of element {remove.value!r} was acknowledged{place(acknowledgement)}"
         f" before {named_with_node(*read)} started"
     )
 
 
 def _stale(message: str, cause: Op, read: _Read) -> Anomaly:
     message += "; the set is not linearizable"
-    return Anomaly("stale-read", message, (cause.index, read[0].index), time_ns=read[0].time_ns)
+    return Anomaly("stale-read", message, (cause.index, read.invoke.index), time_ns=read.invoke.time_ns)

@@ -36,9 +36,13 @@ def answered_reads(history: History) -> list[tuple[Op, Op]]:
 
     A final read of nil counts as a read of the empty set.
     """
-    final = marked(history)
+    final_indices = marked(history)
     reads = acknowledged(history.calls(), "read")
-    return [(read, done) for read, done in reads if read.index in final or is_recorded(history, done)]
+    return [
+        (read, completion)
+        for read, completion in reads
+        if read.index in final_indices or is_recorded(history, completion)
+    ]
 
 
 def removed(calls: Iterable[Call]) -> frozenset[Hashable]:
@@ -53,37 +57,42 @@ def added(calls: Iterable[Call], gone: Container[Hashable]) -> dict[Hashable, Ad
 
     The calls must be in order of invocation.
     """
-    found: dict[Hashable, Added] = {}
+    elements: dict[Hashable, Added] = {}
     for call in calls:
         value = call.invoke.value
         if call.invoke.f not in ADDS or identity(value) in gone:
             continue
-        element = found.setdefault(identity(value), Added(value))
+        element = elements.setdefault(identity(value), Added(value))
         if call.type == "fail":
             element.refused = call.completion
             continue
         if element.invoke is None:
             element.invoke = call.invoke
-        done = call.completion if call.type == "ok" else None
-        if done is not None and (element.acknowledged is None or precedes(done, element.acknowledged)):
-            element.acknowledged = done
-    return found
+        acknowledgement = call.completion if call.type == "ok" else None
+        if acknowledgement is not None and (
+            element.acknowledged is None or precedes(acknowledgement, element.acknowledged)
+        ):
+            element.acknowledged = acknowledgement
+    return elements
 
 
 def unexpected(value: Any, element: Added | None, read: Op, done: Op) -> Anomaly | None:
-    """Return an anomaly if the read returned `value` before any add could have inserted it; otherwise None."""
+    """Return an anomaly if the read returned `value` before any add could have inserted it; otherwise None.
+
+    read, done: the read's invocation and completion
+    """
     if element is None or (element.invoke is None and element.refused is None):
-        why = "which no operation added"
-        by = None
+        reason = "which no operation added"
+        add = None
     elif element.invoke is None:
-        assert element.refused is not None  # of the two, one is there
-        why = f"whose add is recorded as failed{failure(element.refused)}"
-        by = element.refused
+        assert element.refused is not None  # Otherwise the first branch would have been taken.
+        reason = f"whose add is recorded as failed{failure(element.refused)}"
+        add = element.refused
     elif precedes(done, element.invoke):
-        why = f"which was only added later, by {named(element.invoke)}"
-        by = element.invoke
+        reason = f"which was only added later, by {named(element.invoke)}"
+        add = element.invoke
     else:
         return None
-    message = f"{named(read)} shows element {value!r}, {why}"
-    ops = tuple(sorted(op.index for op in (by, read) if op is not None))
+    message = f"{named(read)} shows element {value!r}, {reason}"
+    ops = tuple(sorted(op.index for op in (add, read) if op is not None))
     return Anomaly("unexpected-element", message, ops, time_ns=read.time_ns)

@@ -40,9 +40,13 @@ from crosswind.checkers.verdict import Anomaly, Verdict, conclude
 from crosswind.checkers.words import count, listed
 
 NAME = "total-queue"
-# Errors of a dequeue that found the queue empty; in some histories it has none.
-_EMPTY = re.compile(r"empty|exhausted|nothing|not.found|no.(?:more|element|item|job|message)", re.IGNORECASE)
-_STATE_DELIVERY = (
+# The most operations that a message names.
+_MAX_NAMED = 8
+# The errors of a dequeue that found the queue empty. In some histories, such a dequeue fails without an error.
+_EMPTY_ERROR = re.compile(
+    r"empty|exhausted|nothing|not.found|no.(?:more|element|item|job|message)", re.IGNORECASE
+)
+_DELIVERY_ADVICE = (
     'if the queue delivers such elements again, they are lost: state delivery = "at-least-once" in the'
     " system's class, or judge with --at-least-once alone"
 )
@@ -58,115 +62,149 @@ def total_queue(history: History, *, at_least_once: bool = False, auto_ack: bool
     A successful dequeue of nil means that the queue was empty. Raises HistoryError if a drain did not return a list.
     """
     calls = list(history.calls())
-    found = _elements(calls)
-    empties = _Empties(calls)
-    emptied = empties.last
-    due = {key: element.due(emptied) for key, element in found.items()}
-    lost = {key: due[key] - len(found[key].taken) for key in found if due[key] > len(found[key].taken)}
-    unread = sum(
-        max(0, len(element.acknowledged) - max(due[key], len(element.taken)))
-        for key, element in found.items()
-    )
-    crashed = [call for call in calls if call.invoke.f in ("dequeue", "drain") and call.type == "info"]
-    in_time = [call for call in crashed if empties.end is not None and precedes(call.invoke, empties.end)]
-    draining = sum(call.invoke.f == "drain" and not _is_partial_drain(call) for call in in_time)
-    takers = [] if at_least_once and not auto_ack else [call.invoke for call in in_time]
-    taking = len(takers)
-    explained = draining > 0 or sum(lost.values()) <= taking
-    anomalies = [
-        *([] if explained else [_lost(found[key], times, taking, emptied) for key, times in lost.items()]),
-        *_wrongly_taken(found.values(), at_least_once=at_least_once),
+    by_key = _elements(calls)
+    empties = _EmptyObservations(calls)
+
+    # An element is due if it was acknowledged before the queue was last found empty. It is lost if it is due more
+    # often than it came out, and unchecked if it was acknowledged only later and did not come out.
+    due_count = 0
+    unchecked_count = 0
+    lost_times: dict[Hashable, int] = {}
+    for key, element in by_key.items():
+        due_times = element.due(empties.last)
+        due_count += due_times
+        if due_times > len(element.dequeues):
+            lost_times[key] = due_times - len(element.dequeues)
+        unchecked_count += max(0, len(element.acknowledged) - max(due_times, len(element.dequeues)))
+    lost_count = sum(lost_times.values())
+
+    # A call that crashed may have removed elements, if it began before the queue was last found empty.
+    crashed_calls = [call for call in calls if call.invoke.f in ("dequeue", "drain") and call.type == "info"]
+    early_crashes = [
+        call for call in crashed_calls if empties.end is not None and precedes(call.invoke, empties.end)
     ]
-    taken = sum(len(element.taken) for element in found.values())
-    enqueued = sum(len(element.acknowledged) for element in found.values())
+    unrecorded_drain_count = sum(
+        call.invoke.f == "drain" and not _is_partial_drain(call) for call in early_crashes
+    )
+    must_redeliver = at_least_once and not auto_ack
+    takers = [] if must_redeliver else [call.invoke for call in early_crashes]
+
+    anomalies: list[Anomaly] = []
     unknown: list[str] = []
     warnings: list[str] = []
-    if lost and explained:
-        missing = f"{count(sum(lost.values()), 'acknowledged element')} never came out, and may be lost, or taken by"
-        excuse = f"{missing} {count(taking, 'dequeue')} that crashed"
-        if draining:
-            unknown.append(f"{missing} {count(draining, 'drain')} that crashed without a list of elements")
-        elif doubt := _missing_too_early(found, lost, takers, empties):
-            unknown.append(f"{excuse}; but {doubt}; {_STATE_DELIVERY}")
+    missing = f"{count(lost_count, 'acknowledged element')} never came out, and may be lost, or taken by"
+    if lost_count and unrecorded_drain_count:
+        unknown.append(
+            f"{missing} {count(unrecorded_drain_count, 'drain')} that crashed without a list of elements"
+        )
+    elif lost_count > len(takers):
+        anomalies += [
+            _lost(by_key[key], times, len(takers), empties.last) for key, times in lost_times.items()
+        ]
+    elif lost_count:
+        explanation = f"{missing} {count(len(takers), 'dequeue')} that crashed"
+        if objection := _missing_too_early(by_key, lost_times, takers, empties):
+            unknown.append(f"{explanation}; but {objection}; {_DELIVERY_ADVICE}")
         elif auto_ack:
-            warnings.append(f"{excuse}; {_STATE_DELIVERY}")
+            warnings.append(f"{explanation}; {_DELIVERY_ADVICE}")
         else:
             unknown.append(
-                f"{excuse}; if the queue forgets what it has sent, judge with --auto-ack, else with --at-least-once"
+                f"{explanation}; if the queue forgets what it has sent, judge with --auto-ack,"
+                " else with --at-least-once"
             )
-    if unread and (taken or emptied is not None):
+    anomalies += _wrong_dequeues(by_key.values(), at_least_once=at_least_once)
+
+    dequeued_count = sum(len(element.dequeues) for element in by_key.values())
+    enqueued_count = sum(len(element.acknowledged) for element in by_key.values())
+    if unchecked_count and (dequeued_count or empties.last is not None):
         unknown.append(
-            f"{count(unread, 'acknowledged element')} did not come out, and no later dequeue found the queue"
+            f"{count(unchecked_count, 'acknowledged element')} did not come out, and no later dequeue found the queue"
             " empty; end with a drain"
         )
     return conclude(
         NAME,
-        f"{count(enqueued, 'acknowledged element')} came out"
-        + (f", but for {sum(lost.values())} that dequeues which crashed may have taken" if lost else "")
-        + ("" if at_least_once else ", none more often than it went in"),
+        _summary(enqueued_count, lost_count, at_least_once=at_least_once),
         anomalies=anomalies,
         unknown=unknown,
-        vacuous=[] if taken or sum(due.values()) else ["no dequeue could have returned an element"],
+        vacuous=[] if dequeued_count or due_count else ["no dequeue could have returned an element"],
         evidence={
-            "attempted": sum(len(element.asked) for element in found.values()),
-            "acknowledged": enqueued,
-            "dequeued": taken,
-            "lost": sum(lost.values()),
-            "recovered": sum(element.recovered for element in found.values()),
-            "crashed_dequeues": len(crashed),
+            "attempted": sum(len(element.enqueues) for element in by_key.values()),
+            "acknowledged": enqueued_count,
+            "dequeued": dequeued_count,
+            "lost": lost_count,
+            "recovered": sum(element.recovered for element in by_key.values()),
+            "crashed_dequeues": len(crashed_calls),
         },
         warnings=warnings,
     )
+
+
+def _summary(enqueued_count: int, lost_count: int, *, at_least_once: bool) -> str:
+    summary = f"{count(enqueued_count, 'acknowledged element')} came out"
+    if lost_count:
+        summary += f", but for {lost_count} that dequeues which crashed may have taken"
+    if not at_least_once:
+        summary += ", none more often than it went in"
+    return summary
 
 
 @dataclass(slots=True)
 class _Element:
     """One value, and the operations that enqueued and dequeued it.
 
-    asked:        the enqueues that did not fail, in order
+    enqueues:     the enqueues that did not fail, in order
     refused:      the completion of an enqueue that failed
     acknowledged: the completions of the enqueues that succeeded
-    taken:        the invocation and completion of each dequeue or drain that returned it, in order of completion
+    dequeues:     the invocation and completion of each dequeue or drain that returned it, in order of completion
     """
 
     value: Any
-    asked: list[Op] = field(default_factory=list)
+    enqueues: list[Op] = field(default_factory=list)
     refused: Op | None = None
     acknowledged: list[Op] = field(default_factory=list)
-    taken: list[tuple[Op, Op]] = field(default_factory=list)
+    dequeues: list[tuple[Op, Op]] = field(default_factory=list)
 
     def due(self, emptied: Op | None) -> int:
         """Count this element's enqueues that were acknowledged before `emptied` started.
 
         emptied: the invocation of a dequeue or drain that found the queue empty, or None
         """
-        return 0 if emptied is None else sum(precedes(done, emptied) for done in self.acknowledged)
+        return (
+            0 if emptied is None else sum(precedes(completion, emptied) for completion in self.acknowledged)
+        )
 
     @property
     def recovered(self) -> int:
-        return max(0, min(len(self.taken), len(self.asked)) - len(self.acknowledged))
+        """How often the element came out although its enqueue had crashed."""
+        return max(0, min(len(self.dequeues), len(self.enqueues)) - len(self.acknowledged))
 
 
 def _elements(calls: Sequence[Call]) -> dict[Hashable, _Element]:
-    found: dict[Hashable, _Element] = {}
-    for invoke, done in attempted(calls, "enqueue"):
-        element = found.setdefault(identity(invoke.value), _Element(invoke.value))
-        element.asked.append(invoke)
-        if done is not None:
-            element.acknowledged.append(done)
+    """Return each value that was enqueued or dequeued, with its operations, by its `identity`."""
+    by_key: dict[Hashable, _Element] = {}
+
+    def element_of(value: Any) -> _Element:
+        return by_key.setdefault(identity(value), _Element(value))
+
+    for invoke, acknowledgement in attempted(calls, "enqueue"):
+        element = element_of(invoke.value)
+        element.enqueues.append(invoke)
+        if acknowledgement is not None:
+            element.acknowledged.append(acknowledgement)
     for call in calls:
         if call.invoke.f == "enqueue" and call.type == "fail":
-            value = call.invoke.value
-            found.setdefault(identity(value), _Element(value)).refused = call.completion
-    for invoke, done, value in sorted(_taken(calls), key=lambda one: order(one[1])):
-        found.setdefault(identity(value), _Element(value)).taken.append((invoke, done))
-    return found
+            element_of(call.invoke.value).refused = call.completion
+    in_order_of_completion = sorted(_dequeued_values(calls), key=lambda dequeue: order(dequeue[1]))
+    for invoke, completion, value in in_order_of_completion:
+        element_of(value).dequeues.append((invoke, completion))
+    return by_key
 
 
-def _taken(calls: Sequence[Call]) -> Iterator[tuple[Op, Op, Any]]:
-    for invoke, done in acknowledged(calls, "dequeue"):
-        if done.value is not None:
-            yield invoke, done, done.value
+def _dequeued_values(calls: Sequence[Call]) -> Iterator[tuple[Op, Op, Any]]:
+    """Yield (invocation, completion, value) for each value that a dequeue or a drain returned."""
+    for invoke, completion in acknowledged(calls, "dequeue"):
+        if completion.value is not None:
+            yield invoke, completion, completion.value
     for call in calls:
         if call.invoke.f == "drain" and call.completion and (call.type == "ok" or _is_partial_drain(call)):
             for value in elements(call.completion):
@@ -181,20 +219,20 @@ def _emptied(calls: Sequence[Call]) -> Iterator[tuple[Op, Op]]:
     """Yield (invocation, completion) for each dequeue or drain that found or left the queue empty."""
     for call in calls:
         f = call.invoke.f
-        done = call.completion
-        if f not in ("dequeue", "drain") or done is None:
+        completion = call.completion
+        if f not in ("dequeue", "drain") or completion is None:
             continue
-        empty = f == "drain" or done.value is None
-        refused = done.error is None or _EMPTY.search(done.error)
-        if (call.type == "ok" and empty) or (call.type == "fail" and refused):
-            yield call.invoke, done
+        result_means_empty = f == "drain" or completion.value is None
+        error_means_empty = completion.error is None or _EMPTY_ERROR.search(completion.error)
+        if (call.type == "ok" and result_means_empty) or (call.type == "fail" and error_means_empty):
+            yield call.invoke, completion
 
 
 def _earlier(one: Op, other: Op) -> Op:
     return min(one, other, key=order)
 
 
-class _Empties:
+class _EmptyObservations:
     """The dequeues and drains that found the queue empty.
 
     last: the latest of their invocations
@@ -204,82 +242,93 @@ class _Empties:
     def __init__(self, calls: Sequence[Call]) -> None:
         pairs = list(_emptied(calls))
         self.last = pairs[-1][0] if pairs else None
-        self.end = max((done for _, done in pairs), key=order, default=None)
+        self.end = max((completion for _, completion in pairs), key=order, default=None)
         self._starts = [order(invoke) for invoke, _ in pairs]
-        ends = (done for _, done in reversed(pairs))
-        self._first_ends = list(accumulate(ends, _earlier))[::-1]
+        # For each of them, the earliest completion among it and all that started later.
+        ends_backwards = (completion for _, completion in reversed(pairs))
+        self._first_ends = list(accumulate(ends_backwards, _earlier))[::-1]
 
     def after(self, op: Op) -> Op | None:
         """Return the earliest completion of an operation that started after `op` and found the queue empty."""
-        at = bisect_right(self._starts, order(op))
-        return self._first_ends[at] if at < len(self._starts) else None
+        index = bisect_right(self._starts, order(op))
+        return self._first_ends[index] if index < len(self._starts) else None
 
 
 def _missing_too_early(
-    found: dict[Hashable, _Element], lost: dict[Hashable, int], takers: Sequence[Op], empties: _Empties
+    by_key: dict[Hashable, _Element],
+    lost_times: dict[Hashable, int],
+    takers: Sequence[Op],
+    empties: _EmptyObservations,
 ) -> str | None:
     """Describe an element that was already missing before any crashed dequeue could have removed it, or return None.
 
     This does not prove a loss, since the queue may deliver elements late. So the result is also None if the queue
     delivered any other element late.
     """
-    gone: list[tuple[Op, Any]] = []
-    for key, element in found.items():
-        empty = empties.after(max(element.acknowledged, key=order)) if element.acknowledged else None
-        if empty is None:
+    # For each loss: (the completion that first found the queue empty without the element, its value).
+    losses: list[tuple[Op, Any]] = []
+    for key, element in by_key.items():
+        if not element.acknowledged:
             continue
-        if element.taken and precedes(empty, element.taken[0][0]):
-            return None
-        gone += [(empty, element.value)] * lost.get(key, 0)
-    for (empty, value), taker in zip(sorted(gone, key=lambda one: order(one[0])), takers, strict=False):
-        if precedes(empty, taker):
-            return (
-                f"the queue was found empty (#{empty.index}) before one of them could take element {value!r}"
-            )
+        found_empty = empties.after(max(element.acknowledged, key=order))
+        if found_empty is None:
+            continue
+        if element.dequeues:
+            first_dequeue, _ = element.dequeues[0]
+            if precedes(found_empty, first_dequeue):
+                return None  # The queue has delivered this element late.
+        losses += [(found_empty, element.value)] * lost_times.get(key, 0)
+
+    # The n-th loss needs n crashed dequeues that began before it showed.
+    losses.sort(key=lambda loss: order(loss[0]))
+    for (found_empty, value), taker in zip(losses, takers, strict=False):
+        if precedes(found_empty, taker):
+            return f"the queue was found empty (#{found_empty.index}) before one of them could take element {value!r}"
     return None
 
 
-def _lost(element: _Element, times: int, crashed: int, emptied: Op | None) -> Anomaly:
-    assert emptied is not None  # or nothing would be missing
-    again = f" {times} more times" if element.taken else ""
-    but = (
-        f"; dequeues that crashed can have taken {count(crashed, 'element')} in all, not so many"
-        if crashed
-        else ""
-    )
+def _lost(element: _Element, times: int, crashed_count: int, emptied: Op | None) -> Anomaly:
+    assert emptied is not None  # Otherwise nothing would be missing.
+    again = f" {times} more times" if element.dequeues else ""
     message = (
-        f"element {element.value!r} of {listed(map(named, element.asked[:8]))} was acknowledged, but never"
-        f" came out{again}, and {named(emptied)} left nothing in the queue{but}"
+        f"element {element.value!r} of {listed(map(named, element.enqueues[:_MAX_NAMED]))} was acknowledged, but never"
+        f" came out{again}, and {named(emptied)} left nothing in the queue"
     )
-    ops = tuple(op.index for op in (*element.asked, *(invoke for invoke, _ in element.taken), emptied))
-    return Anomaly("lost-element", message, ops, time_ns=element.asked[0].time_ns)
+    if crashed_count:
+        message += (
+            f"; dequeues that crashed can have taken {count(crashed_count, 'element')} in all, not so many"
+        )
+    ops = tuple(op.index for op in (*element.enqueues, *(invoke for invoke, _ in element.dequeues), emptied))
+    return Anomaly("lost-element", message, ops, time_ns=element.enqueues[0].time_ns)
 
 
-def _wrongly_taken(found: Iterable[_Element], *, at_least_once: bool) -> Iterator[Anomaly]:
-    for element in found:
-        out = [invoke for invoke, _ in element.taken]
-        names = listed(map(named, out[:8]))
-        ops = tuple(sorted(op.index for op in (*element.asked, *out)))
-        if out and not element.asked:
-            why = "which was never enqueued"
+def _wrong_dequeues(all_elements: Iterable[_Element], *, at_least_once: bool) -> Iterator[Anomaly]:
+    """Yield anomalies for the elements that came out without an enqueue, too often, or before their enqueue."""
+    for element in all_elements:
+        dequeues = [invoke for invoke, _ in element.dequeues]
+        dequeue_names = listed(map(named, dequeues[:_MAX_NAMED]))
+        ops = tuple(sorted(op.index for op in (*element.enqueues, *dequeues)))
+
+        if dequeues and not element.enqueues:
+            reason = "which was never enqueued"
             if element.refused is not None:
-                why = f"whose enqueue is recorded as failed{failure(element.refused)}"
-            message = f"{names} returned element {element.value!r}, {why}"
-            yield Anomaly("unexpected-element", message, ops, time_ns=out[0].time_ns)
-        elif len(out) > len(element.asked) and not at_least_once:
+                reason = f"whose enqueue is recorded as failed{failure(element.refused)}"
+            message = f"{dequeue_names} returned element {element.value!r}, {reason}"
+            yield Anomaly("unexpected-element", message, ops, time_ns=dequeues[0].time_ns)
+        elif len(dequeues) > len(element.enqueues) and not at_least_once:
+            enqueue_names = listed(map(named, element.enqueues[:_MAX_NAMED]))
             message = (
-                f"element {element.value!r} came out {len(out)} times, by {names}, but was enqueued"
-                f" {count(len(element.asked), 'time')}, by {listed(map(named, element.asked[:8]))}"
+                f"element {element.value!r} came out {len(dequeues)} times, by {dequeue_names}, but was enqueued"
+                f" {count(len(element.enqueues), 'time')}, by {enqueue_names}"
             )
-            yield Anomaly("duplicate-element", message, ops, time_ns=out[-1].time_ns)
-        # An element that is delivered again needs no enqueue of its own.
-        needed = element.asked[:1] if at_least_once else element.asked
-        for (invoke, done), asked in zip(element.taken, needed, strict=False):
-            if precedes(done, asked):
-                message = (
-                    f"{named(invoke)} returned element {element.value!r} before {named(asked)} put it there"
-                )
+            yield Anomaly("duplicate-element", message, ops, time_ns=dequeues[-1].time_ns)
+
+        # The n-th dequeue must not end before the n-th enqueue begins. A redelivery needs no enqueue of its own.
+        needed_enqueues = element.enqueues[:1] if at_least_once else element.enqueues
+        for (dequeue, completion), enqueue in zip(element.dequeues, needed_enqueues, strict=False):
+            if precedes(completion, enqueue):
+                message = f"{named(dequeue)} returned element {element.value!r} before {named(enqueue)} put it there"
                 yield Anomaly(
-                    "unexpected-element", message, (invoke.index, asked.index), time_ns=done.time_ns
+                    "unexpected-element", message, (dequeue.index, enqueue.index), time_ns=completion.time_ns
                 )
                 break

@@ -11,46 +11,54 @@ from crosswind.checkers.verdict import Anomaly, Verdict, conclude
 from crosswind.checkers.words import count, listed
 
 NAME = "unique-ids"
+# The most operations that a message names.
+_MAX_NAMED = 8
 
 
 def unique_ids(history: History) -> Verdict:
     """Judge the values that acknowledged `generate` operations returned."""
     calls = [call for call in history.calls() if call.invoke.f == "generate"]
-    holders: dict[Hashable, list[tuple[Op, Op]]] = {}
-    nameless = 0
-    for invoke, done in acknowledged(calls, "generate"):
-        if done.value is None:
-            nameless += 1
-        else:
-            holders.setdefault(identity(done.value), []).append((invoke, done))
-    ids = [pairs[0][1].value for pairs in holders.values()]
-    given = sum(map(len, holders.values()))
-    anomalies = [_duplicate(pairs) for pairs in holders.values() if len(pairs) > 1]
+    # {identity of an id: the invocations that returned it}, and the id itself.
+    invocations: dict[Hashable, list[Op]] = {}
+    ids: dict[Hashable, Any] = {}
+    unrecorded_count = 0
+    for invoke, completion in acknowledged(calls, "generate"):
+        if completion.value is None:
+            unrecorded_count += 1
+            continue
+        key = identity(completion.value)
+        invocations.setdefault(key, []).append(invoke)
+        ids.setdefault(key, completion.value)
+
+    generated_count = sum(map(len, invocations.values()))
+    anomalies = [_duplicate(ids[key], ops) for key, ops in invocations.items() if len(ops) > 1]
     return conclude(
         NAME,
-        f"{count(given, 'generated id')}, all different",
+        f"{count(generated_count, 'generated id')}, all different",
         anomalies=anomalies,
-        unknown=[f"{nameless} generated ids were not recorded"] if nameless else [],
-        vacuous=[] if given > 1 else [f"{count(given, 'id')} generated; at least two are needed"],
+        unknown=[f"{unrecorded_count} generated ids were not recorded"] if unrecorded_count else [],
+        vacuous=[]
+        if generated_count > 1
+        else [f"{count(generated_count, 'id')} generated; at least two are needed"],
         evidence={
             "attempted": len(calls),
-            "acknowledged": given,
+            "acknowledged": generated_count,
             "duplicated": len(anomalies),
-            "range": _range(ids),
+            "range": _range(list(ids.values())),
         },
     )
 
 
-def _duplicate(pairs: list[tuple[Op, Op]]) -> Anomaly:
-    names = listed(f"{named(invoke)} (process {invoke.process})" for invoke, _ in pairs[:8])
-    more = f" and {len(pairs) - 8} more" if len(pairs) > 8 else ""
-    message = f"id {pairs[0][1].value!r} was generated {len(pairs)} times: by {names}{more}"
-    ops = tuple(invoke.index for invoke, _ in pairs)
-    return Anomaly("duplicate-id", message, ops, time_ns=pairs[1][0].time_ns)
+def _duplicate(value: Any, invocations: list[Op]) -> Anomaly:
+    names = listed(f"{named(invoke)} (process {invoke.process})" for invoke in invocations[:_MAX_NAMED])
+    more = f" and {len(invocations) - _MAX_NAMED} more" if len(invocations) > _MAX_NAMED else ""
+    message = f"id {value!r} was generated {len(invocations)} times: by {names}{more}"
+    ops = tuple(invoke.index for invoke in invocations)
+    return Anomaly("duplicate-id", message, ops, time_ns=invocations[1].time_ns)
 
 
 def _range(ids: list[Any]) -> list[Any] | None:
     """Return the lowest and the highest id; None if they cannot be compared."""
-    if ids and (all(type(one) is int for one in ids) or all(isinstance(one, str) for one in ids)):
+    if ids and (all(type(value) is int for value in ids) or all(isinstance(value, str) for value in ids)):
         return [min(ids), max(ids)]
     return None

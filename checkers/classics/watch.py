@@ -27,6 +27,7 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections.abc import Hashable, Iterator, Sequence
 from dataclasses import dataclass
+from itertools import zip_longest
 from typing import Any
 
 from crosswind.checkers.classics.calls import identity, named, precedes, whole_number
@@ -54,8 +55,8 @@ class _Event:
 
     @property
     def source(self) -> str:
-        verb = "acknowledged to" if self.call.invoke.f == "publish" else "delivered to"
-        return f"{self} was {verb} {_who(self.call)}"
+        how = "acknowledged to" if self.call.invoke.f == "publish" else "delivered to"
+        return f"{self} was {how} {_name_call(self.call)}"
 
 
 def watch(history: History) -> Verdict:
@@ -63,41 +64,55 @@ def watch(history: History) -> Verdict:
     calls = sorted(history.calls(), key=lambda call: order(_end(call)))
     log = _Log([call for call in calls if call.invoke.f == "publish"])
     polls = [(call, _batches(call)) for call in calls if call.invoke.f == "poll"]
-    batches = [(call, batch) for call, its in polls for batch in its]
-    delivered = set()
+    batches = [(call, batch) for call, poll_batches in polls for batch in poll_batches]
+
+    # The log consists of what publishers and watchers were told.
+    delivered_positions = set()
     for call, batch in batches:
         for position, element in batch["events"]:
             log.learn(position, element, call)
-            delivered.add(position)
+            delivered_positions.add(position)
     log.close()
+
     anomalies = [*log.anomalies, *_against_real_time(log)]
     for call, batch in batches:
+        # Skipped events can be found only in a batch that is in order.
         anomalies += _disorder(call, batch) or _skipped(log, call, batch)
     unknown = []
-    for call, its in polls:
-        for found in _silences(log, call, its):
-            if isinstance(found, Anomaly):
-                anomalies.append(found)
-            elif "stopped_early" not in history.facts:  # then faults were still in force
-                unknown.append(found)
-    deliveries = sum(len(batch["events"]) for _, batch in batches)
-    refusals = sum("compacted" in batch for _, batch in batches)
-    unseen = len(log.events.keys() - delivered)
+    for call, poll_batches in polls:
+        for finding in _silences(log, call, poll_batches):
+            if isinstance(finding, Anomaly):
+                anomalies.append(finding)
+            elif (
+                "stopped_early" not in history.facts
+            ):  # In a run that stopped early, faults may explain a silence.
+                unknown.append(finding)
+
+    event_count = len(delivered_positions)
+    delivery_count = sum(len(batch["events"]) for _, batch in batches)
+    refusal_count = sum("compacted" in batch for _, batch in batches)
+    unseen_count = len(log.events.keys() - delivered_positions)
+    summary = (
+        f"{count(event_count, 'event')} delivered {count(delivery_count, 'time')}, in order and without gaps"
+    )
+    if refusal_count:
+        summary += f"; {count(refusal_count, 'refusal')} of compacted positions"
     return conclude(
         NAME,
-        f"{count(len(delivered), 'event')} delivered {count(deliveries, 'time')}, in order and without gaps"
-        + (f"; {count(refusals, 'refusal')} of compacted positions" if refusals else ""),
+        summary,
         anomalies=sorted(anomalies, key=lambda anomaly: anomaly.time_ns or 0),
         unknown=unknown,
-        vacuous=[f"{count(len(delivered), 'event')} delivered; at least two are needed"]
-        if len(delivered) < 2
+        vacuous=[f"{count(event_count, 'event')} delivered; at least two are needed"]
+        if event_count < 2
         else [],
-        warnings=[f"no watcher got {unseen} of {len(log.events)} events"] if unseen > len(delivered) else [],
+        warnings=[f"no watcher got {unseen_count} of {len(log.events)} events"]
+        if unseen_count > event_count
+        else [],
         evidence={
             "events": len(log.events),
-            "deliveries": deliveries,
-            "compacted": refusals,
-            "unseen": unseen,
+            "deliveries": delivery_count,
+            "compacted": refusal_count,
+            "unseen": unseen_count,
         },
     )
 
@@ -113,37 +128,40 @@ class _Log:
         self.anomalies: list[Anomaly] = []
         self.positions: list[int] = []
         self._by_element: dict[Hashable, _Event] = {}
-        self._told: set[tuple[int, Hashable]] = set()
+        self._reported: set[tuple[int, Hashable]] = set()
         for call in publishes:
             if call.type == "ok":
                 self.learn(whole_number(_end(call)), call.invoke.value, call)
 
     def learn(self, position: int, element: Any, call: Call) -> None:
+        """Add an event that `call` has reported, or record an anomaly if it contradicts what is known."""
         key = identity(element)
-        if (position, key) in self._told:
+        if (position, key) in self._reported:
             return
-        self._told.add((position, key))
+        self._reported.add((position, key))
+
         event = _Event(position, element, call)
         publish = self.publishes.get(key)
+        rival = self._by_element.get(key) or self.events.get(position)
         if publish is None or precedes(_end(call), publish.invoke):
-            found = _anomaly("unexpected-event", f"{event.source}, but no client had published it", call)
+            message = f"{event.source}, but no client had published it"
+            self.anomalies.append(_anomaly("unexpected-event", message, call))
         elif publish.type == "fail":
-            said = f"{event.source}, but {named(publish.invoke)} of it had failed"
-            found = _anomaly("unexpected-event", said, publish, call)
-        elif other := self._by_element.get(key) or self.events.get(position):
-            kind = "conflicting-events" if other.position == position else "duplicate-event"
-            found = _anomaly(kind, f"{other.source}, but {event.source}", other.call, call)
+            message = f"{event.source}, but {named(publish.invoke)} of it had failed"
+            self.anomalies.append(_anomaly("unexpected-event", message, publish, call))
+        elif rival is not None:
+            kind = "conflicting-events" if rival.position == position else "duplicate-event"
+            self.anomalies.append(_anomaly(kind, f"{rival.source}, but {event.source}", rival.call, call))
         else:
-            self.events[position] = self._by_element[key] = event
-            return
-        self.anomalies.append(found)
+            self.events[position] = event
+            self._by_element[key] = event
 
     def close(self) -> None:
         self.positions = sorted(self.events)
 
     def first_from(self, position: int) -> _Event | None:
-        at = bisect_left(self.positions, position)
-        return self.events[self.positions[at]] if at < len(self.positions) else None
+        index = bisect_left(self.positions, position)
+        return self.events[self.positions[index]] if index < len(self.positions) else None
 
 
 def _against_real_time(log: _Log) -> Iterator[Anomaly]:
@@ -151,41 +169,49 @@ def _against_real_time(log: _Log) -> Iterator[Anomaly]:
 
     That is the case if an event with a higher position was already known before this event's publish started.
     """
-    earliest: _Event | None = None  # of those at higher positions
+    # Among the events at higher positions, the one that became known first.
+    earliest: _Event | None = None
     for position in reversed(log.positions):
         event = log.events[position]
         publish = log.publishes[identity(event.element)]
         if earliest and precedes(_end(earliest.call), publish.invoke):
-            said = f"{earliest.source}; {named(publish.invoke)} started later, but became {event}"
-            yield _anomaly("reordered-event", said, earliest.call, publish, event.call)
+            message = f"{earliest.source}; {named(publish.invoke)} started later, but became {event}"
+            yield _anomaly("reordered-event", message, earliest.call, publish, event.call)
         if earliest is None or precedes(_end(event.call), _end(earliest.call)):
             earliest = event
 
 
 def _disorder(call: Call, batch: dict[str, Any]) -> list[Anomaly]:
-    wanted = batch["from"]
-    for at, (position, element) in enumerate(batch["events"]):
-        if position < wanted:
-            got = f"{_who(call)} got {_Event(position, element, call)}"
-            if any(earlier == position for earlier, _ in batch["events"][:at]):
-                return [_anomaly("duplicate-event", f"{got} twice", call)]
+    """Return an anomaly for the first event of a batch that goes back, if there is one."""
+    next_position = batch["from"]
+    for index, (position, element) in enumerate(batch["events"]):
+        if position < next_position:
+            delivery = f"{_name_call(call)} got {_Event(position, element, call)}"
+            if any(earlier == position for earlier, _ in batch["events"][:index]):
+                return [_anomaly("duplicate-event", f"{delivery} twice", call)]
             if position < batch["from"]:
-                return [_anomaly("old-event", f"{got}, but was watching from position {wanted} on", call)]
-            return [_anomaly("reordered-event", f"{got} after position {wanted - 1}", call)]
-        wanted = position + 1
+                return [
+                    _anomaly(
+                        "old-event", f"{delivery}, but was watching from position {next_position} on", call
+                    )
+                ]
+            return [_anomaly("reordered-event", f"{delivery} after position {next_position - 1}", call)]
+        next_position = position + 1
     return []
 
 
 def _skipped(log: _Log, call: Call, batch: dict[str, Any]) -> list[Anomaly]:
-    wanted = batch["from"]
+    """Return an anomaly for the first known event that a batch jumps over, if there is one."""
+    next_position = batch["from"]
     for position, _ in batch["events"]:
-        if position > wanted and (due := log.first_from(wanted)) and due.position < position:
-            said = (
-                f"{due.source}, but {_who(call)} skipped it: it was watching from position {wanted} on, and got"
-                f" position {position} next"
+        due_event = log.first_from(next_position) if position > next_position else None
+        if due_event is not None and due_event.position < position:
+            message = (
+                f"{due_event.source}, but {_name_call(call)} skipped it: it was watching from position"
+                f" {next_position} on, and got position {position} next"
             )
-            return [_anomaly("skipped-event", said, due.call, call)]
-        wanted = position + 1
+            return [_anomaly("skipped-event", message, due_event.call, call)]
+        next_position = position + 1
     return []
 
 
@@ -194,19 +220,25 @@ def _silences(log: _Log, call: Call, batches: Sequence[dict[str, Any]]) -> Itera
 
     The finding is an Anomaly if it proves a violation, and otherwise a string with a reason for an unknown verdict.
     """
-    for at, batch in enumerate(batches):
+    for batch, next_batch in zip_longest(batches, batches[1:]):
         if "silent_s" not in batch:
             continue
-        due = log.first_from(max([batch["from"], *(position + 1 for position, _ in batch["events"])]))
-        if due is None or not precedes(_end(due.call), call.invoke):
-            continue
-        said = f"{due.source}, but {_who(call)} waited {batch['silent_s']:g} s for it in vain"
+        next_position = max([batch["from"], *(position + 1 for position, _ in batch["events"])])
+        due_event = log.first_from(next_position)
+        if due_event is None or not precedes(_end(due_event.call), call.invoke):
+            continue  # There was no known event to wait for.
+
+        message = f"{due_event.source}, but {_name_call(call)} waited {batch['silent_s']:g} s for it in vain"
         if call.invoke.value == REPLAY:
-            yield _anomaly("lost-event", f"{said}, with a new subscription after all faults", due.call, call)
-        elif at + 1 == len(batches):
-            yield said
-        elif batches[at + 1]["events"] or "compacted" in batches[at + 1]:
-            yield _anomaly("stalled-watch", f"{said}; a new subscription there was served", due.call, call)
+            yield _anomaly(
+                "lost-event", f"{message}, with a new subscription after all faults", due_event.call, call
+            )
+        elif next_batch is None:
+            yield message
+        elif next_batch["events"] or "compacted" in next_batch:
+            yield _anomaly(
+                "stalled-watch", f"{message}; a new subscription there was served", due_event.call, call
+            )
 
 
 def _batches(call: Call) -> Sequence[dict[str, Any]]:
@@ -225,7 +257,7 @@ def _is_batch(batch: Any) -> bool:
     match batch:
         case {"from": int(), "events": list(events)} if isinstance(batch.get("silent_s", 0), int | float):
             return is_list(events) and all(
-                is_list(one) and len(one) == 2 and type(one[0]) is int for one in events
+                is_list(event) and len(event) == 2 and type(event[0]) is int for event in events
             )
     return False
 
@@ -239,5 +271,5 @@ def _end(call: Call) -> Op:
     return call.completion or call.invoke
 
 
-def _who(call: Call) -> str:
+def _name_call(call: Call) -> str:
     return f"{named(call.invoke)} ({asker(call)})"
