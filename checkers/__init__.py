@@ -1,6 +1,21 @@
 """The checkers, which judge a run's history and its nodes' event logs.
 
 Each is a pure function from a History to a Verdict, so it judges a saved run as well as a fresh one.
+
+This file registers the checkers of a run. judging.py checks a history against a model, and cli.py does that for files.
+history.py and verdict.py define what goes in and what comes out. The folders hold:
+
+    formats/       readers and writers of history files
+    prepare/       the steps that prepare a history for judging
+    classics/      the simple checkers of Jepsen's standard workloads: sets, counters, queues, logs, the bank
+    models/        the sequential models of objects, such as registers and queues
+    linear/        the algorithms that decide linearizability
+    transactions/  the checkers of transactions, in the manner of Elle
+    online/        the checks that run while a long history is still being written
+    own/           support for user-defined checks
+    raft/          the checkers that need the event logs of our Raft nodes
+    runs/          the checks of a run itself, such as whether its faults took effect
+    kernels/       support for running loops over arrays as compiled code
 """
 
 from __future__ import annotations
@@ -33,10 +48,10 @@ _moved.install(__name__)
 Checker = Callable[[History], Verdict]
 
 
-class _Entry(NamedTuple):
+class _Registration(NamedTuple):
     """A registered checker, and the kinds of run that it applies to. `name` appears in its verdicts.
 
-    of:         the kind of system that the checker applies to:
+    applies_to: the kind of system that the checker applies to:
                 "any": every system
                 "orchestrator": the checker needs event logs or log indices
                 "simulator": the checker also needs a simulated cluster
@@ -46,36 +61,42 @@ class _Entry(NamedTuple):
 
     name: str
     checker: Checker
-    of: Literal["any", "orchestrator", "simulator", "others"] = "any"
+    applies_to: Literal["any", "orchestrator", "simulator", "others"] = "any"
     on_request: bool = False
 
 
 # Adding a checker is one line here.
-_ALL = (
-    _Entry("coverage", coverage),
-    _Entry("progress", progress, "others"),
-    _Entry("committed-log", committed_log, "orchestrator", on_request=True),
-    _Entry("at-most-once", at_most_once, "orchestrator", on_request=True),
-    _Entry("single-leader", single_leader, "orchestrator"),
-    _Entry("one-vote", one_vote, "orchestrator"),
-    _Entry("log-matching", log_matching, "orchestrator"),
-    _Entry("leader-completeness", leader_completeness, "orchestrator"),
-    _Entry("monotone", monotone, "orchestrator"),
-    _Entry("recovery", recovery, "orchestrator"),
-    _Entry("workers", workers, "orchestrator"),
-    _Entry("exits", exits),
-    _Entry("logs", logs, "others", on_request=True),
-    _Entry("members", members, "others", on_request=True),
-    _Entry("linearizability", linearizability, on_request=True),
-    _Entry("availability", availability, "orchestrator", on_request=True),
-    _Entry("invariants", invariants, "simulator"),
+_REGISTRATIONS = (
+    _Registration("coverage", coverage),
+    _Registration("progress", progress, "others"),
+    _Registration("committed-log", committed_log, "orchestrator", on_request=True),
+    _Registration("at-most-once", at_most_once, "orchestrator", on_request=True),
+    _Registration("single-leader", single_leader, "orchestrator"),
+    _Registration("one-vote", one_vote, "orchestrator"),
+    _Registration("log-matching", log_matching, "orchestrator"),
+    _Registration("leader-completeness", leader_completeness, "orchestrator"),
+    _Registration("monotone", monotone, "orchestrator"),
+    _Registration("recovery", recovery, "orchestrator"),
+    _Registration("workers", workers, "orchestrator"),
+    _Registration("exits", exits),
+    _Registration("logs", logs, "others", on_request=True),
+    _Registration("members", members, "others", on_request=True),
+    _Registration("linearizability", linearizability, on_request=True),
+    _Registration("availability", availability, "orchestrator", on_request=True),
+    _Registration("invariants", invariants, "simulator"),
 )
-CHECKERS: dict[str, Checker] = {entry.name: entry.checker for entry in _ALL}
-# Those of every run: of the orchestrator, in the simulator besides, and of other systems.
-RUN_CHECKERS = tuple(it.name for it in _ALL if it.of in ("any", "orchestrator") and not it.on_request)
-OF_THE_SIMULATOR = tuple(it.name for it in _ALL if it.of == "simulator" and not it.on_request)
-OF_ANY_SYSTEM = tuple(it.name for it in _ALL if it.of in ("any", "others") and not it.on_request)
-# Those that other systems cannot have, even on request.
-OF_THE_ORCHESTRATOR = tuple(
-    it.name for it in _ALL if it.of in ("orchestrator", "simulator") and it.on_request
-)
+CHECKERS: dict[str, Checker] = {entry.name: entry.checker for entry in _REGISTRATIONS}
+
+
+def _names(*kinds: str, on_request: bool) -> tuple[str, ...]:
+    return tuple(
+        entry.name for entry in _REGISTRATIONS if entry.applies_to in kinds and entry.on_request == on_request
+    )
+
+
+# The checkers of every run of the orchestrator, the further ones in the simulator, and those of other systems.
+RUN_CHECKERS = _names("any", "orchestrator", on_request=False)
+OF_THE_SIMULATOR = _names("simulator", on_request=False)
+OF_ANY_SYSTEM = _names("any", "others", on_request=False)
+# The checkers that other systems cannot have, even on request.
+OF_THE_ORCHESTRATOR = _names("orchestrator", "simulator", on_request=True)

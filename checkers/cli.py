@@ -33,13 +33,22 @@ BAD_INPUT = "bad input"
 CONSISTENCY_FLAGS = ("--consistency-model", "--consistency-models")
 # What --initial null is parsed to, since None stands for an option that was not given.
 _NULL = object()
-_NULL_AT_FIRST = ("register", "cas-register", "kv", "rw-register")
+_MODELS_STARTING_AT_NULL = ("register", "cas-register", "kv", "rw-register")
 _ESCAPE = "crosswind-escape"
-_OWN = "module:NAME"
+_USER_MODEL = "module:NAME"
 # The exit code of several files is the first of these that any of them has.
 _WORST_FIRST = (1, EXIT_INTERNAL, EXIT_BAD_INPUT, 2, 3, 0)
-_SECONDS = {"ms": 0.001, "s": 1.0, "": 1.0, "m": 60.0, "h": 3600.0}
-_BYTES = {"": 1, "B": 1, "KB": 10**3, "MB": 10**6, "GB": 10**9, "KIB": 2**10, "MIB": 2**20, "GIB": 2**30}
+_SECONDS_PER_UNIT = {"ms": 0.001, "s": 1.0, "": 1.0, "m": 60.0, "h": 3600.0}
+_BYTES_PER_UNIT = {
+    "": 1,
+    "B": 1,
+    "KB": 10**3,
+    "MB": 10**6,
+    "GB": 10**9,
+    "KIB": 2**10,
+    "MIB": 2**20,
+    "GIB": 2**30,
+}
 
 
 class OptionError(Exception):
@@ -65,7 +74,9 @@ class Parser(argparse.ArgumentParser):
 
     def _get_option_tuples(self, option_string: str) -> Any:
         """Return the options that match an abbreviation. Aliases of the same option count as one match."""
-        return list({found[0]: found for found in super()._get_option_tuples(option_string)}.values())
+        matches = super()._get_option_tuples(option_string)
+        # Each match starts with the option's action, which its aliases share.
+        return list({match[0]: match for match in matches}.values())
 
 
 def _escaped(error: UnicodeError) -> tuple[str | bytes, int]:
@@ -103,8 +114,7 @@ class Judged:
 
 
 def main(argv: Sequence[str] | None = None) -> int:
-    """Judge the files that the arguments name. Exit codes: 0 yes, 1 no, 2 unknown, 3 vacuous, 64 bad
-    input."""
+    """Judge the files that the arguments name. Exit codes: 0 yes, 1 no, 2 unknown, 3 vacuous, 64 bad input."""
     parser = Parser(
         prog="python -m crosswind.checkers",
         description="Judges histories, in whatever format they were recorded.",
@@ -112,7 +122,7 @@ def main(argv: Sequence[str] | None = None) -> int:
     add_arguments(parser)
     try:
         return run(parser.parse_args(argv))
-    except SystemExit as stop:  # argparse has said what was wrong
+    except SystemExit as stop:  # argparse has printed the error or the help already.
         return EXIT_BAD_INPUT if stop.code else 0
     except OptionError as error:
         print(f"{parser.prog}: {printable(str(error))}", file=sys.stderr)
@@ -120,7 +130,7 @@ def main(argv: Sequence[str] | None = None) -> int:
     except KeyboardInterrupt:
         return 130
     except BrokenPipeError:
-        sys.stdout = None  # else the interpreter would write to the closed pipe again at its end
+        sys.stdout = None  # Otherwise the interpreter would write to the closed pipe again when it exits.
         return 0
 
 
@@ -157,14 +167,15 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         metavar="SIZE",
         help="for reading and judging each file, such as 2GB (default) or 512MB",
     )
-    models = parser.add_argument_group("for some models")
-    models.add_argument(
+
+    model_options = parser.add_argument_group("for some models")
+    model_options.add_argument(
         "--initial",
-        type=_json,
+        type=_parse_initial,
         metavar="JSON",
         help="the object's state at the beginning (the model's own), an object with that of each key, or unknown",
     )
-    keys = models.add_mutually_exclusive_group()
+    keys = model_options.add_mutually_exclusive_group()
     keys.add_argument(
         "--keyed",
         action="store_true",
@@ -172,41 +183,42 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         help="values are [key, …] of independent objects (default: if every value is a pair)",
     )
     keys.add_argument("--unkeyed", action="store_false", dest="keyed", help="there is one object")
-    models.add_argument(
+    model_options.add_argument(
         *CONSISTENCY_FLAGS,
         dest="consistency",
         action="append",
         metavar="NAMES",
         help="what transactions must satisfy, such as serializable or causal; of several, all (strict-serializable)",
     )
-    models.add_argument(
+    model_options.add_argument(
         "--at-least-once", action="store_true", default=None, help="elements may be delivered more than once"
     )
-    models.add_argument(
+    model_options.add_argument(
         "--auto-ack",
         action="store_true",
         default=None,
         help="a dequeue that crashed may have taken an element for good",
     )
-    models.add_argument(
+    model_options.add_argument(
         "--competing-consumers",
         action="store_true",
         default=None,
         help="the members of a log's group get single records, not whole partitions",
     )
-    models.add_argument(
+    model_options.add_argument(
         "--linearizable",
         action="store_true",
         default=None,
         help="a read of a set must show every earlier add",
     )
-    models.add_argument(
+    model_options.add_argument(
         "--negative-balances", action="store_true", default=None, help="accounts may go below zero"
     )
-    width = max(map(len, [*JUDGES, _OWN]))
-    listed = "\n".join(f"  {name:<{width}}  {judge.summary}" for name, judge in JUDGES.items())
+
+    width = max(map(len, [*JUDGES, _USER_MODEL]))
+    model_lines = "\n".join(f"  {name:<{width}}  {judge.summary}" for name, judge in JUDGES.items())
     parser.epilog = (
-        f"models:\n{listed}\n  {_OWN:<{width}}  a checkers.linear.operations.Model of your own\n\n"
+        f"models:\n{model_lines}\n  {_USER_MODEL:<{width}}  a checkers.linear.operations.Model of your own\n\n"
         "exit code: 0 yes, 1 no, 2 unknown, 3 vacuous, 64 bad input, 70 internal error; of several files\n"
         "the worst, in the order no, internal error, bad input, unknown, vacuous, yes"
     )
@@ -219,11 +231,11 @@ def run(options: argparse.Namespace, show: Callable[[Judged], None] = lambda jud
     show: a callback that receives the result for each file
     """
     prepare(options)
-    model = _model(options.model)
-    asked = judge_options(model, options)
+    model = _find_model(options.model)
+    judge_arguments = judge_options(model, options)
     codes = set()
     for path in options.files:
-        judged = _judge_file(path, model, options, asked)
+        judged = _judge_file(path, model, options, judge_arguments)
         codes.add(judged.exit_code)
         if options.format == "json":
             print(json.dumps(_as_json(judged, certificate=options.certificate), default=str), flush=True)
@@ -232,7 +244,7 @@ def run(options: argparse.Namespace, show: Callable[[Judged], None] = lambda jud
         else:
             print("\n".join(printable(line) for line in _lines(judged, explain=options.explain)), flush=True)
         show(judged)
-        del judged  # its history would take memory from the next file
+        del judged  # Its history would take memory from the next file.
     return worst_code(codes)
 
 
@@ -249,26 +261,37 @@ def judge_options(model: str | Model, options: argparse.Namespace) -> dict[str, 
     """Convert command-line options to arguments for `judging.judge`. Raises OptionError if the model rejects one."""
     from crosswind.checkers.judging import OPTIONS, judge_of, refused_options
 
-    asked = {name: getattr(options, name) for name in OPTIONS}
-    if refusal := refused_options(judge_of(model), asked):
+    arguments = {name: getattr(options, name) for name in OPTIONS}
+    if refusal := refused_options(judge_of(model), arguments):
         raise OptionError(refusal)
-    if asked["initial"] is _NULL:
-        if not (model in _NULL_AT_FIRST if isinstance(model, str) else model.initial is None):
+
+    # --initial null is accepted if the model starts at null anyway, and then has no effect.
+    if arguments["initial"] is _NULL:
+        starts_at_null = (
+            model in _MODELS_STARTING_AT_NULL if isinstance(model, str) else model.initial is None
+        )
+        if not starts_at_null:
             raise OptionError(
                 f"--initial null: {judge_of(model).name} cannot have null as its initial state; give another value"
             )
-        del asked["initial"]
-    asked |= {"budget_s": options.budget, "memory_bytes": options.memory}
-    return {name: value for name, value in asked.items() if value is not None}
+        del arguments["initial"]
+    arguments |= {"budget_s": options.budget, "memory_bytes": options.memory}
+    return {name: value for name, value in arguments.items() if value is not None}
 
 
 def with_unused(verdict: Verdict, options: argparse.Namespace) -> Verdict:
     """Return the verdict. If its checker does not search, add a warning for each search option that was given."""
     from crosswind.checkers.classics import CLASSICS
 
-    given = {"--time-limit/--budget": options.budget, "--certificate": options.certificate or None}
-    unused = [flag for flag, value in given.items() if value is not None and verdict.checker in CLASSICS]
-    warnings = (f"{flag} has no effect: {verdict.checker} does not search for an order" for flag in unused)
+    unused_flags = []
+    if verdict.checker in CLASSICS:
+        if options.budget is not None:
+            unused_flags.append("--time-limit/--budget")
+        if options.certificate:
+            unused_flags.append("--certificate")
+    warnings = [
+        f"{flag} has no effect: {verdict.checker} does not search for an order" for flag in unused_flags
+    ]
     return replace(verdict, warnings=(*verdict.warnings, *warnings))
 
 
@@ -287,54 +310,62 @@ def worst_code(codes: Collection[int]) -> int:
     return next(code for code in _WORST_FIRST if code in codes)
 
 
-def _judge_file(path: Path, model: str | Model, options: argparse.Namespace, asked: dict[str, Any]) -> Judged:
+def _judge_file(
+    path: Path, model: str | Model, options: argparse.Namespace, judge_arguments: dict[str, Any]
+) -> Judged:
+    """Read and judge one file within the memory limit. Any error becomes part of the result."""
     from crosswind.checkers.formats.reading import read_history
     from crosswind.checkers.judging import judge, judge_of
 
-    began = time.perf_counter()
+    started_s = time.perf_counter()
     history = None
     name = model if isinstance(model, str) else model.name
     try:
         with MEMORY.limited(options.memory or DEFAULT_BYTES), _seldom_collected():
             history = read_history(path, options.input, options.order, compact=True)
-            history = history if judge_of(model).takes_tables else history.unpacked()
-            verdict = with_unused(judge(history, model, **asked), options)
+            if not judge_of(model).takes_tables:
+                history = history.unpacked()
+            verdict = with_unused(judge(history, model, **judge_arguments), options)
     except MemoryLimit as limit:
         verdict = Verdict(name, Validity.UNKNOWN, str(limit))
-        return Judged(path, time.perf_counter() - began, verdict=verdict, reason=str(limit))
+        return Judged(path, time.perf_counter() - started_s, verdict=verdict, reason=str(limit))
     except HistoryError as error:
+        # An error of a file's reader starts with the path already. An error of a checker does not.
         reason = str(error) if str(error).startswith(str(path)) else f"{path}: {error}"
-        return Judged(path, time.perf_counter() - began, reason=reason)
-    except Exception as error:  # the other files can still be judged
+        return Judged(path, time.perf_counter() - started_s, reason=reason)
+    except Exception as error:  # The other files can still be judged.
         if isinstance(model, str):
-            line = str(InternalError.of(error))
-            verdict = Verdict(name, Validity.UNKNOWN, line, evidence={FAILED_CHECKER: line})
-        else:  # the user's own model may be to blame
-            failed = f"the judge failed, which is a bug in it: {type(error).__name__}: {error}"
-            verdict = Verdict(name, Validity.UNKNOWN, failed)
-    operations = _invocations(history) if history else 0
-    return Judged(path, time.perf_counter() - began, operations, verdict, history=history)
+            summary = str(InternalError.of(error))
+            verdict = Verdict(name, Validity.UNKNOWN, summary, evidence={FAILED_CHECKER: summary})
+        else:
+            # The bug may be in the user's model, so it does not count as an internal error.
+            summary = f"the judge failed, which is a bug in it: {type(error).__name__}: {error}"
+            verdict = Verdict(name, Validity.UNKNOWN, summary)
+    operation_count = _count_invocations(history) if history else 0
+    return Judged(path, time.perf_counter() - started_s, operation_count, verdict, history=history)
 
 
-def _invocations(history: History) -> int:
-    of_nemesis = history.where("process", lambda process: process == NEMESIS)
-    return countOf(history.column("type"), "invoke") - sum(op.type == "invoke" for op in of_nemesis)
+def _count_invocations(history: History) -> int:
+    nemesis_ops = history.where("process", lambda process: process == NEMESIS)
+    return countOf(history.column("type"), "invoke") - sum(op.type == "invoke" for op in nemesis_ops)
 
 
 @contextmanager
 def _seldom_collected() -> Iterator[None]:
     """Run the garbage collector less often, since a history has millions of objects and no reference cycles."""
-    before = gc.get_threshold()
+    old_thresholds = gc.get_threshold()
     gc.set_threshold(2_000_000)
     try:
         yield
     finally:
-        gc.freeze()  # with unfreeze: the new objects count as old, and are not all visited now
+        # Freezing and unfreezing moves the new objects to the oldest generation, so they are not all visited now.
+        gc.freeze()
         gc.unfreeze()
-        gc.set_threshold(*before)
+        gc.set_threshold(*old_thresholds)
 
 
-def _model(name: str | None) -> str | Model:
+def _find_model(name: str | None) -> str | Model:
+    """Return the name of a built-in model, or import a user's model, given as module:NAME. Raises OptionError."""
     from crosswind.checkers.judging import JUDGES
 
     if name is None:
@@ -343,6 +374,7 @@ def _model(name: str | None) -> str | Model:
         )
     if name in JUDGES:
         return name
+
     module, colon, attribute = name.partition(":")
     if not colon:
         raise OptionError(
@@ -352,7 +384,7 @@ def _model(name: str | None) -> str | Model:
         sys.path.insert(0, str(Path.cwd()))
     try:
         model = getattr(import_module(module), attribute)
-    except Exception as error:  # importing the module runs its code
+    except Exception as error:  # Importing the module runs its code.
         raise OptionError(f"--model {name}: {type(error).__name__}: {error}") from None
     if not isinstance(model, Model):
         raise OptionError(
@@ -389,46 +421,48 @@ def explanation(verdict: Verdict, history: History | None) -> Iterator[str]:
 
 def _explained(anomaly: Anomaly, calls: dict[int, Call]) -> Iterator[str]:
     yield f"  {anomaly.kind}: {anomaly.message}"
-    for call in sorted({id(call): call for call in map(calls.get, anomaly.ops) if call}.values(), key=_began):
-        yield f"    {_call_in_words(call)}"
+    involved_calls = [calls[index] for index in set(anomaly.ops) if index in calls]
+    for call in sorted(involved_calls, key=lambda call: call.invoke.index):
+        yield f"    {_describe_call(call)}"
 
 
-def _began(call: Call) -> int:
-    return call.invoke.index
-
-
-def _call_in_words(call: Call) -> str:
+def _describe_call(call: Call) -> str:
     """Return a line such as "#12 to #15  process 3  read: ok 4"."""
     invoke = call.invoke
     completion = call.completion
-    until = f"#{completion.index}" if completion is not None and completion.type != "info" else "…"
-    value = "" if invoke.value is None else f" {json.dumps(invoke.value, default=str, ensure_ascii=False)}"
-    words = f"#{invoke.index} to {until}  process {invoke.process}  {invoke.f}{value}: {call.type}"
-    if completion is not None and completion.type == "ok" and completion.value != invoke.value:
-        words += f" {json.dumps(completion.value, default=str, ensure_ascii=False)}"
-    return words + (f" ({completion.error})" if completion is not None and completion.error else "")
+    end = f"#{completion.index}" if completion is not None and completion.type != "info" else "…"
+    argument = "" if invoke.value is None else f" {json.dumps(invoke.value, default=str, ensure_ascii=False)}"
+    line = f"#{invoke.index} to {end}  process {invoke.process}  {invoke.f}{argument}: {call.type}"
+    if completion is None:
+        return line
+    if completion.type == "ok" and completion.value != invoke.value:
+        line += f" {json.dumps(completion.value, default=str, ensure_ascii=False)}"
+    if completion.error:
+        line += f" ({completion.error})"
+    return line
 
 
 def _as_json(judged: Judged, *, certificate: bool) -> dict[str, Any]:
     """Return the JSON object that `--format json` prints for one file."""
-    said: dict[str, Any] = {
+    fields: dict[str, Any] = {
         "path": str(judged.path),
         "valid": judged.word,
         "seconds": round(judged.seconds, 6),
     }
     if judged.verdict is None:
-        return said | {"error": judged.reason}
-    return said | {"operations": judged.operations} | verdict_json(judged.verdict, certificate=certificate)
+        return fields | {"error": judged.reason}
+    return fields | {"operations": judged.operations} | verdict_json(judged.verdict, certificate=certificate)
 
 
 def verdict_json(verdict: Verdict, *, certificate: bool) -> dict[str, Any]:
     """Return a verdict as JSON values."""
-    said: dict[str, Any] = {"valid": verdict.valid.value}
+    fields: dict[str, Any] = {"valid": verdict.valid.value}
     if certificate:
-        said["certificate"] = verdict.certificate or verdict.evidence.get("certificate")
-    return said | {
-        "checker": verdict.checker,
-        **({"workload": verdict.workload} if verdict.workload else {}),
+        fields["certificate"] = verdict.certificate or verdict.evidence.get("certificate")
+    fields["checker"] = verdict.checker
+    if verdict.workload:
+        fields["workload"] = verdict.workload
+    return fields | {
         "summary": verdict.summary,
         "warnings": list(verdict.warnings),
         "anomalies": [asdict(anomaly) for anomaly in verdict.anomalies],
@@ -438,7 +472,7 @@ def verdict_json(verdict: Verdict, *, certificate: bool) -> dict[str, Any]:
 
 def printable(text: str) -> str:
     """Return the text on one line, with control characters escaped."""
-    return "".join(each if each.isprintable() else ascii(each)[1:-1] for each in text)
+    return "".join(character if character.isprintable() else ascii(character)[1:-1] for character in text)
 
 
 def duration_s(text: str) -> float:
@@ -446,18 +480,18 @@ def duration_s(text: str) -> float:
     number = text.rstrip("msh")
     with suppress(ValueError, KeyError):
         if 0 <= float(number) <= 1e9:
-            return float(number) * _SECONDS[text.removeprefix(number)]
+            return float(number) * _SECONDS_PER_UNIT[text.removeprefix(number)]
     raise argparse.ArgumentTypeError(f"{text!r} is not valid; expected a time such as 30s, 500ms or 2m")
 
 
 def _size_bytes(text: str) -> int:
-    found = re.fullmatch(r"(\d{1,15}(?:\.\d{1,9})?)\s*([KMG]I?B|B|)", text.upper())
-    if found is None or float(found[1]) == 0:
+    match = re.fullmatch(r"(?P<number>\d{1,15}(?:\.\d{1,9})?)\s*(?P<unit>[KMG]I?B|B|)", text.upper())
+    if match is None or float(match["number"]) == 0:
         raise argparse.ArgumentTypeError(f"{text!r} is not valid; expected a size such as 2GB or 512MB")
-    return int(float(found[1]) * _BYTES[found[2]])
+    return int(float(match["number"]) * _BYTES_PER_UNIT[match["unit"]])
 
 
-def _json(text: str) -> Any:
+def _parse_initial(text: str) -> Any:
     from crosswind.checkers.formats.json_text import parse
 
     if text == "unknown":

@@ -146,9 +146,10 @@ class History:
 
         The field's values must be hashable, since `wanted` is called once for each distinct value.
         """
-        found = set(filter(wanted, self.distinct(name)))
-        rows = compress(range(len(self.ops)), map(found.__contains__, self.column(name)))
-        return map(self.ops.__getitem__, rows if found else ())
+        wanted_values = set(filter(wanted, self.distinct(name)))
+        is_wanted = map(wanted_values.__contains__, self.column(name))
+        rows = compress(range(len(self.ops)), is_wanted) if wanted_values else ()
+        return map(self.ops.__getitem__, rows)
 
     def distinct(self, name: str) -> set[Any]:
         """Return the set of distinct values of the field `name` in all operations."""
@@ -161,20 +162,26 @@ class History:
     @cached_property
     def paired(self) -> Sequence[Call]:
         """Return the calls that `calls` yields, as a sequence."""
-        if isinstance(self.ops, Table) and (calls := Calls.paired(self.ops)) is not None:
-            return calls
+        if isinstance(self.ops, Table):
+            calls = Calls.paired(self.ops)
+            if calls is not None:
+                return calls
         return _pair([op for op in self.ops if op.process != NEMESIS])
 
     @cached_property
     def _faults(self) -> list[FaultWindow]:
         declared = self.facts.get("declared") or {}
-        return [replace(it, declared=declared.get(it.nemesis)) for it in _windows(self.nemesis_ops)]
+        return [
+            replace(window, declared=declared.get(window.nemesis)) for window in _windows(self.nemesis_ops)
+        ]
 
     @cached_property
     def nemesis_ops(self) -> list[Op]:
         """Return the nemesis' operations. For a long run (online/stored.py), this avoids loading all operations."""
-        known = getattr(self.ops, "of_nemesis", None)
-        return list(self.where("process", lambda process: process == NEMESIS) if known is None else known)
+        stored_ops = getattr(self.ops, "of_nemesis", None)
+        return list(
+            self.where("process", lambda process: process == NEMESIS) if stored_ops is None else stored_ops
+        )
 
 
 def order(op: Op) -> tuple[int, bool, int]:
@@ -196,6 +203,7 @@ def _pair(ops: list[Op]) -> list[Call]:
 
     Operations are matched in order of index, which works because a process runs one operation at a time.
     """
+    # {process: its open invocation}, and {process: the info that ended it}.
     pending: dict[Any, Op] = {}
     retired: dict[Any, Op] = {}
     calls: list[Call] = []
@@ -215,22 +223,25 @@ def _pair(ops: list[Op]) -> list[Call]:
                 )
             pending[op.process] = op
             continue
+
         if invoke is None:
             raise HistoryError(
                 f"op {op.index}: process {op.process} completed {op.f} without having invoked it"
             )
-        _complete(invoke, op)
+        _check_completion(invoke, op)
         del pending[op.process]
         if op.type == "info":
             retired[op.process] = op
         calls.append(Call(invoke, op))
+
     calls += [Call(invoke, None) for invoke in pending.values()]
+    # The sorts are stable, so the result is ordered by time, and then by index.
     calls.sort(key=attrgetter("invoke.index"))
     calls.sort(key=attrgetter("invoke.time_ns"))
     return calls
 
 
-def _complete(invoke: Op, op: Op) -> None:
+def _check_completion(invoke: Op, op: Op) -> None:
     if op.type not in ("ok", "fail", "info"):
         raise HistoryError(f"op {op.index}: type {op.type!r}; expected invoke, ok, fail or info")
     if op.f != invoke.f:
@@ -243,55 +254,68 @@ def _complete(invoke: Op, op: Op) -> None:
 
 
 def _windows(ops: list[Op]) -> list[FaultWindow]:
-    steps: dict[int, dict[tuple[str, bool], Op]] = {}
+    """Convert the nemesis' operations to one window for each fault, in order of injection. Raises HistoryError."""
+    # {step of the schedule: {(action, "start" or "end"): the operation that recorded it}}
+    steps: dict[int, dict[tuple[str, str], Op]] = {}
     for op in sorted(ops, key=lambda op: op.index):
         value = op.value
         if not isinstance(value, dict) or not isinstance(value.get("step"), int):
             raise HistoryError(
                 f'op {op.index}: the value of a nemesis operation must be an object with a whole number in "step"'
             )
+        step = value["step"]
         action = value.get("action")
         if action not in ("inject", "heal"):
             raise HistoryError(f"op {op.index}: action {action!r}; expected inject or heal")
-        seen = steps.setdefault(value["step"], {})
-        stage = (action, op.type != "invoke")
-        if stage in seen:
+
+        stages = steps.setdefault(step, {})
+        edge = "start" if op.type == "invoke" else "end"
+        if (action, edge) in stages:
             raise HistoryError(
-                f"op {op.index}: step {value['step']} has a second {action}; the first one is op"
-                f" {seen[stage].index}"
+                f"op {op.index}: step {step} has a second {action}; the first one is op {stages[action, edge].index}"
             )
-        if stage[1] and (action, False) not in seen:
-            raise HistoryError(
-                f"op {op.index}: step {value['step']} completed its {action} without having started it"
-            )
-        if action == "heal" and ("inject", False) not in seen:
-            raise HistoryError(f"op {op.index}: step {value['step']} healed a fault that it did not inject")
-        seen[stage] = op
-    windows = [_window(step, seen) for step, seen in steps.items()]
+        if edge == "end" and (action, "start") not in stages:
+            raise HistoryError(f"op {op.index}: step {step} completed its {action} without having started it")
+        if action == "heal" and ("inject", "start") not in stages:
+            raise HistoryError(f"op {op.index}: step {step} healed a fault that it did not inject")
+        stages[action, edge] = op
+
+    windows = [_window(step, stages) for step, stages in steps.items()]
     return sorted(windows, key=lambda window: (window.inject_ns, window.step))
 
 
-def _window(step: int, seen: dict[tuple[str, bool], Op]) -> FaultWindow:
-    inject = seen["inject", False]
-    injected = seen.get(("inject", True))
-    heal = seen.get(("heal", False))
-    healed = seen.get(("heal", True))
-    # The proof of the heal comes first: some faults can only be proven at their end.
-    words = [op for op in (injected, healed) if op is not None]
-    hit, freed = (tuple(op.value.get("nodes") or ()) if op is not None else () for op in (injected, healed))
+def _window(step: int, stages: dict[tuple[str, str], Op]) -> FaultWindow:
+    """Build one fault's window from the operations that started and ended its injection and its heal."""
+    inject = stages["inject", "start"]
+    injected = stages.get(("inject", "end"))
+    heal = stages.get(("heal", "start"))
+    healed = stages.get(("heal", "end"))
+
     # A heal that failed, or that names none of the affected nodes, healed nothing.
-    gone = healed is not None and healed.error is None and (bool(freed) or not hit)
+    affected_nodes = _nodes(injected)
+    healed_nodes = _nodes(healed)
+    healed_ns = None
+    if healed is not None and healed.error is None and (healed_nodes or not affected_nodes):
+        healed_ns = healed.time_ns
+
+    # The report of the heal takes precedence, because some faults can be proven only at their end.
+    reports = [op.value for op in (healed, injected) if op is not None]
     return FaultWindow(
         step=step,
         nemesis=inject.f,
         target=str(inject.value.get("target", "")),
         aim=str(inject.value.get("aim", "")),
-        nodes=hit or freed,
+        nodes=affected_nodes or healed_nodes,
         inject_ns=inject.time_ns,
         injected_ns=injected.time_ns if injected is not None else inject.time_ns,
         heal_ns=heal.time_ns if heal is not None else None,
-        healed_ns=healed.time_ns if healed is not None and gone else None,
-        took_effect=injected is not None and words[-1].value.get("took_effect") is True,
-        evidence=next((dict(op.value["evidence"]) for op in reversed(words) if op.value.get("evidence")), {}),
-        summary=next((str(op.value["summary"]) for op in reversed(words) if op.value.get("summary")), ""),
+        healed_ns=healed_ns,
+        took_effect=injected is not None and reports[0].get("took_effect") is True,
+        evidence=next((dict(report["evidence"]) for report in reports if report.get("evidence")), {}),
+        summary=next((str(report["summary"]) for report in reports if report.get("summary")), ""),
     )
+
+
+def _nodes(op: Op | None) -> tuple[str, ...]:
+    """Return the nodes that an operation of the nemesis names."""
+    return () if op is None else tuple(op.value.get("nodes") or ())

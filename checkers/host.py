@@ -26,11 +26,11 @@ def lag_within(lag: Sequence[tuple[int, int]], start_ns: int, end_ns: int) -> in
     Overlapping delays are counted once.
     """
     waited_ns = 0
-    counted_ns = start_ns
-    for due_ns, over_ns in sorted((at - late, at) for at, late in lag):
-        until_ns = min(over_ns, end_ns)
-        waited_ns += max(0, until_ns - max(due_ns, counted_ns))
-        counted_ns = max(counted_ns, until_ns)
+    counted_until_ns = start_ns
+    for due_ns, happened_ns in sorted((time_ns - lag_ns, time_ns) for time_ns, lag_ns in lag):
+        until_ns = min(happened_ns, end_ns)
+        waited_ns += max(0, until_ns - max(due_ns, counted_until_ns))
+        counted_until_ns = max(counted_until_ns, until_ns)
     return waited_ns
 
 

@@ -164,25 +164,28 @@ def judge(
     orders, and the verdict is unknown unless they agree. Raises HistoryError where there is no such model,
     where it does not take an option, or where the history is none of its kind.
     """
-    judged = judge_of(model)
+    model_judge = judge_of(model)
     if delivery == "at-least-once":
         options.update({"at_least_once": True, "auto_ack": False})
-    elif delivery in ("at-most-once", "exactly-once") and judged.name == "log":
+    elif delivery in ("at-most-once", "exactly-once") and model_judge.name == "log":
         history = replace(history, facts={**history.facts, "delivery": delivery})
     elif delivery is not None:
         raise HistoryError(f'delivery {delivery!r} is not supported here; expected "at-least-once", or none')
-    if refusal := refused_options(judged, options):
+    if refusal := refused_options(model_judge, options):
         raise HistoryError(refusal)
-    given = {name: value for name, value in options.items() if _is_given(name, value)}
-    request = Request(Limits.of(budget_s, memory_bytes), given)
-    verdict = _judged(judged, history if judged.takes_tables else history.unpacked(), request)
-    return verdict if history.by_time is None else _in_both_orders(judged, history, request, verdict)
+
+    given_options = {name: value for name, value in options.items() if _is_given(name, value)}
+    request = Request(Limits.of(budget_s, memory_bytes), given_options)
+    verdict = _judge_in_given_order(
+        model_judge, history if model_judge.takes_tables else history.unpacked(), request
+    )
+    return verdict if history.by_time is None else _in_both_orders(model_judge, history, request, verdict)
 
 
 def judge_of(model: str | Model) -> Judge:
     """Return the Judge for a model name or a user-defined Model. Raises HistoryError for an unknown name."""
     if isinstance(model, Model):
-        return _of_objects(model)
+        return _linearizability_judge(model)
     if model not in JUDGES:
         raise HistoryError(f"there is no model {model!r}; expected one of {', '.join(JUDGES)}")
     return JUDGES[model]
@@ -194,8 +197,8 @@ def refused_options(judged: Judge, options: Mapping[str, Any]) -> str | None:
         if name not in OPTIONS:
             return f"no option {name!r}; expected one of {', '.join(OPTIONS)}"
         if name not in judged.options and _is_given(name, value):
-            known = listed(OPTIONS[each] for each in OPTIONS if each in judged.options)
-            return f"{judged.name} does not take {OPTIONS[name]}; it takes {known or 'no such options'}"
+            supported = listed(OPTIONS[option] for option in OPTIONS if option in judged.options)
+            return f"{judged.name} does not take {OPTIONS[name]}; it takes {supported or 'no such options'}"
     return None
 
 
@@ -203,91 +206,130 @@ def _is_given(name: str, value: Any) -> bool:
     return value is not None and not (name in _FLAGS and value is False)
 
 
-def _judged(judged: Judge, history: History, request: Request) -> Verdict:
+def _judge_in_given_order(model_judge: Judge, history: History, request: Request) -> Verdict:
     """Prepare and judge a history in its current order of operations, and add hints and warnings to the verdict."""
-    plain = without_versions(history) if judged.name in ("register", "cas-register") else history
-    complete, left_open = with_arguments(with_nil_recorded(plain), judged.commands)
+    unversioned = without_versions(history) if model_judge.name in ("register", "cas-register") else history
+    prepared, calls_without_argument = with_arguments(with_nil_recorded(unversioned), model_judge.commands)
     try:
-        verdict = judged.judge(complete, request)
+        verdict = model_judge.judge(prepared, request)
     except MemoryError:
-        verdict = Verdict(judged.name, Validity.UNKNOWN, "the memory of this machine was used up")
-    figures, warnings = under_faults(history, failed=verdict.valid is Validity.NO)
-    if plain is not history:
+        verdict = Verdict(model_judge.name, Validity.UNKNOWN, "the memory of this machine was used up")
+
+    fault_figures, warnings = under_faults(history, failed=verdict.valid is Validity.NO)
+    if unversioned is not history:
         warnings.append("values are [version, value]; their versions were not judged")
-    surely = [call for call in left_open if call.type == "ok"]
-    if surely or (left_open and verdict.valid is Validity.NO):
-        first = (surely or left_open)[0].invoke
-        untold = f"no argument is recorded of {count(len(left_open), 'operation')}, such as {first.f} #{first.index}"
-        if not surely and _is_wrong_with_any(judged, complete, left_open, request):
-            warnings.append(f"{untold}; the verdict is no whatever it was")
-        else:
-            explains = f", which may explain this: {verdict.summary}" if verdict.valid is Validity.NO else ""
-            verdict = _instead(verdict, Validity.UNKNOWN, untold + explains)
-    elif verdict.valid is Validity.NO:
-        warnings += lookalikes(complete)
-        warnings += lookalike_keys(complete, verdict.anomalies)
-        warnings += _other_readings(judged, complete, request, verdict)
-    elif verdict.valid is Validity.YES and not any(
-        judged.observes(complete, call) for call in complete.calls()
-    ):
-        verdict = _instead(
-            verdict,
-            Validity.VACUOUS,
-            "no operation that observes anything was answered, so nothing could be wrong",
+
+    # The calls without an argument were left out. If one succeeded, no verdict is certain. If all of them crashed,
+    # a yes still holds, but they may explain a no.
+    succeeded_calls = [call for call in calls_without_argument if call.type == "ok"]
+    if succeeded_calls:
+        verdict = _inconclusive(
+            verdict, _describe_missing_arguments(calls_without_argument, succeeded_calls[0])
         )
-    verdict = _if_unrecorded(judged, complete, verdict)
-    if verdict.valid is Validity.NO and judged.needs_values and (hint := unused_fields(history)):
-        warnings.append(hint)
+    elif calls_without_argument and verdict.valid is Validity.NO:
+        problem = _describe_missing_arguments(calls_without_argument, calls_without_argument[0])
+        if _is_wrong_with_any(model_judge, prepared, calls_without_argument, request):
+            warnings.append(f"{problem}; the verdict is no whatever it was")
+        else:
+            verdict = _inconclusive(verdict, problem)
+    elif verdict.valid is Validity.NO:
+        warnings += lookalikes(prepared)
+        warnings += lookalike_keys(prepared, verdict.anomalies)
+        warnings += _input_mistake_hints(model_judge, prepared, request, verdict)
+    elif verdict.valid is Validity.YES and not _observes_anything(model_judge, prepared):
+        summary = "no operation that observes anything was answered, so nothing could be wrong"
+        verdict = _overruled(verdict, Validity.VACUOUS, summary)
+    verdict = _vacuous_if_unrecorded(model_judge, prepared, verdict)
+
     if verdict.valid is not Validity.NO:
-        warnings += after_writes(complete)
-        warnings += _absences(judged, complete, request)
-    evidence = verdict.evidence | ({"under_faults": figures} if figures else {})
+        # Warn of violations that ignored operations may hide.
+        warnings += after_writes(prepared)
+        warnings += _missing_key_warnings(model_judge, prepared, request)
+    elif model_judge.needs_values:
+        hint = unused_fields(history)
+        if hint:
+            warnings.append(hint)
+
+    evidence = dict(verdict.evidence)
+    if fault_figures:
+        evidence["under_faults"] = fault_figures
     return replace(verdict, evidence=evidence, warnings=(*verdict.warnings, *warnings))
 
 
-def _if_unrecorded(judged: Judge, history: History, verdict: Verdict) -> Verdict:
+def _describe_missing_arguments(calls: Sequence[Call], example: Call) -> str:
+    op = example.invoke
+    return f"no argument is recorded of {count(len(calls), 'operation')}, such as {op.f} #{op.index}"
+
+
+def _inconclusive(verdict: Verdict, problem: str) -> Verdict:
+    """Return an unknown verdict because of a problem in the history. If the verdict was no, mention its violation."""
+    if verdict.valid is Validity.NO:
+        problem += f", which may explain this: {verdict.summary}"
+    return _overruled(verdict, Validity.UNKNOWN, problem)
+
+
+def _observes_anything(model_judge: Judge, history: History) -> bool:
+    return any(model_judge.observes(history, call) for call in history.calls())
+
+
+def _vacuous_if_unrecorded(model_judge: Judge, history: History, verdict: Verdict) -> Verdict:
     """Return the verdict, or a vacuous verdict with an explanation if the history's values were not recorded."""
-    if not judged.needs_values or "ok" not in history.distinct("type"):
+    if not model_judge.needs_values or "ok" not in history.distinct("type"):
         return verdict
-    # Where no operation takes an argument, nil can be a true answer: nothing was there.
-    if not judged.commands.isdisjoint(history.distinct("f")) and not has_values(history):
+
+    # If no operation takes an argument, nil can be a true answer: nothing was there.
+    needs_arguments = not model_judge.commands.isdisjoint(history.distinct("f"))
+    if needs_arguments and not has_values(history):
         summary = "no operation has a recorded value, so nothing could be wrong"
-    elif verdict.valid is not Validity.VACUOUS:
-        return verdict
+    elif verdict.valid is Validity.VACUOUS:
+        # The verdict is vacuous already, but there may be a better explanation.
+        reads = [op for op in history.where("f", lambda f: f in ("read", "get")) if op.type == "ok"]
+        if reads and not any(is_recorded(history, op.value) for op in reads):
+            summary = "no read has a recorded value, so nothing could be wrong"
+        else:
+            summary = verdict.summary
     else:
-        reads = [op for op in history.where("f", ("read", "get").__contains__) if op.type == "ok"]
-        is_blind = reads and not any(is_recorded(history, op.value) for op in reads)
-        summary = "no read has a recorded value, so nothing could be wrong" if is_blind else verdict.summary
-    return _instead(verdict, Validity.VACUOUS, "; ".join(filter(None, (summary, unused_fields(history)))))
+        return verdict
+
+    parts = [part for part in (summary, unused_fields(history)) if part]
+    return _overruled(verdict, Validity.VACUOUS, "; ".join(parts))
 
 
-# Models of which every argument that matters was seen, but for one that was not.
-_OF_VALUES = frozenset(
+# In these models, an unknown argument is either one of the values that were seen, or as good as any other value.
+_MODELS_OF_PLAIN_VALUES = frozenset(
     {"register", "cas-register", "append", "set", "queue", "stack", "set-final", "set-full", "total-queue"}
 )
-_MOST_TRIED = 100
+_MAX_COMBINATIONS = 100
 
 
-def _is_wrong_with_any(judged: Judge, history: History, crashed: Sequence[Call], request: Request) -> bool:
+def _is_wrong_with_any(
+    model_judge: Judge, history: History, crashed: Sequence[Call], request: Request
+) -> bool:
     """Return whether the verdict is NO whatever arguments the crashed calls had.
 
     Return False if there are too many combinations of arguments to try.
     """
-    seen = {identity(value): value for call in history.calls() for value in _parts(call.completion)}
-    values = [*seen.values(), "a value that was never seen"]
-    if judged.name not in _OF_VALUES or len(values) ** len(crashed) > _MOST_TRIED:
+    seen_values = {}
+    for call in history.calls():
+        for value in _values_in(call.completion):
+            seen_values[identity(value)] = value
+    candidates = [*seen_values.values(), "a value that was never seen"]
+    if model_judge.name not in _MODELS_OF_PLAIN_VALUES or len(candidates) ** len(crashed) > _MAX_COMBINATIONS:
         return False
 
-    def judged_with(arguments: Sequence[Any]) -> Validity:
-        begun = [_invoked_with(call.invoke, value) for call, value in zip(crashed, arguments, strict=True)]
-        return judged.judge(replace(history, ops=in_order([*history.ops, *begun])), request).valid
+    for arguments in product(candidates, repeat=len(crashed)):
+        invocations = [
+            _invoked_with(call.invoke, value) for call, value in zip(crashed, arguments, strict=True)
+        ]
+        completed_history = replace(history, ops=in_order([*history.ops, *invocations]))
+        if model_judge.judge(completed_history, request).valid is not Validity.NO:
+            return False
+    return True
 
-    return all(judged_with(some) is Validity.NO for some in product(values, repeat=len(crashed)))
 
-
-def _parts(done: Op | None) -> Iterator[Any]:
+def _values_in(completion: Op | None) -> Iterator[Any]:
     """Yield the value of a successful completion, and the items of lists nested in it up to two levels deep."""
-    values = [done.value] if done is not None and done.type == "ok" else []
+    values = [completion.value] if completion is not None and completion.type == "ok" else []
     for _ in range(3):
         yield from values
         values = [part for value in values if isinstance(value, list) for part in value]
@@ -302,95 +344,119 @@ def _invoked_with(op: Op, argument: Any) -> Op:
     return replace(op, f="write" if op.f == "cas" else op.f, value=value)
 
 
-def _other_readings(judged: Judge, history: History, request: Request, verdict: Verdict) -> Iterator[str]:
+def _input_mistake_hints(
+    model_judge: Judge, history: History, request: Request, verdict: Verdict
+) -> Iterator[str]:
     """Yield a hint if a mistake in the input may explain the violation.
 
     Two mistakes are considered: a timeout that was recorded as a failure, and a wrong initial state. The initial state
     is not considered if the verdict already suggests --initial.
     """
-    likely = with_timeouts_open(history)
-    if likely is not None and (other := judged.judge(likely[0], request).valid) is not Validity.NO:
-        first, *others = likely[1]
-        yield (
-            f"{first}{f' and {len(others)} more' if others else ''} failed with a timeout, but may have happened:"
-            f" recorded as info instead of fail, the verdict is {other.value}"
-        )
-        return
-    is_asked = any("--initial" in anomaly.message for anomaly in verdict.anomalies)
-    if is_asked or "initial" not in judged.options - request.options.keys():
-        return
+    reinterpreted = with_timeouts_open(history)
+    if reinterpreted is not None:
+        history_with_infos, timeout_names = reinterpreted
+        validity = model_judge.judge(history_with_infos, request).valid
+        if validity is not Validity.NO:
+            first, *others = timeout_names
+            more = f" and {len(others)} more" if others else ""
+            yield (
+                f"{first}{more} failed with a timeout, but may have happened:"
+                f" recorded as info instead of fail, the verdict is {validity.value}"
+            )
+            return
+
+    suggests_initial_already = any("--initial" in anomaly.message for anomaly in verdict.anomalies)
+    if not suggests_initial_already and "initial" in model_judge.options and "initial" not in request.options:
+        yield from _initial_state_hint(model_judge, history, request, verdict)
+
+
+def _initial_state_hint(
+    model_judge: Judge, history: History, request: Request, verdict: Verdict
+) -> Iterator[str]:
+    """Guess an initial state, and yield a hint if the history is valid with it."""
     keyed = request.options.get("keyed")
-    keyed = looks_keyed(history) if keyed is None else keyed
-    if keyed and not may_suggest(judged.name, history, verdict.anomalies[0].ops):
+    if keyed is None:
+        keyed = looks_keyed(history)
+    if keyed and not may_suggest(model_judge.name, history, verdict.anomalies[0].ops):
         return
-    initial = suggested(judged.name, history, keyed=keyed)
-    if initial is not None:
-        begun_so = replace(request, options=request.options | {"initial": initial})
-        if judged.judge(history, begun_so).valid is Validity.YES:
-            state = shlex.quote(json.dumps(initial, separators=(",", ":")))
-            yield f"the history may start from another state: with --initial {state} the verdict is yes"
+    initial = suggested(model_judge.name, history, keyed=keyed)
+    if initial is None:
+        return
+
+    request_with_initial = replace(request, options=request.options | {"initial": initial})
+    if model_judge.judge(history, request_with_initial).valid is Validity.YES:
+        state = shlex.quote(json.dumps(initial, separators=(",", ":")))
+        yield f"the history may start from another state: with --initial {state} the verdict is yes"
 
 
-def _absences(judged: Judge, history: History, request: Request) -> Iterator[str]:
+def _missing_key_warnings(model_judge: Judge, history: History, request: Request) -> Iterator[str]:
     """Yield a warning if an operation failed with "key not found" at a time when the key must have existed."""
-    if judged.name not in ("register", "cas-register", "kv") or not has_absences(history):
+    if model_judge.name not in ("register", "cas-register", "kv") or not has_absences(history):
         return
-    keyed = is_keyed(LINEAR_MODELS[judged.name], history.paired, request.options.get("keyed"))
-    read = with_absences_read(history, keyed=keyed)
-    if read is not None and (verdict := judged.judge(read, request)).valid is Validity.NO:
+    keyed = is_keyed(LINEAR_MODELS[model_judge.name], history.paired, request.options.get("keyed"))
+    history_with_nil_reads = with_absences_read(history, keyed=keyed)
+    if history_with_nil_reads is None:
+        return
+    verdict = model_judge.judge(history_with_nil_reads, request)
+    if verdict.valid is Validity.NO:
         yield (
             "a write may be lost: operations that failed because their key did not exist were left out, and as"
             f" reads of nil they make the verdict no ({verdict.summary})"
         )
 
 
-def _instead(verdict: Verdict, valid: Validity, summary: str) -> Verdict:
+def _overruled(verdict: Verdict, valid: Validity, summary: str) -> Verdict:
     return replace(verdict, valid=valid, summary=summary, anomalies=(), certificate=None)
 
 
-def _in_both_orders(judged: Judge, history: History, request: Request, by_lines: Verdict) -> Verdict:
+def _in_both_orders(model_judge: Judge, history: History, request: Request, by_lines: Verdict) -> Verdict:
     """Judge the history again in order of time, and combine the result with the verdict for the order of lines.
 
     This is for files whose times contradict the order of their lines. If the verdicts differ, the result is unknown.
     """
-    assert history.by_time is not None  # or there is one order only
-    back = history.facts["lines_back"]
+    assert history.by_time is not None  # Otherwise there is only one order.
+    lines_back = history.facts["lines_back"]
     warning = (
-        f"{count(back['count'], 'line')} of the file {'has' if back['count'] == 1 else 'have'} an earlier"
-        f" :time than a line above, the first at {back['first']}. Was each operation written when it ended?"
+        f"{count(lines_back['count'], 'line')} of the file {'has' if lines_back['count'] == 1 else 'have'} an earlier"
+        f" :time than a line above, the first at {lines_back['first']}. Was each operation written when it ended?"
     )
     try:
-        by_time = _judged(judged, history.by_time(), request)
+        by_time = _judge_in_given_order(model_judge, history.by_time(), request)
     except HistoryError as error:
         warning += f" Judged in the order of the lines, since the times give no order ({error})"
         return replace(by_lines, warnings=(warning, *by_lines.warnings))
+
     if by_time.valid is by_lines.valid:
-        if [one.ops for one in by_time.anomalies] == [one.ops for one in by_lines.anomalies]:
-            return by_lines  # nothing depends on the order, as where clocks differ by a little
+        if [anomaly.ops for anomaly in by_time.anomalies] == [anomaly.ops for anomaly in by_lines.anomalies]:
+            return by_lines  # Nothing depends on the order, as when clocks differ a little.
         warning += f" The verdict is {by_lines.valid.value} in either order"
         return replace(by_lines, warnings=(warning, *by_lines.warnings))
+
     warning += (
         f" By the order of the lines the verdict is {by_lines.valid.value}, by :time it is"
         f" {by_time.valid.value}; choose with --order lines or --order time"
     )
     summary = "the order of the file's lines contradicts :time, and the verdict depends on the order"
-    verdict = _instead(by_lines, Validity.UNKNOWN, summary)
-    both = {"lines": by_lines.valid.value, "time": by_time.valid.value}
-    return replace(verdict, evidence={"by_order": both}, warnings=(warning,))
+    verdict = _overruled(by_lines, Validity.UNKNOWN, summary)
+    validities = {"lines": by_lines.valid.value, "time": by_time.valid.value}
+    return replace(verdict, evidence={"by_order": validities}, warnings=(warning,))
 
 
-# Commands, whose value is an argument and whose answer says nothing but that they happened.
-_SILENT = frozenset({"write", "put", "append", "add", "remove", "enqueue", "push"})
+# The operations whose value is an argument, and whose answer says only that they happened.
+_COMMANDS = frozenset({"write", "put", "append", "add", "remove", "enqueue", "push"})
 
 
-def _linear(model: Model, history: History, request: Request) -> Verdict:
+def _judge_linearizability(model: Model, history: History, request: Request) -> Verdict:
     keyed = request.options.get("keyed")
     initial = request.options.get("initial")
+    has_initial = initial is not None
     if model.name == "fenced-mutex":
         history = without_reentry(history)
-    if initial is not None:
+
+    if has_initial:
         keyed = is_keyed(model, history.paired, keyed)
         if model.name in BEGINNINGS:
+            # These models get their initial state from operations that are added to the history.
             history = begun(model.name, history, initial, keyed=keyed)
             initial = None
         elif keyed:
@@ -403,45 +469,51 @@ def _linear(model: Model, history: History, request: Request) -> Verdict:
         nil_is_unrecorded=history.facts.get("nil_reads") == "unrecorded",
         initial=initial,
     )
-    if verdict.certificate is None or request.options.get("initial") is None:
+    if verdict.certificate is None or not has_initial:
         return verdict
-    orders = {key: tuple(at for at in order if at >= 0) for key, order in verdict.certificate.items()}
+
+    # The added operations have negative indices, and do not belong in the certificate.
+    orders = {}
+    for key, order in verdict.certificate.items():
+        orders[key] = tuple(index for index in order if index >= 0)
     return replace(verdict, certificate=orders)
 
 
-def _of_objects(model: Model) -> Judge:
-    commands = frozenset({*_SILENT, "cas", "contains", "fetch-add"})
+def _linearizability_judge(model: Model) -> Judge:
+    """Return the Judge that checks histories for linearizability with this model."""
 
     def observes(history: History, call: Call) -> bool:
         f = call.invoke.f
-        done = call.completion
-        if done is None or call.type == "info":
+        completion = call.completion
+        if completion is None or call.type == "info":
             return False
         if call.type == "fail":
-            return done.error in ("mismatch", "empty")
+            return completion.error in ("mismatch", "empty")
         if f in ("read", "get"):
-            return is_recorded(history, done.value)
+            return is_recorded(history, completion.value)
         if model.functions:
-            return f not in (*_SILENT, DELETE) or model.name == "fetch-add"
-        return f in model.reads or done.value != call.invoke.value
+            return f not in (*_COMMANDS, DELETE) or model.name == "fetch-add"
+        # The model does not list its operations, so any call with a result counts.
+        return f in model.reads or completion.value != call.invoke.value
 
-    # A state that names a process cannot be that of the beginning.
+    # A state that names a process cannot be an initial state.
     options = {"keyed"} if model.by_process else {"keyed", "initial"}
-    summary = f"linearizable: {model.summary}"
+    is_built_in = model in LINEAR_MODELS.values()
+    has_operations_with_values = bool(model.functions - {"acquire", "release"})
     return Judge(
-        model.name,
-        summary,
-        partial(_linear, model),
-        frozenset(options),
-        commands,
-        observes,
+        name=model.name,
+        summary=f"linearizable: {model.summary}",
+        judge=partial(_judge_linearizability, model),
+        options=frozenset(options),
+        commands=_COMMANDS | {"cas", "contains", "fetch-add"},
+        observes=observes,
         takes_tables=True,
         returns=partial(returns_of, model),
-        needs_values=model in LINEAR_MODELS.values() and bool(model.functions - {"acquire", "release"}),
+        needs_values=is_built_in and has_operations_with_values,
     )
 
 
-def _transactions(kind: Any, history: History, request: Request) -> Verdict:
+def _judge_transactions(kind: Any, history: History, request: Request) -> Verdict:
     consistency = request.options.get("consistency", "strict-serializable")
     initial = request.options.get("initial")
     if initial is UNKNOWN:
@@ -451,31 +523,31 @@ def _transactions(kind: Any, history: History, request: Request) -> Verdict:
     return transactions(history, kind, consistency=consistency, limits=request.limits, initial=initial)
 
 
-def _of_transactions(kind: str, summary: str) -> Judge:
+def _transaction_judge(kind: str, summary: str) -> Judge:
     def observes(_history: History, call: Call) -> bool:
-        done = call.completion
-        return call.type == "ok" and done is not None and any(micro[0] == "r" for micro in done.value)
+        if call.type != "ok" or call.completion is None:
+            return False
+        return any(micro[0] == "r" for micro in call.completion.value)
 
-    options = frozenset({"consistency", "initial"} if kind == "rw-register" else {"consistency"})
-    commands = frozenset({"txn"})
     return Judge(
-        kind,
-        summary,
-        partial(_transactions, kind),
-        options,
-        commands,
-        observes,
+        name=kind,
+        summary=summary,
+        judge=partial(_judge_transactions, kind),
+        options=frozenset({"consistency", "initial"} if kind == "rw-register" else {"consistency"}),
+        commands=frozenset({"txn"}),
+        observes=observes,
         returns=lambda _f: micro_operations,
     )
 
 
-def _phantom(history: History, request: Request) -> Verdict:
+def _judge_phantoms(history: History, request: Request) -> Verdict:
     from crosswind.checkers.transactions.phantom import phantom
 
     return phantom(history, limits=request.limits, **request.options)
 
 
-def _classic(classic: Classic, history: History, request: Request) -> Verdict:
+def _judge_classic(classic: Classic, history: History, request: Request) -> Verdict:
+    """Run a classic checker. If the history has several objects, judge each one separately."""
     options = dict(request.options)
     keyed = options.pop("keyed", None)
     initial = options.pop("initial", None)
@@ -483,68 +555,87 @@ def _classic(classic: Classic, history: History, request: Request) -> Verdict:
         expect_known(history, classic.functions, classic.name)
     if keyed is None:
         keyed = "keyed" in classic.options and looks_keyed(history)
+
+    # Most checkers get their initial state from operations that are added to the history.
     if initial is not None and classic.name in BEGINNINGS:
         history = begun(classic.name, history, initial, keyed=keyed)
     elif initial is not None:
         options["initial"] = initial
+
     if not keyed:
         return classic.judge(history, **options)
     objects = by_key(history).values()
-    return _together(classic.name, [(key, classic.judge(one, **options)) for key, one in objects])
+    return _combine(
+        classic.name, [(key, classic.judge(object_history, **options)) for key, object_history in objects]
+    )
 
 
-_FEW_WARNINGS = 5
+_MAX_WARNINGS = 5
 
 
-def _together(name: str, verdicts: list[tuple[Any, Verdict]]) -> Verdict:
+def _combine(name: str, verdicts: list[tuple[Any, Verdict]]) -> Verdict:
     """Combine the verdicts on independent objects. The result is vacuous only if every verdict is vacuous."""
-    found = [(key, verdict) for key, verdict in verdicts if verdict.valid is not Validity.VACUOUS]
-    valid = worst(verdict for _, verdict in found) if found else Validity.VACUOUS
+    judged = [verdict for _, verdict in verdicts if verdict.valid is not Validity.VACUOUS]
+    vacuous = [(key, verdict) for key, verdict in verdicts if verdict.valid is Validity.VACUOUS]
+    valid = worst(judged) if judged else Validity.VACUOUS
     deciding = [(key, verdict) for key, verdict in verdicts if verdict.valid is valid]
-    anomalies = [
-        replace(anomaly, message=f"{shown(key)}: {anomaly.message}")
-        for key, verdict in deciding
-        for anomaly in verdict.anomalies
-    ]
-    summary = f"{count(len(verdicts), 'object')}{', each judged alone' if len(verdicts) > 1 else ''}"
+
+    summary = count(len(verdicts), "object")
+    if len(verdicts) > 1:
+        summary += ", each judged alone"
     if deciding:
-        key, first = deciding[0]
-        summary += f"; of {shown(key)}: {first.summary}"
-    evidence = {"objects": len(verdicts), "vacuous_objects": len(verdicts) - len(found)}
-    warnings = tuple(f"{shown(key)}: {warning}" for key, verdict in verdicts for warning in verdict.warnings)
-    idle = [f"{shown(key)}: {one.summary}" for key, one in verdicts if one.valid is Validity.VACUOUS]
-    if warnings[_FEW_WARNINGS:]:
-        warnings = (*warnings[:_FEW_WARNINGS], f"and {count(len(warnings) - _FEW_WARNINGS, 'more warning')}")
-    if idle and valid is Validity.YES:
-        warnings += (f"the verdict says nothing about {count(len(idle), 'object')}, such as {idle[0]}",)
-    return Verdict(name, valid, summary, tuple(anomalies[:ANOMALIES_NAMED]), evidence, warnings=warnings)
+        key, verdict = deciding[0]
+        summary += f"; of {shown(key)}: {verdict.summary}"
+
+    anomalies = []
+    for key, verdict in deciding:
+        anomalies += [
+            replace(anomaly, message=f"{shown(key)}: {anomaly.message}") for anomaly in verdict.anomalies
+        ]
+
+    warnings = []
+    for key, verdict in verdicts:
+        warnings += [f"{shown(key)}: {warning}" for warning in verdict.warnings]
+    if len(warnings) > _MAX_WARNINGS:
+        warnings = [*warnings[:_MAX_WARNINGS], f"and {count(len(warnings) - _MAX_WARNINGS, 'more warning')}"]
+    if vacuous and valid is Validity.YES:
+        key, verdict = vacuous[0]
+        warnings.append(
+            f"the verdict says nothing about {count(len(vacuous), 'object')}, such as {shown(key)}: {verdict.summary}"
+        )
+
+    evidence = {"objects": len(verdicts), "vacuous_objects": len(vacuous)}
+    return Verdict(
+        name, valid, summary, tuple(anomalies[:ANOMALIES_NAMED]), evidence, warnings=tuple(warnings)
+    )
 
 
-def _of_classic(classic: Classic) -> Judge:
+def _classic_judge(classic: Classic) -> Judge:
     """Wrap a classic checker as a Judge. `observes` is always true, since the checker detects vacuous runs itself."""
     return Judge(
-        classic.name,
-        classic.summary,
-        partial(_classic, classic),
-        frozenset(classic.options),
-        classic.commands,
-        lambda _history, _call: True,
+        name=classic.name,
+        summary=classic.summary,
+        judge=partial(_judge_classic, classic),
+        options=frozenset(classic.options),
+        commands=classic.commands,
+        observes=lambda _history, _call: True,
         returns=lambda f: classic.returns.get(f, classic.others),
     )
 
 
-_TRANSACTIONS = {
+_TRANSACTION_SUMMARIES = {
     "list-append": "transactions of appends to lists and reads of them, in Elle's manner",
     "rw-register": "transactions of writes and reads of registers, in Elle's manner",
 }
 JUDGES: dict[str, Judge] = {
-    one.name: one
-    for one in (
-        *map(_of_objects, LINEAR_MODELS.values()),
-        *(_of_transactions(kind, _TRANSACTIONS[kind]) for kind in KINDS),
+    model_judge.name: model_judge
+    for model_judge in (
+        *map(_linearizability_judge, LINEAR_MODELS.values()),
+        *(_transaction_judge(kind, _TRANSACTION_SUMMARIES[kind]) for kind in KINDS),
         replace(
-            _of_transactions("phantom", "transactions that read ranges and change their rows"), judge=_phantom
+            _transaction_judge("phantom", "transactions that read ranges and change their rows"),
+            judge=_judge_phantoms,
         ),
-        *map(_of_classic, CLASSICS.values()),
+        *map(_classic_judge, CLASSICS.values()),
     )
 }

@@ -35,38 +35,42 @@ from crosswind.checkers.words import operation as operation_named
 
 NAME = "linearizability"
 FUNCTIONS = ("read", "write", "cas", "delete", "append")
-# A run's objects are judged for so long at most.
+# The time limit for judging all objects of a run.
 BUDGET_S = 60.0
-# Counterexamples are made small for so many objects; of the others it is said that there is one.
-_CORES = 5
-# The most that is spent on finding out which they are.
-_SORT_S = 10.0
+# A counterexample (a core) is minimized for this many objects. For the others, the verdict only says that there is one.
+_MAX_CORES = 5
+# The time limit for finding out which objects became invalid first.
+_MAX_SORT_S = 10.0
 
 
 def linearizability(history: History) -> Verdict:
     """Check that a run's registers and append-only lists are linearizable. Each operation's value is [key, …]."""
     calls = [call for call in history.calls() if call.invoke.f in FUNCTIONS]
-    listed = {call.invoke.value[0] for call in calls if call.invoke.f == "append" or _is_list_read(call)}
-    lists = [call for call in calls if call.invoke.value[0] in listed]
-    registers = [call for call in calls if call.invoke.value[0] not in listed]
+    list_keys = {call.invoke.value[0] for call in calls if call.invoke.f == "append" or _is_list_read(call)}
+    list_calls = [call for call in calls if call.invoke.value[0] in list_keys]
+    register_calls = [call for call in calls if call.invoke.value[0] not in list_keys]
+
     limits = Limits.of(BUDGET_S)
-    verdicts = [linearizable(APPEND, lists, limits, keyed=True)] if lists else []
-    if lists and not any(map(_is_list_read, lists)):
-        verdicts = [Verdict(NAME, Validity.VACUOUS, "no read of a list was answered")]
-    if registers or not lists:
-        verdicts.append(linearizable(CAS_REGISTER, registers, limits, keyed=True))
-    return verdicts[0] if len(verdicts) == 1 else _together(verdicts)
+    verdicts = []
+    if list_calls:
+        verdict = linearizable(APPEND, list_calls, limits, keyed=True)
+        if not any(map(_is_list_read, list_calls)):
+            verdict = Verdict(NAME, Validity.VACUOUS, "no read of a list was answered")
+        verdicts.append(verdict)
+    if register_calls or not list_calls:
+        verdicts.append(linearizable(CAS_REGISTER, register_calls, limits, keyed=True))
+    return verdicts[0] if len(verdicts) == 1 else _combine(verdicts)
 
 
-def _together(verdicts: Sequence[Verdict]) -> Verdict:
+def _combine(verdicts: Sequence[Verdict]) -> Verdict:
     """Combine the verdicts on lists and on registers. The result is vacuous only if both verdicts are vacuous."""
-    worst_ = worst([verdict for verdict in verdicts if verdict.valid is not Validity.VACUOUS] or verdicts)
+    validity = worst([verdict for verdict in verdicts if verdict.valid is not Validity.VACUOUS] or verdicts)
     return Verdict(
         NAME,
-        worst_,
-        "; ".join(verdict.summary for verdict in verdicts if verdict.valid is worst_),
+        validity,
+        "; ".join(verdict.summary for verdict in verdicts if verdict.valid is validity),
         tuple(anomaly for verdict in verdicts for anomaly in verdict.anomalies),
-        {what: verdict.evidence for what, verdict in zip(("lists", "registers"), verdicts, strict=True)},
+        {kind: verdict.evidence for kind, verdict in zip(("lists", "registers"), verdicts, strict=True)},
     )
 
 
@@ -87,48 +91,56 @@ def linearizable(
 
     Raises HistoryError for calls that the model does not know, and for an initial state that it cannot have.
     """
-    split = Objects(model, calls, keyed=keyed, nil_is_unrecorded=nil_is_unrecorded)
-    by_key = {key: _judge_object(model, split, key, initial, limits) for key in split.calls}
-    judged = [one for key in split.in_order() if (one := by_key[key]) is not None]
-    refusals = [(one.key, one.refusal) for one in judged if one.refusal]
-    wrong = [one for one in judged if one.decision.validity is Validity.NO]
-    if len(wrong) > _CORES:  # the contradictions that showed first are explained: a report begins with them
-        wrong = _earliest_first(wrong, min(_SORT_S, limits.left_s() / 4) / len(wrong))
-    anomalies = _altered_writes(judged)
-    judged_again: Counter[str] = Counter()
-    for number, one in enumerate(wrong):
-        small = number < _CORES and limits.left_s() > 0
-        part = _core(one.model, one.operations, one.decision, limits, small=small)
-        if part.refuted:
-            refusals.append((one.key, f"a second judge, {part.checked_by}, finds an order after all"))
-            continue
-        judged_again[part.checked_by or "none"] += 1
-        core = [one.operations[at] for at in part.positions]
-        refused = _refused(one.key, core, failed_writes(model, one.calls, split.keyed))
-        message = part.message + ("" if refused is None else _failure(refused))
-        anomalies.append(_anomaly(_named(one.key, message), part.kind, core, refused, one.calls))
-    answered = sum(one.answered for one in judged)
+    objects = Objects(model, calls, keyed=keyed, nil_is_unrecorded=nil_is_unrecorded)
+    by_key = {key: _judge_object(model, objects, key, initial, limits) for key in objects.calls}
+    results = [result for result in map(by_key.__getitem__, objects.in_order()) if result is not None]
+    unknown = [_with_key(result.key, result.refusal) for result in results if result.refusal]
+
+    invalid = [result for result in results if result.decision.validity is Validity.NO]
+    if len(invalid) > _MAX_CORES:
+        # A report begins with the violations that showed first, so those get the minimized counterexamples.
+        sort_budget_s = min(_MAX_SORT_S, limits.left_s() / 4)
+        invalid = _earliest_first(invalid, sort_budget_s / len(invalid))
+
+    anomalies = _altered_writes(results)
+    # {name of the second algorithm: the number of counterexamples that it has checked}
+    second_checks: Counter[str] = Counter()
+    for number, result in enumerate(invalid):
+        minimizes = number < _MAX_CORES and limits.left_s() > 0
+        counterexample = _core(result.model, result.operations, result.decision, limits, small=minimizes)
+        if counterexample.refuted:
+            reason = f"a second judge, {counterexample.checked_by}, finds an order after all"
+            unknown.append(_with_key(result.key, reason))
+        else:
+            second_checks[counterexample.checked_by or "none"] += 1
+            anomalies.append(
+                _anomaly(result, counterexample, failed_writes(model, result.calls, objects.keyed))
+            )
+
+    answered_count = sum(result.answered for result in results)
+    evidence: dict[str, Any] = {
+        "objects": len(results),
+        "answered": answered_count,
+        "configurations": sum(result.decision.configurations for result in results),
+        "algorithms": dict(Counter(result.decision.algorithm for result in results)),
+    }
+    if second_checks:
+        evidence["judged_again_by"] = dict(second_checks)
     verdict = conclude(
         NAME,
-        f"an order explains {count(answered, 'operation')} on {count(len(judged), 'object')}",
+        f"an order explains {count(answered_count, 'operation')} on {count(len(results), 'object')}",
         anomalies=anomalies,
-        unknown=[_named(key, reason) for key, reason in refusals],
-        vacuous=_vacuous(model, {f for one in judged for f in one.functions}),
-        evidence={
-            "objects": len(judged),
-            "answered": answered,
-            "configurations": sum(one.decision.configurations for one in judged),
-            "algorithms": dict(Counter(one.decision.algorithm for one in judged)),
-            **({"judged_again_by": dict(judged_again)} if judged_again else {}),
-        },
+        unknown=unknown,
+        vacuous=_why_vacuous(model, {f for result in results for f in result.functions}),
+        evidence=evidence,
     )
     if verdict.valid is not Validity.YES:
         return verdict
-    return replace(verdict, certificate={shown(one.key): one.certificate for one in judged})
+    return replace(verdict, certificate={shown(result.key): result.certificate for result in results})
 
 
 @dataclass(slots=True)
-class _Judged:
+class _ObjectResult:
     """The result for one object. The object's operations are kept only if they are not linearizable.
 
     refusal:   the reason why the decision cannot be trusted, if there is one
@@ -152,28 +164,31 @@ class _Judged:
 
 
 def _judge_object(
-    model: Model, split: Objects, key: Hashable, initial: Any, limits: Limits
-) -> _Judged | None:
+    model: Model, objects: Objects, key: Hashable, initial: Any, limits: Limits
+) -> _ObjectResult | None:
     """Check whether the object `key` is linearizable. Return None if the object has no operations."""
-    operations = split.operations(key)
+    operations = objects.operations(key)
     if not operations:
         return None
     model = starting_at(model, initial if key is ALONE else initial_of(initial, key))
-    decision, refusal = _judge(model, operations, limits)
+    decision, refusal = _verified_decision(model, operations, limits)
     answered = [op for op in operations if op.returned != NEVER]
+    # These writes have a result that seems to repeat the written value.
     echoes = [
         op
         for op in answered
         if op.f in {"write", "put", "cas"} and not op.called and type(op.result) is type(op.argument)
     ]
-    return _Judged(
-        key,
-        model,
-        split.calls[key],
-        operations if decision.validity is Validity.NO else (),
-        replace(decision, order=None),
-        refusal,
-        certificate=() if refusal else tuple([operations[at].index for at in decision.order or ()]),
+    return _ObjectResult(
+        key=key,
+        model=model,
+        calls=objects.calls[key],
+        operations=operations if decision.validity is Validity.NO else (),
+        decision=replace(decision, order=None),
+        refusal=refusal,
+        certificate=()
+        if refusal
+        else tuple([operations[position].index for position in decision.order or ()]),
         answered=len(answered),
         functions=tuple({op.f for op in answered}),
         echoes=len(echoes),
@@ -208,6 +223,7 @@ def starting_at(model: Model, initial: Any) -> Model:
                 f"the `{model.name}` model cannot start from an unknown value; only a register can{hint}"
             )
         return replace(model, initial=Unwritten(), step=register.step_from_unknown, algorithms=())
+
     if type(model.initial) is int and type(initial) is not int:
         raise HistoryError(
             f"{model.name} cannot have the initial state {shown(initial)}; expected a whole number"
@@ -216,16 +232,18 @@ def starting_at(model: Model, initial: Any) -> Model:
         raise HistoryError(
             f"semaphore cannot have the initial state {initial}; expected its number of permits (0 or more)"
         )
+
     state = frozen(initial)
     if model.name == "set":
         state = frozenset(cast("tuple[Hashable, ...]", state))
     if state == model.initial and not isinstance(state, Typed):
         return model
+    # Of the model's own algorithms, only `zones` can start from another state.
     algorithms = tuple(partial(zones, initial=state) for algorithm in model.algorithms if algorithm is zones)
     return replace(model, initial=state, algorithms=algorithms)
 
 
-def _judge(model: Model, operations: Sequence[Operation], limits: Limits) -> tuple[Decision, str]:
+def _verified_decision(model: Model, operations: Sequence[Operation], limits: Limits) -> tuple[Decision, str]:
     """Return a decision, and the reason why it cannot be trusted, if there is one."""
     if limits.left_s() <= 0:
         reason = f"the time allowed was up before its {len(operations)} operations were looked at"
@@ -251,49 +269,62 @@ def _core(
     return Core(tuple(decision.culprits), False, "", "no order explains its operations", decision.kind)
 
 
-def _earliest_first(wrong: Sequence[_Judged], each_s: float) -> list[_Judged]:
-    """Sort the invalid objects by the time at which they became invalid.
+def _earliest_first(invalid: Sequence[_ObjectResult], each_s: float) -> list[_ObjectResult]:
+    """Sort the invalid objects by the time at which they became invalid. Spend at most `each_s` on each object.
 
     A verdict reports only the first few objects, so only those are sorted exactly. The others follow at the end.
     """
-    named = ANOMALIES_NAMED + _CORES  # a second judge may refute the cores
-    timed: list[tuple[float, int]] = []
-    later = []
-    for at, one in enumerate(wrong):
-        if len(timed) >= named and timed[named - 1][0] < min(one.calls.invoked("time_ns")):
-            later.append(one)
-        else:
-            insort(timed, (_showed_at(one, Limits.of(each_s)), at))
-    return [wrong[at] for _, at in timed] + later
+    # Some spare objects are sorted too, because a second judge may refute the cores.
+    needed_count = ANOMALIES_NAMED + _MAX_CORES
+    # (time at which it became invalid, index in `invalid`), sorted.
+    violation_times: list[tuple[float, int]] = []
+    unsorted = []
+    for index, result in enumerate(invalid):
+        if len(violation_times) >= needed_count:
+            last_needed_ns, _ = violation_times[needed_count - 1]
+            if last_needed_ns < min(result.calls.invoked("time_ns")):
+                # The object's first operation is too late already.
+                unsorted.append(result)
+                continue
+        insort(violation_times, (_showed_at(result, Limits.of(each_s)), index))
+    return [invalid[index] for _, index in violation_times] + unsorted
 
 
-def _showed_at(one: _Judged, limits: Limits) -> float:
+def _showed_at(result: _ObjectResult, limits: Limits) -> float:
     """Return the time at which an object's operations became invalid."""
-    rank = showed_at(
-        one.model, one.operations, partial(decide, one.model, limits=limits), one.decision.culprits, limits
-    )
-    last = one.calls.named({op.index for op in one.operations if op.returned == rank and not op.crashed})
-    done = next((call.completion for call in last.values()), None)
-    return float("inf") if done is None else done.time_ns
+    decide_part = partial(decide, result.model, limits=limits)
+    rank = showed_at(result.model, result.operations, decide_part, result.decision.culprits, limits)
+    # Find the operation that returned at that rank, to get its real time.
+    indices = {op.index for op in result.operations if op.returned == rank and not op.crashed}
+    completion = next((call.completion for call in result.calls.named(indices).values()), None)
+    return float("inf") if completion is None else completion.time_ns
 
 
 def _anomaly(
-    message: str, kind: str, core: Sequence[Operation], refused: Call | None, calls: Calls
+    result: _ObjectResult, counterexample: Core, failed: Mapping[tuple[Hashable, Hashable], Call]
 ) -> Anomaly:
-    """Build an Anomaly for the counterexample `core`.
+    """Build an Anomaly for an object's counterexample. `failed` has the object's failed writes, by (key, value).
 
-    The anomaly's time is the latest invocation of the operations that `message` names. The other operations in `core`
-    do not affect the time, because they may be included only to show that nothing later explains the violation.
+    The anomaly's time is the latest invocation of the operations that its message names. The other operations in the
+    counterexample do not affect the time, because they may only show that nothing later explains the violation.
     """
-    indices = [operation.index for operation in core]
-    named = set(map(int, re.findall(r"#(\d{1,15})\b", message))).intersection(indices)
-    time_ns = max((call.invoke.time_ns for call in calls.named(named or set(indices)).values()), default=None)
-    if refused is not None:
-        indices = sorted({*indices, refused.invoke.index})
-    return Anomaly(kind, message, tuple(indices), time_ns=time_ns)
+    operations = [result.operations[position] for position in counterexample.positions]
+    failed_write = _failed_write_seen(result.key, operations, failed)
+    message = counterexample.message
+    if failed_write is not None:
+        message += _describe_failed_write(failed_write)
+    message = _with_key(result.key, message)
+
+    indices = [operation.index for operation in operations]
+    named_indices = set(map(int, re.findall(r"#(\d{1,15})\b", message))).intersection(indices)
+    named_calls = result.calls.named(named_indices or set(indices))
+    time_ns = max((call.invoke.time_ns for call in named_calls.values()), default=None)
+    if failed_write is not None:
+        indices = sorted({*indices, failed_write.invoke.index})
+    return Anomaly(counterexample.kind, message, tuple(indices), time_ns=time_ns)
 
 
-def _vacuous(model: Model, answered: set[str]) -> list[str]:
+def _why_vacuous(model: Model, answered: set[str]) -> list[str]:
     """Return the reasons why the history could not reveal a violation, or an empty list if it could."""
     if not answered:
         return ["no operation was acknowledged"]
@@ -303,25 +334,29 @@ def _vacuous(model: Model, answered: set[str]) -> list[str]:
     return []
 
 
-def _refused(
+def _failed_write_seen(
     key: Hashable, core: Iterable[Operation], failed: Mapping[tuple[Hashable, Hashable], Call]
 ) -> Call | None:
     """Return a write that is recorded as failed although an operation in `core` saw its value, or None."""
     for operation in core:
-        seen = operation.argument[:1] if operation.f == "cas" else (operation.result,)
-        for value in seen:
-            for one in value if isinstance(value, (tuple, frozenset)) else (value,):
-                if (key, one) in failed:
-                    return failed[key, one]
+        # A cas has seen its expected value, and any other operation its result, which may be a collection.
+        observations = operation.argument[:1] if operation.f == "cas" else (operation.result,)
+        for observation in observations:
+            values = observation if isinstance(observation, (tuple, frozenset)) else (observation,)
+            for value in values:
+                if (key, value) in failed:
+                    return failed[key, value]
     return None
 
 
-def _failure(refused: Call) -> str:
-    error = f" ({refused.completion.error})" if refused.completion and refused.completion.error else ""
-    return f"; {operation_named(refused)} is recorded as failed{error}: if it may have happened, record it as info"
+def _describe_failed_write(write: Call) -> str:
+    error = f" ({write.completion.error})" if write.completion and write.completion.error else ""
+    return (
+        f"; {operation_named(write)} is recorded as failed{error}: if it may have happened, record it as info"
+    )
 
 
-def _named(key: Hashable, message: str) -> str:
+def _with_key(key: Hashable, message: str) -> str:
     return message if key is ALONE else f"{shown(key)}: {message}"
 
 
@@ -330,29 +365,31 @@ def _is_list_read(call: Call) -> bool:
     return call.invoke.f == "read" and completion is not None and isinstance(completion.value[1], list)
 
 
-def _altered_writes(judged: Sequence[_Judged]) -> list[Anomaly]:
+def _altered_writes(results: Sequence[_ObjectResult]) -> list[Anomaly]:
     """Return an anomaly for each write whose response contains a different value than its request.
 
     A response of another type, or "OK", is only an acknowledgement, and is not compared. If at least two responses
     differ and they are the majority, the responses are assumed to be revision numbers, and nothing is reported.
     """
-    if 1 < sum(len(one.altered) for one in judged) > sum(one.echoes for one in judged) / 2:
+    altered_count = sum(len(result.altered) for result in results)
+    echo_count = sum(result.echoes for result in results)
+    if altered_count > 1 and altered_count > echo_count / 2:
         return []
-    return [
-        _altered(call)
-        for one in judged
-        for call in one.calls.named(
-            {op.index for op in one.altered if str(op.result).lower() != "ok"}
-        ).values()
-    ]
+
+    anomalies: list[Anomaly] = []
+    for result in results:
+        indices = {op.index for op in result.altered if str(op.result).lower() != "ok"}
+        anomalies += map(_altered, result.calls.named(indices).values())
+    return anomalies
 
 
 def _altered(call: Call) -> Anomaly:
-    assert call.completion is not None  # it is ok
+    assert call.completion is not None  # The call has succeeded.
     value = call.completion.value
-    value = value[1] if isinstance(call.invoke.value, list) and isinstance(value, list) else value
-    what = value[1] if call.invoke.f == "cas" and isinstance(value, list) else value
-    message = f"{name_call(call)} ({asker(call)}) was acknowledged as {shown(what)}"
-    return Anomaly(
-        "altered-write", message[0].upper() + message[1:], (call.invoke.index,), (), call.invoke.time_ns
-    )
+    if isinstance(call.invoke.value, list) and isinstance(value, list):
+        value = value[1]  # The first item is the key.
+    if call.invoke.f == "cas" and isinstance(value, list):
+        value = value[1]  # The first item is the expected value.
+    message = f"{name_call(call)} ({asker(call)}) was acknowledged as {shown(value)}"
+    capitalized = message[0].upper() + message[1:]
+    return Anomaly("altered-write", capitalized, (call.invoke.index,), time_ns=call.invoke.time_ns)

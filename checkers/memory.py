@@ -17,11 +17,11 @@ from contextlib import contextmanager
 from pathlib import Path
 
 DEFAULT_BYTES = 2_000_000_000
-_LOOK_EVERY_S = 0.01
-# So much of a process' earlier memory counts at most, and so much more is always allowed.
+_CHECK_EVERY_S = 0.01
+# At most this much of a process' earlier memory counts toward the limit, and this much more is always allowed.
 _INTERPRETER_BYTES = 40_000_000
-# The rest is for what is allocated between two looks.
-_SHARE = 0.95
+# The rest of the limit is a reserve for what is allocated between two checks.
+_USABLE_SHARE = 0.95
 
 
 class MemoryLimit(BaseException):
@@ -33,6 +33,7 @@ class MemoryLimit(BaseException):
 
 class _Guard:
     def __init__(self) -> None:
+        # All are in bytes. `_start` is the resident memory when the limit began, and `_ceiling` is the most allowed.
         self._ceiling = math.inf
         self._resident = 0
         self._limit = self._start = 0
@@ -46,18 +47,22 @@ class _Guard:
         if threading.current_thread() is not threading.main_thread():
             yield
             return
-        self._limit, self._resident = limit_bytes, _resident_bytes()
-        self._start = self._start if resume else self._resident
-        left = _SHARE * limit_bytes - min(self._start, _INTERPRETER_BYTES)
-        self._ceiling = self._start + max(left, _INTERPRETER_BYTES)
-        before = signal.signal(signal.SIGVTALRM, lambda *_: self.expect_room(0))
-        signal.setitimer(signal.ITIMER_VIRTUAL, _LOOK_EVERY_S, _LOOK_EVERY_S)
+
+        self._limit = limit_bytes
+        self._resident = _resident_bytes()
+        if not resume:
+            self._start = self._resident
+        allowed_growth = _USABLE_SHARE * limit_bytes - min(self._start, _INTERPRETER_BYTES)
+        self._ceiling = self._start + max(allowed_growth, _INTERPRETER_BYTES)
+
+        old_handler = signal.signal(signal.SIGVTALRM, lambda *_: self.expect_room(0))
+        signal.setitimer(signal.ITIMER_VIRTUAL, _CHECK_EVERY_S, _CHECK_EVERY_S)
         try:
             yield
         finally:
             self._ceiling = math.inf
             signal.setitimer(signal.ITIMER_VIRTUAL, 0)
-            signal.signal(signal.SIGVTALRM, before)
+            signal.signal(signal.SIGVTALRM, old_handler)
 
     def room_bytes(self) -> float:
         """Return how many bytes were left at the last measurement; infinity without a limit."""
@@ -81,9 +86,12 @@ class _Guard:
 
 def _resident_bytes() -> int:
     try:
-        return int(Path("/proc/self/statm").read_bytes().split()[1]) * resource.getpagesize()
-    except OSError:  # without /proc, only the peak is known
-        return resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * (1 if sys.platform == "darwin" else 1024)
+        resident_pages = int(Path("/proc/self/statm").read_bytes().split()[1])
+    except OSError:
+        # Without /proc, only the peak is known. macOS reports it in bytes, and other systems in KiB.
+        peak = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss
+        return peak if sys.platform == "darwin" else peak * 1024
+    return resident_pages * resource.getpagesize()
 
 
 MEMORY = _Guard()

@@ -11,7 +11,7 @@ from crosswind.checkers.run_facts import RunFacts
 # Between the names of workloads in a plan.
 AND = "+"
 # Facts of the whole run that do not hold for one of its workloads.
-_OF_THE_WHOLE = ("workloads", "local")
+_FACTS_OF_WHOLE_RUN = ("workloads", "local")
 
 
 def prefix_of(workload: str) -> str:
@@ -28,18 +28,26 @@ def part_of(history: History, workload: str) -> History:
 
     The part has that workload's operations and facts, and all faults. Operations keep their indices.
     """
-    kept: dict[str, History] = vars(history).setdefault("_parts", {})
-    if workload not in kept:
-        prefix = prefix_of(workload)
-        ops = [
-            op if op.process == NEMESIS else _named(op, op.f.removeprefix(prefix))
-            for op in history.ops
-            if op.process == NEMESIS or op.f.startswith(prefix)
-        ]
-        facts = cast(RunFacts, {name: it for name, it in history.facts.items() if name not in _OF_THE_WHOLE})
-        kept[workload] = replace(history, ops=ops, facts=facts | history.facts["workloads"][workload])
-        vars(kept[workload])["_whole"] = history
-    return kept[workload]
+    # The parts are cached on the history. It is frozen, so the cache is stored through `vars`.
+    parts: dict[str, History] = vars(history).setdefault("_parts", {})
+    if workload in parts:
+        return parts[workload]
+
+    prefix = prefix_of(workload)
+    ops = []
+    for op in history.ops:
+        if op.process == NEMESIS:
+            ops.append(op)
+        elif op.f.startswith(prefix):
+            ops.append(_renamed(op, op.f.removeprefix(prefix)))
+
+    common_facts = cast(
+        RunFacts, {name: value for name, value in history.facts.items() if name not in _FACTS_OF_WHOLE_RUN}
+    )
+    part = replace(history, ops=ops, facts=common_facts | history.facts["workloads"][workload])
+    vars(part)["_whole"] = history  # `whole_of` reads this.
+    parts[workload] = part
+    return part
 
 
 def whole_of(history: History) -> History:
@@ -48,5 +56,5 @@ def whole_of(history: History) -> History:
     return whole
 
 
-def _named(op: Op, f: str) -> Op:
+def _renamed(op: Op, f: str) -> Op:
     return Op(op.index, op.time_ns, op.process, op.type, f, op.value, op.node, op.error, op.witness)

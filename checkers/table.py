@@ -82,8 +82,9 @@ class Calls(Sequence[Call]):
             return calls
         ops = [call.invoke for call in calls]
         ops += [call.completion for call in calls if call.completion is not None]
-        rows = iter(range(len(calls), len(ops)))
-        ends = array("i", [OPEN if call.completion is None else next(rows) for call in calls])
+        # The table has all invocations first, and then the completions in the same order.
+        completion_rows = iter(range(len(calls), len(ops)))
+        ends = array("i", [OPEN if call.completion is None else next(completion_rows) for call in calls])
         table = Table(list(map(attrgetter(name), ops)) for name in FIELDS)
         return cls(table, range(len(calls)), ends, is_sorted=False)
 
@@ -91,8 +92,11 @@ class Calls(Sequence[Call]):
     def paired(cls, table: Table) -> Calls | None:
         """Pair the client invocations and completions in a sorted table. Return None if they cannot be paired."""
         ends = _ends(table) if table.ends is None else table.ends
-        # No completion is in row 0, so 0 marks the rows that are no invocations.
-        return None if ends is None else cls(table, array("I", compress(range(len(table)), ends)), ends)
+        if ends is None:
+            return None
+        # No completion is in row 0, so an end of 0 marks the rows that are not invocations.
+        invocation_rows = array("I", compress(range(len(table)), ends))
+        return cls(table, invocation_rows, ends)
 
     def at(self, row: int) -> Call:
         """Return the call that was invoked in this row."""
@@ -134,24 +138,26 @@ def _ends(table: Table) -> Sequence[int] | None:
     """
     ends = array("i", [0]) * len(table)
     indices, processes, types, fs = table.columns("index", "process", "type", "f")
-    latest: dict[Any, int] = {}
+    # {process: the row of its last operation so far}
+    last_rows: dict[Any, int] = {}
     for row, process in enumerate(processes):
-        before = latest.get(process)
-        if before is None:
+        previous_row = last_rows.get(process)
+        if previous_row is None:
+            # This is the first operation of its process.
             if process == NEMESIS:
                 continue
             if types[row] != "invoke":
                 return None
             ends[row] = OPEN
-        elif indices[before] >= indices[row]:
+        elif indices[previous_row] >= indices[row]:
             return None
         elif types[row] == "invoke":
-            if types[before] not in ("ok", "fail"):
+            if types[previous_row] not in ("ok", "fail"):
                 return None
             ends[row] = OPEN
-        elif types[before] == "invoke" and fs[before] == fs[row]:
-            ends[before] = row
+        elif types[previous_row] == "invoke" and fs[previous_row] == fs[row]:
+            ends[previous_row] = row
         else:
             return None
-        latest[process] = row
+        last_rows[process] = row
     return ends

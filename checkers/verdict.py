@@ -110,8 +110,8 @@ class Verdict:
 
 def worst(verdicts: Iterable[Verdict]) -> Validity:
     """Return the worst validity of several verdicts, and UNKNOWN if there are none."""
-    seen = {verdict.valid for verdict in verdicts}
-    return next((validity for validity in _WORST_FIRST if validity in seen), Validity.UNKNOWN)
+    validities = {verdict.valid for verdict in verdicts}
+    return next((validity for validity in _WORST_FIRST if validity in validities), Validity.UNKNOWN)
 
 
 # A broken system may break the same rule a thousand times.
@@ -137,15 +137,16 @@ def conclude(
     if anomalies:
         evidence["anomalies"] = dict(sorted(Counter(anomaly.kind for anomaly in anomalies).items()))
         more = f" ({len(anomalies) - 1} more)" if len(anomalies) > 1 else ""
-        first = f"{anomalies[0].kind}: {anomalies[0].message}{more}"
+        first_violation = f"{anomalies[0].kind}: {anomalies[0].message}{more}"
         return Verdict(
             checker,
             Validity.NO,
-            first,
+            first_violation,
             tuple(anomalies[:ANOMALIES_NAMED]),
             evidence,
             warnings=tuple(warnings),
         )
+
     for validity, reasons in ((Validity.UNKNOWN, unknown), (Validity.VACUOUS, vacuous)):
         if reasons:
             evidence["reasons"] = list(reasons)

@@ -58,11 +58,11 @@ def name_event(event: dict[str, Any]) -> str:
 def name_entry(entry: dict[str, Any]) -> str:
     """Name the log entry that a node has applied, such as "append 41 to k3 (term 3)"."""
     try:
-        said = json.loads(entry["command"])
-        what = f"{said['op']} {said['value']} to {said['key']}"
+        command = json.loads(entry["command"])
+        description = f"{command['op']} {command['value']} to {command['key']}"
     except (KeyError, TypeError, ValueError):
-        what = f"{entry['kind']} {entry.get('command') or ''}".strip()
-    return f"{what} (term {entry['term']})"
+        description = f"{entry['kind']} {entry.get('command') or ''}".strip()
+    return f"{description} (term {entry['term']})"
 
 
 def shown(value: Any) -> str:
@@ -72,8 +72,8 @@ def shown(value: Any) -> str:
 
 def literal(value: Any) -> str:
     """Format a value for a message. Quote a string that could be mistaken for another type, such as "1"."""
-    is_odd = isinstance(value, str) and _LIKE_A_VALUE.fullmatch(value)
-    return json.dumps(value) if is_odd else shown(value)
+    is_ambiguous = isinstance(value, str) and _LIKE_A_VALUE.fullmatch(value)
+    return json.dumps(value) if is_ambiguous else shown(value)
 
 
 def seconds(duration_ns: int) -> str:
@@ -83,5 +83,5 @@ def seconds(duration_ns: int) -> str:
 
 def listed(names: Iterable[str]) -> str:
     """Join names: "a", "a and b", "a, b and c"."""
-    *most, last = list(names) or [""]
-    return f"{', '.join(most)} and {last}" if most else last
+    *others, last = list(names) or [""]
+    return f"{', '.join(others)} and {last}" if others else last

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import ast
 import asyncio
-import contextlib
 import inspect
 import linecache
 import re
@@ -34,46 +33,65 @@ def own_verdicts(name: str, check: Callable[[Operations], Any], history: History
     """
     operations = Operations(history)
     anomalies = []
-    unknown = [] if __debug__ else ["Python skips asserts; run it without -O and PYTHONOPTIMIZE"]
+    unknown = []
+    if not __debug__:
+        unknown.append("Python skips asserts; run it without -O and PYTHONOPTIMIZE")
+
     try:
-        said = _called(check, operations)
-        if said is False:
+        result = _call_check(check, operations)
+        if result is False:
             anomalies.append(Anomaly(KIND, f"{name} returned False"))
-        elif isinstance(said, Verdict):
-            operations.verdicts.append(said)
-        elif said not in (None, True):
-            unknown.append(f"it returned {brief(said)}; a check asserts, or returns True or False")
+        elif isinstance(result, Verdict):
+            operations.verdicts.append(result)
+        elif result not in (None, True):
+            unknown.append(f"it returned {brief(result)}; a check asserts, or returns True or False")
     except KeyboardInterrupt:
         raise
     except BaseException as error:
-        if operations.missing:  # the system is not to blame for operations that the run lacks
+        is_pytest_failure = type(error).__name__ == "Failed"  # pytest.fail raises this.
+        if operations.missing:
+            # The system is not to blame for operations that the run lacks.
             unknown += operations.missing
-        elif isinstance(error, AssertionError) or type(error).__name__ == "Failed":  # of pytest.fail
+        elif isinstance(error, AssertionError) or is_pytest_failure:
             anomalies.append(_anomaly(error, operations, history))
         else:
-            at = traceback.extract_tb(error.__traceback__)[-1]
-            where = f"{Path(at.filename).name}:{at.lineno}"
-            unknown.append(f"the check itself failed: {type(error).__name__}: {error} ({where})")
-    rule = (inspect.getdoc(check) or "") if inspect.isroutine(check) else ""
+            frame = traceback.extract_tb(error.__traceback__)[-1]
+            location = f"{Path(frame.filename).name}:{frame.lineno}"
+            unknown.append(f"the check itself failed: {type(error).__name__}: {error} ({location})")
+
+    vacuous = list(dict.fromkeys(operations.missing))
+    if not vacuous and not operations.seen:
+        vacuous.append("it looked at no operation, so it could not fail")
     verdict = conclude(
         name,
         f"the check holds for {count(len(operations.every), 'operation')}",
         anomalies=anomalies,
         unknown=list(dict.fromkeys(unknown)),
-        vacuous=list(dict.fromkeys(operations.missing))
-        or ([] if operations.seen else ["it looked at no operation, so it could not fail"]),
-        evidence={"rule": rule.partition("\n")[0].rstrip(".")},
+        vacuous=vacuous,
+        evidence={"rule": _rule(check)},
     )
-    found = operations.verdicts + ([] if operations.verdicts and verdict.valid is Validity.YES else [verdict])
-    return [replace(one, evidence=one.evidence | {"own": True}) for one in found]
+
+    # If the check has applied models and has no finding of its own, their verdicts are enough.
+    verdicts = list(operations.verdicts)
+    if not verdicts or verdict.valid is not Validity.YES:
+        verdicts.append(verdict)
+    return [replace(verdict, evidence=verdict.evidence | {"own": True}) for verdict in verdicts]
 
 
-def _called(check: Callable[[Operations], Any], operations: Operations) -> Any:
-    said = check(operations)
-    if not inspect.iscoroutine(said):
-        return said
-    with ThreadPoolExecutor(1) as thread:  # this thread may have a running loop
-        return thread.submit(asyncio.run, said).result()
+def _rule(check: Callable[[Operations], Any]) -> str:
+    """Return the first line of a check's docstring, which states its rule; "" if there is none."""
+    docstring = inspect.getdoc(check) if inspect.isroutine(check) else None
+    first_line, _, _ = (docstring or "").partition("\n")
+    return first_line.rstrip(".")
+
+
+def _call_check(check: Callable[[Operations], Any], operations: Operations) -> Any:
+    result = check(operations)
+    if not inspect.iscoroutine(result):
+        return result
+    # This thread may have a running loop already, so the coroutine runs in another one.
+    with ThreadPoolExecutor(1) as thread:
+        return thread.submit(asyncio.run, result).result()
 
 
 def _anomaly(error: BaseException, operations: Operations, history: History) -> Anomaly:
@@ -82,45 +100,78 @@ def _anomaly(error: BaseException, operations: Operations, history: History) -> 
     An operation is involved if the assert mentions the Operation itself, its number, or its argument.
     """
     source, variables = _failed_statement(error)
-    message = str(error).strip().split("\nassert ")[0]  # pytest appends its own account
-    if not message or message.startswith("assert "):
-        shown = ", ".join(f"{name} = {brief(value)}" for name, value in variables.items())
-        message = (source or message or "an assert failed") + (f", where {shown}" if shown else "")
-    message = " ".join(message.split())[:MOST_CHARACTERS]
+    message = _failure_message(error, source, variables)
     mentioned = [item for value in (*error.args, *variables.values()) for item in _items(value)]
-    named = {op.index for op in mentioned if isinstance(op, Operation)}
-    named |= {int(number) for number in re.findall(r"#(\d+)", message)}
-    ops = [op for op in operations.every if op.index in named][:MOST_OPS]
-    values = {str(item) for item in mentioned if type(item) in (int, str)} | set(
-        re.findall(r"[\w-]+", message)
-    )
-    if not any(op.value is not None for op in ops):
-        same = (op for op in operations.every if values & {str(item) for item in _items(op.value)} - {"None"})
-        ops += islice(same, MOST_OPS - len(ops))
-    if not any(op.result is not None for op in ops):
+
+    # First take the operations that are mentioned directly, or by a number such as #12.
+    named_indices = {item.index for item in mentioned if isinstance(item, Operation)}
+    named_indices |= {int(number) for number in re.findall(r"#(\d+)", message)}
+    ops = [op for op in operations.every if op.index in named_indices][:MOST_OPS]
+
+    # If none of those has an argument, add the operations whose argument is mentioned.
+    if all(op.value is None for op in ops):
+        mentioned_texts = {str(item) for item in mentioned if type(item) in (int, str)}
+        mentioned_texts.update(re.findall(r"[\w-]+", message))
+        mentioned_texts.discard("None")
+        matching_ops = (
+            op for op in operations.every if not mentioned_texts.isdisjoint(map(str, _items(op.value)))
+        )
+        ops += islice(matching_ops, MOST_OPS - len(ops))
+
+    # If none has a result, add a final read.
+    if all(op.result is None for op in ops):
         ops += operations.final()[:1]
+
     indices = sorted({op.index for op in ops})
     time_ns = next((op.time_ns for op in history.ops if op.index in indices), None)
     return Anomaly(KIND, message, tuple(indices), time_ns=time_ns)
 
 
+def _failure_message(error: BaseException, source: str, variables: dict[str, Any]) -> str:
+    """Return an assert's own message on one line. If it has none, show its source code and its variables."""
+    # pytest appends its explanation of the assert to the message.
+    message, _, _ = str(error).strip().partition("\nassert ")
+    if not message or message.startswith("assert "):
+        message = source or message or "an assert failed"
+        if variables:
+            message += ", where " + ", ".join(f"{name} = {brief(value)}" for name, value in variables.items())
+    return " ".join(message.split())[:MOST_CHARACTERS]
+
+
 def _failed_statement(error: BaseException) -> tuple[str, dict[str, Any]]:
     """Return the source code of the statement that raised `error`, and the local variables used in that statement."""
-    frames = [
-        at for at in traceback.walk_tb(error.__traceback__) if "__tracebackhide__" not in at[0].f_locals
+    # Helpers such as pytest.fail hide their frames with this variable.
+    visible_frames = [
+        (frame, line)
+        for frame, line in traceback.walk_tb(error.__traceback__)
+        if "__tracebackhide__" not in frame.f_locals
     ]
-    frame, line = frames[-1]
-    with contextlib.suppress(SyntaxError):
-        for part in ast.walk(ast.parse("".join(linecache.getlines(frame.f_code.co_filename)))):
-            if isinstance(part, (ast.Assert, ast.Raise, ast.Expr)) and part.lineno <= line <= (
-                part.end_lineno or 0
-            ):
-                names = [
-                    word.id for word in ast.walk(part) if isinstance(word, ast.Name) and word.id != "self"
-                ]
-                known = {name: frame.f_locals[name] for name in names if name in frame.f_locals}
-                return ast.unparse(part), {k: v for k, v in known.items() if not isinstance(v, Operations)}
-    return "", {}
+    frame, line = visible_frames[-1]
+    statement = _statement_at(frame.f_code.co_filename, line)
+    if statement is None:
+        return "", {}
+
+    variables = {}
+    for node in ast.walk(statement):
+        if isinstance(node, ast.Name) and node.id != "self" and node.id in frame.f_locals:
+            value = frame.f_locals[node.id]
+            if not isinstance(value, Operations):
+                variables[node.id] = value
+    return ast.unparse(statement), variables
+
+
+def _statement_at(filename: str, line: int) -> ast.stmt | None:
+    """Return the assert, raise or expression statement that includes this line, or None."""
+    try:
+        module = ast.parse("".join(linecache.getlines(filename)))
+    except SyntaxError:
+        return None
+    for node in ast.walk(module):
+        if isinstance(node, (ast.Assert, ast.Raise, ast.Expr)) and node.lineno <= line <= (
+            node.end_lineno or 0
+        ):
+            return node
+    return None
 
 
 def _items(value: Any) -> Iterator[Any]:

@@ -17,12 +17,16 @@ from crosswind.checkers.words import NS_PER_S
 
 def completion_value(value: Value, result: Value) -> Value:
     """Return the value to record in the completion of a successful operation of a user-defined workload."""
-    return result if value is None else value if result is None else [value, result]
+    if value is None:
+        return result
+    return value if result is None else [value, result]
 
 
 def result_of(value: Value, completion: Value) -> Value:
     """Recover a client method's result from the argument and the completion's value, undoing `completion_value`."""
-    return completion if value is None else None if completion == value else completion[1]
+    if value is None:
+        return completion
+    return None if completion == value else completion[1]
 
 
 @dataclass(frozen=True, eq=False, slots=True)
@@ -79,12 +83,13 @@ class Operations:
 
     def all(self, *names: str) -> list[Operation]:
         """Return the operations with the given names, regardless of outcome. Without names, return all operations."""
-        found = [op for op in self.every if not names or op.f in names]
-        for name in sorted(set(names) - {op.f for op in found}):
-            known = ", ".join(sorted({op.f for op in self.every})) or "none"
-            self.missing.append(f"the run has no operation {name!r}; it has: {known}")
-        self.seen |= bool(found)
-        return found
+        matching_ops = [op for op in self.every if not names or op.f in names]
+        for name in sorted(set(names) - {op.f for op in matching_ops}):
+            available = ", ".join(sorted({op.f for op in self.every})) or "none"
+            self.missing.append(f"the run has no operation {name!r}; it has: {available}")
+        if matching_ops:
+            self.seen = True
+        return matching_ops
 
     def ok(self, *names: str) -> list[Operation]:
         """Return the operations that happened."""
@@ -101,15 +106,16 @@ class Operations:
     def final(self, *names: str) -> list[Operation]:
         """Return the final reads that succeeded. Each final read is made at every node that serves clients."""
         facts = self._history.facts
-        marked = facts.get("final_reads", {}).get("ops")
-        if marked is None:
+        final_indices = facts.get("final_reads", {}).get("ops")
+        if final_indices is None:
+            # The history marks no final reads, so all operations of the final phase count.
             since_ns = facts.get("phases", {}).get("final", float("inf"))
-            marked = [op.index for op in self._history.ops if op.time_ns >= since_ns]
-        indices = set(marked)
-        found = [op for op in self.ok(*names) if op.index in indices]
-        if not found:
+            final_indices = [op.index for op in self._history.ops if op.time_ns >= since_ns]
+        indices = set(final_indices)
+        final_reads = [op for op in self.ok(*names) if op.index in indices]
+        if not final_reads:
             self.missing.append("it asks for final reads, but none was answered")
-        return found
+        return final_reads
 
     def faults(self) -> list[FaultWindow]:
         return list(self._history.faults())
@@ -121,48 +127,55 @@ class Operations:
                If no methods are mapped, all operations are judged under their own names
         """
         options = {name: names.pop(name) for name in (*OPTIONS, "delivery") if name in names}
-        renamed = {method: f for f, method in names.items()}
-        judged = judge_of(model)
-        chosen = {op.index: op for op in self.all(*renamed)}
+        # {the client's method: the model's name for it}
+        model_names = {method: f for f, method in names.items()}
+        model_judge = judge_of(model)
+        chosen_ops = {op.index: op for op in self.all(*model_names)}
+
         ops = [op for op in self._history.ops if op.process == NEMESIS]
         for call in self._history.calls():
-            if call.invoke.index in chosen:
-                op = chosen[call.invoke.index]
-                ops += self._for_model(judged, renamed.get(op.f, op.f), call, op)
+            if call.invoke.index in chosen_ops:
+                op = chosen_ops[call.invoke.index]
+                ops += self._for_model(model_judge, model_names.get(op.f, op.f), call, op)
         ops.sort(key=lambda op: op.index)
         self.verdicts.append(judge(replace(self._history, ops=ops), model, **options))
 
-    def _for_model(self, judged: Judge, f: str, call: Call, op: Operation) -> list[Op]:
+    def _for_model(self, model_judge: Judge, f: str, call: Call, op: Operation) -> list[Op]:
         """Convert a call's invocation and completion to the format of the model's operation `f`, and return them."""
-        is_own = self._history.facts.get("own_workload")
-        recorded = (judged.returns(f) if is_own else Recorded)(op.value, op.result)
+        if self._history.facts.get("own_workload"):
+            convert = model_judge.returns(f)
+            recorded = convert(op.value, op.result)
+        else:
+            # A built-in workload records its values in the model's format already.
+            recorded = Recorded(op.value, op.result)
         invoke = replace(call.invoke, f=f, value=recorded.invoked)
-        done = call.completion
-        if done is None:
+
+        completion = call.completion
+        if completion is None:
             return [invoke]
-        if done.type != "ok":
-            return [invoke, replace(done, f=f, value=recorded.invoked)]
+        if completion.type != "ok":
+            return [invoke, replace(completion, f=f, value=recorded.invoked)]
         value = recorded.completed if recorded.type == "ok" else recorded.invoked
-        return [invoke, replace(done, f=f, type=recorded.type, value=value, error=recorded.error)]
+        return [invoke, replace(completion, f=f, type=recorded.type, value=value, error=recorded.error)]
 
     def _operation(self, call: Call) -> Operation:
         invoke = call.invoke
         end = call.completion or call.invoke
+        result = None
+        if call.type == "ok":
+            is_user_defined = self._history.facts.get("own_workload")
+            result = result_of(invoke.value, end.value) if is_user_defined else end.value
+
         zero_ns = self._history.ops[0].time_ns
-        result = end.value if call.type == "ok" else None
-        if self._history.facts.get("own_workload") and call.type == "ok":
-            result = result_of(invoke.value, result)
-        start_s = (invoke.time_ns - zero_ns) / NS_PER_S
-        end_s = float("inf") if call.type == "info" else (end.time_ns - zero_ns) / NS_PER_S
         return Operation(
-            invoke.index,
-            invoke.f,
-            invoke.value,
-            result,
-            call.type,
-            end.error,
-            end.node,
-            invoke.process,
-            start_s,
-            end_s,
+            index=invoke.index,
+            f=invoke.f,
+            value=invoke.value,
+            result=result,
+            type=call.type,
+            error=end.error,
+            node=end.node,
+            process=invoke.process,
+            start_s=(invoke.time_ns - zero_ns) / NS_PER_S,
+            end_s=float("inf") if call.type == "info" else (end.time_ns - zero_ns) / NS_PER_S,
         )

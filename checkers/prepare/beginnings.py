@@ -16,7 +16,8 @@ from crosswind.checkers.prepare.preparing import by_key
 from crosswind.checkers.table import Calls
 from crosswind.checkers.words import shown
 
-# The operation that makes an initial state, and what that looks like. Models that are not here know states.
+# {model: (the operation that builds its initial state, the type of that state, that type in words)}
+# The other models accept an initial state directly.
 BEGINNINGS: dict[str, tuple[str, type, str]] = {
     "append": ("append", list, "a list"),
     "set": ("add", list, "a list"),
@@ -41,14 +42,15 @@ def begun(model: str, history: History, initial: Any, *, keyed: bool) -> History
     The added calls have negative indices and process numbers.
     Raises HistoryError for an initial state that the model cannot have.
     """
-    f, kind, expected = BEGINNINGS[model]
+    f, state_type, expected = BEGINNINGS[model]
 
     def arguments(state: Any) -> list[Any]:
+        """Return the argument of each call that is needed to reach this state."""
         if state is None:
             return []
-        if type(state) is not kind:
+        if type(state) is not state_type:
             raise HistoryError(f"{model} cannot have the initial state {shown(state)}; expected {expected}")
-        if kind is bool:  # the call has no argument
+        if state_type is bool:  # The call has no argument.
             return [None] if state else []
         return state if isinstance(state, list) else [state]
 
@@ -59,7 +61,7 @@ def begun(model: str, history: History, initial: Any, *, keyed: bool) -> History
     else:
         values = arguments(initial)
     start_ns = min((op.time_ns for op in history.ops), default=0)
-    return replace(history, ops=[*_calls(f, values, start_ns), *history.ops])
+    return replace(history, ops=[*_initial_ops(f, values, start_ns), *history.ops])
 
 
 def initial_of(initial: Any, key: Any) -> Any:
@@ -83,11 +85,12 @@ def keys_of(history: History) -> list[Any]:
     return list({identity(value[0]): value[0] for value in pairs}.values())
 
 
-def _calls(f: str, values: list[Any], start_ns: int) -> Iterator[Op]:
-    for at, value in enumerate(values):
-        before = 2 * (len(values) - at)
-        yield Op(-before, start_ns - before, -1, "invoke", f, value)
-        yield Op(1 - before, start_ns - before + 1, -1, "ok", f, value)
+def _initial_ops(f: str, values: list[Any], start_ns: int) -> Iterator[Op]:
+    """Yield an invocation and a completion for each value. They end right before the index 0 and `start_ns`."""
+    for number, value in enumerate(values):
+        offset = -2 * (len(values) - number)
+        yield Op(index=offset, time_ns=start_ns + offset, process=-1, type="invoke", f=f, value=value)
+        yield Op(index=offset + 1, time_ns=start_ns + offset + 1, process=-1, type="ok", f=f, value=value)
 
 
 def may_suggest(model: str, history: History, wrong: Sequence[int]) -> bool:
@@ -98,77 +101,101 @@ def may_suggest(model: str, history: History, wrong: Sequence[int]) -> bool:
     If no state can be guessed for that key, the caller need not guess states for the other keys.
     """
     calls = Calls.of(history.paired)
-    call = next(iter(calls.named(set(wrong)).values()), None)
-    if call is None:
+    wrong_call = next(iter(calls.named(set(wrong)).values()), None)
+    if wrong_call is None:
         return True
-    key = call.invoke.value[0]
+
+    # Each value is [key, …].
+    key = wrong_call.invoke.value[0]
     values = calls.table.column("value")
-    own = calls.only([row for row in calls.rows if values[row][0] == key])
-    ops = [op for call in own for op in (call.invoke, call.completion) if op is not None]
+    ops = []
+    for call in calls.only([row for row in calls.rows if values[row][0] == key]):
+        ops.append(call.invoke)
+        if call.completion is not None:
+            ops.append(call.completion)
     return suggested(model, replace(history, ops=ops), keyed=True) is not None
 
 
 def suggested(model: str, history: History, *, keyed: bool) -> Any:
     """Guess the initial state from the results of the first operations. Return None if there is no guess."""
-    _, kind, _ = BEGINNINGS.get(model, ("", int if model == "fetch-add" else object, ""))
-    if keyed and (kind is not object or model in _REGISTERS):
-        found = {str(key): suggested(model, one, keyed=False) for key, one in by_key(history).values()}
-        return {key: state for key, state in found.items() if state is not None} or None
+    state_type: type | None = None
+    if model in BEGINNINGS:
+        _, state_type, _ = BEGINNINGS[model]
+    elif model == "fetch-add":
+        state_type = int
+
+    if keyed and (state_type is not None or model in _REGISTERS):
+        states = {}
+        for key, object_history in by_key(history).values():
+            states[str(key)] = suggested(model, object_history, keyed=False)
+        return {key: state for key, state in states.items() if state is not None} or None
     if model in _REGISTERS:
-        return _first_read(history)
+        return _guess_register(history)
+
     calls = [call for call in history.calls() if call.type == "ok"]
-    if kind is int:
-        return _first_seen(calls) or None
-    if kind is list:
-        asked = {identity(call.invoke.value) for call in history.calls()}
-        strange = [value for value in _elements(calls) if identity(value) not in asked]
-        return (strange[::-1] if model == "stack" else strange) or None
-    begins_held = kind is bool and bool(calls) and calls[0].invoke.f in ("release", "unlock")
-    return True if begins_held else None
+    if state_type is int:
+        return _value_before_updates(calls) or None
+    if state_type is list:
+        # The elements that came out without having gone in must have been there from the start.
+        arguments = {identity(call.invoke.value) for call in history.calls()}
+        unexplained = [value for value in _elements(calls) if identity(value) not in arguments]
+        if model == "stack":
+            unexplained.reverse()
+        return unexplained or None
+    is_held_at_start = state_type is bool and bool(calls) and calls[0].invoke.f in ("release", "unlock")
+    return True if is_held_at_start else None
 
 
-def _first_read(history: History) -> Any:
+def _guess_register(history: History) -> Any:
     """Return the result of a register's first read as a guess of its initial value; None if a write explains it."""
-    first = next(_answers((call for call in history.calls() if call.type == "ok"), "read"), None)
-    if first is None or (done := first[0].completion) is None:
+    successful_calls = (call for call in history.calls() if call.type == "ok")
+    first_answer = next(_answers(successful_calls, "read"), None)
+    if first_answer is None:
         return None
-    calls = [
-        call
-        for call in takewhile(lambda call: precedes(call.invoke, done), history.calls())
-        if call.type == "ok"
-    ]
-    return (
-        None
-        if any(_may_explain(call, *first) for call in calls if call.invoke.f != "read")
-        else _first_seen(calls)
-    )
+    read, value = first_answer
+    read_end = read.completion
+    assert read_end is not None  # The read has returned a value.
+
+    started_calls = takewhile(lambda call: precedes(call.invoke, read_end), history.calls())
+    calls = [call for call in started_calls if call.type == "ok"]
+    if any(_writes_value(call, value) for call in calls if call.invoke.f != "read"):
+        return None
+    return _value_before_updates(calls)
 
 
-def _first_seen(calls: Sequence[Call]) -> Any:
+def _value_before_updates(calls: Sequence[Call]) -> Any:
     """Return the value seen by the first read or fetch-add, or None if an update completed before that call began.
 
     After an update, an unexpected value may mean that the update was lost or applied twice.
     """
-    for looked, seen in _answers(calls, "read", "fetch-add"):
-        ended = (call.completion for call in calls if call.invoke.f != "read" and call.completion is not None)
-        if not any(precedes(done, looked.invoke) for done in ended):
-            return seen[-1] if looked.invoke.f == "fetch-add" and isinstance(seen, list) else seen
-        break
-    return None
+    first_answer = next(_answers(calls, "read", "fetch-add"), None)
+    if first_answer is None:
+        return None
+    observer, value = first_answer
+
+    for call in calls:
+        if (
+            call.invoke.f != "read"
+            and call.completion is not None
+            and precedes(call.completion, observer.invoke)
+        ):
+            return None
+    if observer.invoke.f == "fetch-add" and isinstance(value, list):
+        return value[-1]  # The completion is [argument, result].
+    return value
 
 
-def _may_explain(write: Call, looked: Call, seen: Any) -> bool:
-    """Return whether `write` (a write or a cas) may have written the value `seen`, which the call `looked` read."""
-    value = write.invoke.value
-    new = value[-1] if write.invoke.f == "cas" and isinstance(value, list) else value
-    assert looked.completion is not None  # it saw something
-    return identity(new) == identity(seen) and precedes(write.invoke, looked.completion)
+def _writes_value(write: Call, value: Any) -> bool:
+    """Return whether a write or a cas writes this value."""
+    argument = write.invoke.value
+    new_value = argument[-1] if write.invoke.f == "cas" and isinstance(argument, list) else argument
+    return identity(new_value) == identity(value)
 
 
 def _elements(calls: Sequence[Call]) -> Iterator[Any]:
     """Yield the elements returned by dequeues, pops, drains and reads. Stop after the first read."""
-    for call, seen in _answers(calls, "read", "dequeue", "pop", "drain"):
-        yield from seen if isinstance(seen, list) else [seen]
+    for call, result in _answers(calls, "read", "dequeue", "pop", "drain"):
+        yield from result if isinstance(result, list) else [result]
         if call.invoke.f == "read":
             return
 

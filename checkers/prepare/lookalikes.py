@@ -18,47 +18,40 @@ from crosswind.checkers.prepare.preparing import is_pair, looks_keyed
 from crosswind.checkers.table import OPEN, Calls
 from crosswind.checkers.verdict import Anomaly
 
-_AT_ONCE = 1000
+_CALLS_PER_BATCH = 1000
 _MICRO_OPERATIONS = ("r", "w", "append", "read", "write", "send", "poll")
-_TYPES = {str: "text", int: "number", float: "decimal number", bool: "boolean"}
+_TYPE_NAMES = {str: "text", int: "number", float: "decimal number", bool: "boolean"}
 
 
 def lookalikes(history: History) -> Iterator[str]:
     """Yield a hint about the first answer that differs from a written value only in its form, such as "7" and 7."""
     keyed = looks_keyed(history)
     calls = Calls.of(history.paired)
-    types, values = calls.table.columns("type", "value")
-
-    def answered(some: Calls) -> list[int]:
-        return [row for row in some.rows if (end := some.ends[row]) != OPEN and types[end] == "ok"]
-
-    def without_keys(rows: Iterable[int]) -> list[Any]:
-        distinct = {id(value): value for value in map(values.__getitem__, rows)}.values()
-        return [value[1] if keyed and is_pair(value) else value for value in distinct]
-
-    parts = (calls[start : start + _AT_ONCE] for start in range(0, len(calls), _AT_ONCE))
-    if all(
-        _only_whole_numbers(without_keys([*some.rows, *map(calls.ends.__getitem__, answered(some))]))
-        for some in parts
-    ):
+    if _has_only_integers(calls, keyed):
         return
-    written = dict.fromkeys(_scalars(without_keys(calls.rows)))
-    by_looks = {_looks(value): value for _, value in written}
-    for row in answered(calls):
-        value = values[calls.ends[row]]
-        for kind, seen in _scalars(value[1] if keyed and is_pair(value) else value):
-            if (kind, seen) not in written and (meant := by_looks.get(_looks(seen))) is not None:
+
+    values = calls.table.column("value")
+    # The (type, value) pairs in all arguments. This is a dict to keep their order.
+    written = dict.fromkeys(_scalars(_distinct_values(calls, calls.rows, keyed)))
+    written_by_appearance = {_appearance(value): value for _, value in written}
+    for row in _successful_rows(calls):
+        result = _without_key(values[calls.ends[row]], keyed)
+        for value_type, value in _scalars(result):
+            if (value_type, value) in written:
+                continue
+            lookalike = written_by_appearance.get(_appearance(value))
+            if lookalike is not None:
                 yield (
-                    f"{named(calls.table[row])} returned {_described(seen, meant)},"
-                    f" but {_described(meant, seen)} was written; these are different values"
-                    f"{_cause_of_value(seen, meant)}"
+                    f"{named(calls.table[row])} returned {_described(value, lookalike)},"
+                    f" but {_described(lookalike, value)} was written; these are different values"
+                    f"{_cause_of_value(value, lookalike)}"
                 )
                 return
 
 
-def _cause_of_value(seen: Any, meant: Any) -> str:
-    if isinstance(seen, str) and isinstance(meant, str):
-        return f" that differ only in {_difference(seen, meant)}, so check what changes them"
+def _cause_of_value(result: Any, written: Any) -> str:
+    if isinstance(result, str) and isinstance(written, str):
+        return f" that differ only in {_difference(result, written)}, so check what changes them"
     return ", so check how the client parses its answers"
 
 
@@ -79,16 +72,16 @@ def lookalike_keys(history: History, anomalies: Sequence[Anomaly]) -> Iterator[s
         # An anomaly may name an invocation, while only the completion has the keys.
         invocation = invocation_of.get(process, index)
         for key in _keys(value, keyed):
-            if type(key) in _TYPES:
+            if type(key) in _TYPE_NAMES:
                 all_keys[type(key), key] = None
                 if index in blamed_indices or invocation in blamed_indices:
                     blamed_keys.setdefault((type(key), key), invocation)
 
-    by_looks: dict[str, list[Any]] = defaultdict(list)
+    keys_by_appearance: dict[str, list[Any]] = defaultdict(list)
     for _, key in all_keys:
-        by_looks[_looks(key)].append(key)
+        keys_by_appearance[_appearance(key)].append(key)
     for (kind, key), index in blamed_keys.items():
-        for other in by_looks[_looks(key)]:
+        for other in keys_by_appearance[_appearance(key)]:
             if (type(other), other) != (kind, key):
                 yield (
                     f"the key of #{index} is {_described(key, other)}, and another key is {_described(other, key)};"
@@ -114,24 +107,53 @@ def _keys(value: Any, keyed: bool) -> Iterator[Any]:
         yield value[0]
 
 
-def _only_whole_numbers(level: list[Any]) -> bool:
-    """Return whether nested lists hold only integers and nil, which cannot be mistaken for each other."""
-    while (others := set(map(type, level)) - {int, type(None)}) == {list}:
-        level = list(chain.from_iterable([value for value in level if type(value) is list]))
-    return not others
+def _successful_rows(calls: Calls) -> list[int]:
+    """Return the rows of the invocations whose completion is ok."""
+    types = calls.table.column("type")
+    ends = calls.ends
+    return [row for row in calls.rows if ends[row] != OPEN and types[ends[row]] == "ok"]
+
+
+def _without_key(value: Any, keyed: bool) -> Any:
+    return value[1] if keyed and is_pair(value) else value
+
+
+def _distinct_values(calls: Calls, rows: Iterable[int], keyed: bool) -> list[Any]:
+    """Return the values in these rows without their keys. Rows that share one value object count once."""
+    values = calls.table.column("value")
+    by_id = {id(value): value for value in map(values.__getitem__, rows)}
+    return [_without_key(value, keyed) for value in by_id.values()]
+
+
+def _has_only_integers(calls: Calls, keyed: bool) -> bool:
+    """Return whether all arguments and results hold only integers and nil, which cannot be mistaken for each other."""
+    for start in range(0, len(calls), _CALLS_PER_BATCH):
+        batch = calls[start : start + _CALLS_PER_BATCH]
+        completion_rows = [calls.ends[row] for row in _successful_rows(batch)]
+        level = _distinct_values(calls, [*batch.rows, *completion_rows], keyed)
+        # Go through nested lists one level at a time.
+        while level:
+            other_types = set(map(type, level)) - {int, type(None)}
+            if not other_types:
+                break
+            if other_types != {list}:
+                return False
+            level = list(chain.from_iterable([value for value in level if type(value) is list]))
+    return True
 
 
 def _scalars(value: Any) -> Iterator[tuple[type, Any]]:
-    left = [value]
-    while left:
-        value = left.pop()
-        if type(value) in _TYPES:
+    """Yield (type, value) for each string, number and boolean in a nested value, in order."""
+    stack = [value]
+    while stack:
+        value = stack.pop()
+        if type(value) in _TYPE_NAMES:
             yield type(value), value
         elif isinstance(value, list | dict):
-            left += reversed(value.values() if isinstance(value, dict) else value)
+            stack += reversed(value.values() if isinstance(value, dict) else value)
 
 
-def _looks(value: Any) -> str:
+def _appearance(value: Any) -> str:
     """Return the value as normalized text. For example, 7, 7.0, "7", " 7 ", "'7'" and "b'7'" all become "7"."""
     text = value if isinstance(value, str) else json.dumps(value)
     text = _without_blanks(_in_one_form(text)).removeprefix("b'").strip("'\"").removesuffix(".0")
@@ -168,4 +190,4 @@ def _described(value: Any, lookalike: Any) -> str:
     """Describe a value. A text gets escapes unless a reader can tell it from its lookalike without them."""
     are_texts = isinstance(value, str) and isinstance(lookalike, str)
     needs_escapes = are_texts and value.casefold() != lookalike.casefold()
-    return f"the {_TYPES[type(value)]} {json.dumps(value, ensure_ascii=needs_escapes):.60}"
+    return f"the {_TYPE_NAMES[type(value)]} {json.dumps(value, ensure_ascii=needs_escapes):.60}"

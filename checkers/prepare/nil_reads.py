@@ -50,23 +50,30 @@ def with_absences_read(history: History, *, keyed: bool) -> History | None:
 
     Return None if there is no such operation.
     """
-    changed: dict[int, Op] = {}
-    unrecorded: set[int] = set()
+    # {index: the operation that replaces it}
+    replacements: dict[int, Op] = {}
+    # In the new history nil is a real result, so the reads whose nil is only a placeholder must be removed.
+    unrecorded_indices: set[int] = set()
     for call in history.calls():
         invoke = call.invoke
-        done = call.completion
-        if done is None:
+        completion = call.completion
+        if completion is None:
             continue
-        if done.type == "fail" and invoke.f in (*_READS, "cas") and _ABSENT.search(done.error or ""):
+        if (
+            completion.type == "fail"
+            and invoke.f in (*_READS, "cas")
+            and _ABSENT.search(completion.error or "")
+        ):
             f = "read" if invoke.f == "cas" else invoke.f
             nil = [invoke.value[0], None] if keyed else None
-            changed[invoke.index] = replace(invoke, f=f, value=nil)
-            changed[done.index] = replace(done, type="ok", f=f, value=nil, error=None)
-        elif invoke.f in _READS and not is_recorded(history, done.value):
-            unrecorded |= {invoke.index, done.index}
-    if not changed:
+            replacements[invoke.index] = replace(invoke, f=f, value=nil)
+            replacements[completion.index] = replace(completion, type="ok", f=f, value=nil, error=None)
+        elif invoke.f in _READS and not is_recorded(history, completion.value):
+            unrecorded_indices |= {invoke.index, completion.index}
+
+    if not replacements:
         return None
-    ops = [changed.get(op.index, op) for op in history.ops if op.index not in unrecorded]
+    ops = [replacements.get(op.index, op) for op in history.ops if op.index not in unrecorded_indices]
     return replace(history, ops=ops, facts=history.facts | {"nil_reads": None})
 
 
@@ -85,49 +92,59 @@ def after_writes(history: History) -> list[str]:
     calls = Calls.of(history.paired)
     table = calls.table
     ends = calls.ends
-    nils = set(nil_rows(History(table), "ok", _READS))
-    if not nils:
+    nil_completion_rows = set(nil_rows(History(table), "ok", _READS))
+    if not nil_completion_rows:
         return []
+
+    # Split the successful calls into reads and all others, by the rows of their invocations.
     types, fs, values = table.columns("type", "f", "value")
-    reads = array("I")
-    others = array("I")
+    read_rows = array("I")
+    other_rows = array("I")
     for row in calls.rows:
         end = ends[row]
-        if end != OPEN and types[end] == "ok":
-            (reads if fs[row] in _READS else others).append(row)
-    keyed = all(is_pair(values[row]) for row in reads)
-    written = _first_writes(calls.only(others), keyed)
-    late = [
-        op
-        for op in (table[row] for row in reads if ends[row] in nils)
-        if _follows(op, written.get(_key(op.value, keyed)))
-    ]
-    if not late:
+        if end == OPEN or types[end] != "ok":
+            continue
+        if fs[row] in _READS:
+            read_rows.append(row)
+        else:
+            other_rows.append(row)
+    keyed = all(is_pair(values[row]) for row in read_rows)
+    first_writes = _first_writes(calls.only(other_rows), keyed)
+
+    late_reads = []
+    for row in read_rows:
+        if ends[row] in nil_completion_rows:
+            read = table[row]
+            first_write = first_writes.get(_key(read.value, keyed))
+            if first_write is not None and precedes(first_write, read):
+                late_reads.append(read)
+    if not late_reads:
         return []
-    nils_told = (
-        f"{count(len(late), 'read')} returned nil after a write had completed, such as {named(late[0])}"
+    warning = (
+        f"{count(len(late_reads), 'read')} returned nil after a write had completed, such as {named(late_reads[0])};"
+        " nil is taken as not recorded, but if nothing was there, a write was lost"
     )
-    return [f"{nils_told}; nil is taken as not recorded, but if nothing was there, a write was lost"]
+    return [warning]
 
 
 def _first_writes(calls: Calls, keyed: bool) -> dict[Hashable, Op | None]:
     """Return {key: completion of the key's first write}. A key maps to None if its data may have been removed."""
-    first: dict[Hashable, Op | None] = {}
+    first_writes: dict[Hashable, Op | None] = {}
     times, fs, values = calls.table.columns("time_ns", "f", "value")
     for row in calls.rows:
         value = values[row]
         key = _key(value, keyed)
-        if fs[row] not in _WRITES or (value[-1] if isinstance(value, list) and value else value) is None:
-            first[key] = None
-        elif key not in first:
-            first[key] = calls.table[calls.ends[row]]
-        elif (known := first[key]) is not None and times[row] <= known.time_ns:
-            first[key] = min(known, calls.table[calls.ends[row]], key=order)
-    return first
-
-
-def _follows(op: Op | None, done: Op | None) -> bool:
-    return op is not None and done is not None and precedes(done, op)
+        written_value = value[-1] if isinstance(value, list) and value else value
+        if fs[row] not in _WRITES or written_value is None:
+            first_writes[key] = None
+        elif key not in first_writes:
+            first_writes[key] = calls.table[calls.ends[row]]
+        else:
+            earliest = first_writes[key]
+            # Only a write that began before the earliest completion can have completed even earlier.
+            if earliest is not None and times[row] <= earliest.time_ns:
+                first_writes[key] = min(earliest, calls.table[calls.ends[row]], key=order)
+    return first_writes
 
 
 def _key(value: Any, keyed: bool) -> Hashable:

@@ -5,7 +5,7 @@ A function that has nothing to change returns the history that it was given.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Hashable, Iterator
+from collections.abc import Callable, Collection, Hashable, Iterable, Iterator
 from dataclasses import replace
 from itertools import count
 from typing import Any
@@ -16,6 +16,7 @@ from crosswind.checkers.history import NEMESIS, Call, History, HistoryError, Op,
 from crosswind.checkers.op import Unordered
 from crosswind.checkers.words import listed
 
+# The functions whose completion is [argument, result].
 _WITH_ANSWER = frozenset({"contains", "fetch-add"})
 
 
@@ -40,24 +41,46 @@ def with_arguments(history: History, commands: Collection[str]) -> tuple[History
     In one case, nil is treated as a real argument and not as a missing one: a successful call of the function has the
     argument nil, and no completion of that function supplies another argument.
     """
-    nils = (history.ops[row] for row in nil_rows(history, "invoke", commands))
-    if all(op.process == NEMESIS for op in nils):
+    nil_invocations = (history.ops[row] for row in nil_rows(history, "invoke", commands))
+    if all(op.process == NEMESIS for op in nil_invocations):
         return history, []
-    calls = [call for call in history.calls() if call.invoke.f in commands and is_nil(call.invoke.value)]
-    told = {call.invoke.index: _argument(call) for call in calls if _tells(call)}
-    untold = [call for call in calls if call.invoke.index not in told]
-    with_nil = {call.invoke.f for call in untold if call.type == "ok"}
-    with_nil -= {call.invoke.f for call in calls if call.invoke.index in told}
-    open_calls = [call for call in untold if call.invoke.f not in with_nil]
-    if not open_calls and not told:
+
+    nil_calls = [call for call in history.calls() if call.invoke.f in commands and is_nil(call.invoke.value)]
+    # {index of the invocation: the argument from its completion}
+    recovered_arguments = {}
+    functions_with_recovered_argument = set()
+    unrecovered_calls = []
+    for call in nil_calls:
+        if _completion_has_argument(call):
+            recovered_arguments[call.invoke.index] = _argument(call)
+            functions_with_recovered_argument.add(call.invoke.f)
+        else:
+            unrecovered_calls.append(call)
+
+    functions_with_real_nil = {call.invoke.f for call in unrecovered_calls if call.type == "ok"}
+    functions_with_real_nil -= functions_with_recovered_argument
+    unknown_calls = [call for call in unrecovered_calls if call.invoke.f not in functions_with_real_nil]
+    if not unknown_calls and not recovered_arguments:
         return history, []
-    gone = {op.index for call in open_calls for op in (call.invoke, call.completion) if op is not None}
-    ops = [
-        _with_value(op, told[op.index]) if op.index in told else op
-        for op in history.ops
-        if op.index not in gone
-    ]
-    return replace(history, ops=ops), [call for call in open_calls if call.type != "fail"]
+
+    removed_indices = _indices(unknown_calls)
+    ops = []
+    for op in history.ops:
+        if op.index in recovered_arguments:
+            ops.append(_with_value(op, recovered_arguments[op.index]))
+        elif op.index not in removed_indices:
+            ops.append(op)
+    return replace(history, ops=ops), [call for call in unknown_calls if call.type != "fail"]
+
+
+def _indices(calls: Iterable[Call]) -> set[int]:
+    """Return the indices of the invocations and completions of these calls."""
+    indices = set()
+    for call in calls:
+        indices.add(call.invoke.index)
+        if call.completion is not None:
+            indices.add(call.completion.index)
+    return indices
 
 
 def nil_rows(history: History, wanted: str, functions: Collection[str]) -> list[int]:
@@ -80,7 +103,7 @@ def is_nil(value: Any) -> bool:
     return value is None or (is_pair(value) and value[1] is None)
 
 
-def _tells(call: Call) -> bool:
+def _completion_has_argument(call: Call) -> bool:
     invoked = call.invoke.value
     completed: Any = call.completion.value if call.completion is not None else None
     if is_nil(completed) or (call.invoke.f in _WITH_ANSWER and not isinstance(completed, list)):
@@ -90,7 +113,7 @@ def _tells(call: Call) -> bool:
 
 def _argument(call: Call) -> Any:
     """Extract a call's argument from its completion. For some functions, the completion also contains the result."""
-    assert call.completion is not None  # it tells the argument
+    assert call.completion is not None  # The completion has the argument.
     value = call.completion.value
     return value[0] if call.invoke.f in _WITH_ANSWER and isinstance(value, list) else value
 
@@ -101,15 +124,17 @@ def without_versions(history: History) -> History:
     Jepsen's etcd tests record such values. They are recognized by the version being nil in every invocation.
     """
 
-    def invoked() -> Iterator[Op]:
+    def invocations() -> Iterator[Op]:
         return (op for op in history.ops if op.type == "invoke" and op.process != NEMESIS)
 
-    if next(invoked(), None) is None:
+    if next(invocations(), None) is None:
         return history
-    if all(_lacks_version(op.f, op.value) for op in invoked()):
-        return _with_values(history, _last)
-    if all(is_pair(op.value) and _lacks_version(op.f, op.value[1]) for op in invoked()):
-        return _with_values(history, lambda value: [value[0], _last(value[1])] if is_pair(value) else value)
+    if all(_lacks_version(op.f, op.value) for op in invocations()):
+        return _with_values(history, _second_if_pair)
+    if all(is_pair(op.value) and _lacks_version(op.f, op.value[1]) for op in invocations()):
+        return _with_values(
+            history, lambda value: [value[0], _second_if_pair(value[1])] if is_pair(value) else value
+        )
     return history
 
 
@@ -118,25 +143,35 @@ def without_reentry(history: History) -> History:
 
     An acquire is reentrant if its process already holds the lock and gets the same fencing token again.
     """
-    # Of each process and lock, the token and how many such acquires have no release yet.
-    held: dict[Hashable, tuple[Any, int]] = {}
-    gone: set[int] = set()
+    # {(process, key of the lock): (its token, how many reentrant acquires have no release yet)}
+    held_locks: dict[Hashable, tuple[Any, int]] = {}
+    reentrant_calls = []
     for call in history.calls():
-        if call.completion is not None and _last(call.completion.value) is False:
-            continue  # it was refused
-        lock = call.invoke.process, identity(call.invoke.value[0]) if is_pair(call.invoke.value) else None
-        token, again = held.get(lock, (None, 0))
-        if call.invoke.f in ("acquire", "lock") and call.completion is not None and call.type == "ok":
-            is_again = token is not None and call.completion.value == token
-            held[lock] = call.completion.value, again + 1 if is_again else 0
-        elif call.invoke.f in ("release", "unlock") and call.type != "fail":
-            is_again = again > 0
-            held[lock] = (token, again - 1) if is_again else (None, 0)
-        else:
+        was_refused = call.completion is not None and _second_if_pair(call.completion.value) is False
+        if was_refused:
             continue
-        if is_again:
-            gone |= {op.index for op in (call.invoke, call.completion) if op is not None}
-    return replace(history, ops=[op for op in history.ops if op.index not in gone]) if gone else history
+        key = identity(call.invoke.value[0]) if is_pair(call.invoke.value) else None
+        lock = call.invoke.process, key
+        token, depth = held_locks.get(lock, (None, 0))
+
+        if call.invoke.f in ("acquire", "lock") and call.completion is not None and call.type == "ok":
+            new_token = call.completion.value
+            if token is not None and new_token == token:
+                held_locks[lock] = new_token, depth + 1
+                reentrant_calls.append(call)
+            else:
+                held_locks[lock] = new_token, 0
+        elif call.invoke.f in ("release", "unlock") and call.type != "fail":
+            if depth > 0:
+                held_locks[lock] = token, depth - 1
+                reentrant_calls.append(call)
+            else:
+                held_locks[lock] = None, 0
+
+    if not reentrant_calls:
+        return history
+    removed_indices = _indices(reentrant_calls)
+    return replace(history, ops=[op for op in history.ops if op.index not in removed_indices])
 
 
 def _with_value(op: Op, value: Any) -> Op:
@@ -144,8 +179,8 @@ def _with_value(op: Op, value: Any) -> Op:
     return Op(op.index, op.time_ns, op.process, op.type, op.f, value, op.node, op.error, op.witness)
 
 
-def _with_values(history: History, changed: Callable[[Any], Any]) -> History:
-    return replace(history, ops=[_with_value(op, changed(op.value)) for op in history.ops])
+def _with_values(history: History, convert: Callable[[Any], Any]) -> History:
+    return replace(history, ops=[_with_value(op, convert(op.value)) for op in history.ops])
 
 
 def _lacks_version(f: str, value: Any) -> bool:
@@ -153,7 +188,7 @@ def _lacks_version(f: str, value: Any) -> bool:
     return is_pair(value) and value[0] is None and (f != "cas" or is_pair(value[1]))
 
 
-def _last(value: Any) -> Any:
+def _second_if_pair(value: Any) -> Any:
     return value[1] if is_pair(value) else value
 
 
@@ -168,8 +203,8 @@ def looks_keyed(history: History) -> bool:
     Reads are included, because a read is invoked with a pair ([key, nil]) only in a history with keys.
     """
     rows = zip(*map(history.column, ("type", "process", "value")), strict=True)
-    invoked = [value for kind, process, value in rows if kind == "invoke" and process != NEMESIS]
-    return bool(invoked) and all(map(is_pair, invoked))
+    invocation_values = [value for kind, process, value in rows if kind == "invoke" and process != NEMESIS]
+    return bool(invocation_values) and all(map(is_pair, invocation_values))
 
 
 def by_key(history: History) -> dict[Hashable, tuple[Any, History]]:
@@ -185,19 +220,23 @@ def by_key(history: History) -> dict[Hashable, tuple[Any, History]]:
                 f"op {call.invoke.index}: value {value!r:.60}; expected [key, value],"
                 " since the history has several objects"
             )
-        _, ops = objects.setdefault(identity(value[0]), (value[0], []))
-        ops.append(_with_value(call.invoke, value[1]))
+        key, argument = value
+        _, ops = objects.setdefault(identity(key), (key, []))
+        ops.append(_with_value(call.invoke, argument))
         if call.completion is not None:
-            done = call.completion.value
-            of_key = is_pair(done) and done[0] == value[0]
-            ops.append(_with_value(call.completion, done[1] if of_key else done))
-    final = marked(history)
+            # A completion need not repeat the key.
+            result = call.completion.value
+            if is_pair(result) and result[0] == key:
+                result = result[1]
+            ops.append(_with_value(call.completion, result))
 
-    def of_object(ops: list[Op]) -> History:
+    final_indices = marked(history)
+
+    def history_of(ops: list[Op]) -> History:
         facts = history.facts
-        if final:
-            own = [op.index for op in ops if op.index in final]
-            facts = facts | {"final_reads": facts["final_reads"] | {"ops": own}}
+        if final_indices:
+            object_final_indices = [op.index for op in ops if op.index in final_indices]
+            facts = facts | {"final_reads": facts["final_reads"] | {"ops": object_final_indices}}
         return replace(history, ops=in_order(ops), facts=facts)
 
-    return {name: (key, of_object(ops)) for name, (key, ops) in objects.items()}
+    return {key_id: (key, history_of(ops)) for key_id, (key, ops) in objects.items()}

@@ -12,7 +12,7 @@ from typing import Any
 
 from crosswind.checkers.history import History, Op
 
-# Begins the error of a transaction whose commit was never asked for. It has failed, whatever broke it off.
+# The error of a transaction starts with this if its commit was never requested. It has failed, whatever ended it.
 NOT_COMMITTED = "not committed: "
 _UNCERTAIN = re.compile(
     rf"\A(?!{NOT_COMMITTED}).*?(?:time[ds]?[-_ ]?out|deadline|connection.(?:reset|closed|lost)|broken.pipe)",
@@ -25,28 +25,31 @@ def with_timeouts_open(history: History) -> tuple[History, list[str]] | None:
 
     Return None if no timeout was recorded as a failure.
     """
+    # First check quickly, on the columns, whether there is any such failure.
+    # Old clients write the error in place of the value.
     rows = zip(*map(history.column, ("type", "value", "error")), strict=True)
-    failures = (value if error is None else error for kind, value, error in rows if kind == "fail")
-    if not any(map(_UNCERTAIN.search, {told for told in failures if type(told) is str})):
+    errors = (value if error is None else error for kind, value, error in rows if kind == "fail")
+    distinct_errors = {error for error in errors if type(error) is str}
+    if not any(map(_UNCERTAIN.search, distinct_errors)):
         return None
+
+    # An info ends its process, so the later operations of that process move to a new one.
+    successors: dict[Any, int] = {}
+    first_free_process = 1 + max((op.process for op in history.ops if isinstance(op.process, int)), default=0)
+    last_invocations: dict[Any, Op] = {}
     ops: list[Op] = []
-    # An info retires its process: what the process does next is done by another one.
-    successor: dict[Any, int] = {}
-    free = 1 + max((op.process for op in history.ops if isinstance(op.process, int)), default=0)
-    invoked: dict[Any, Op] = {}
-    changed: list[str] = []
+    timeout_names: list[str] = []
     for op in history.ops:
-        process = successor.get(op.process, op.process)
-        kind = op.type
-        if kind == "invoke":
-            invoked[op.process] = op
-        # Old clients put the error in the value's place.
-        told = op.value if op.error is None else op.error
-        if kind == "fail" and type(told) is str and _UNCERTAIN.search(told):
-            kind = "info"
-            successor[op.process] = free + len(changed)
-            changed.append(f"{op.f} #{invoked.get(op.process, op).index}")
-        ops.append(
-            op if process == op.process and kind == op.type else replace(op, process=process, type=kind)
-        )
-    return (replace(history, ops=ops), changed) if changed else None
+        if op.type == "invoke":
+            last_invocations[op.process] = op
+        process = successors.get(op.process, op.process)
+        error = op.value if op.error is None else op.error
+        if op.type == "fail" and type(error) is str and _UNCERTAIN.search(error):
+            ops.append(replace(op, process=process, type="info"))
+            successors[op.process] = first_free_process + len(timeout_names)
+            timeout_names.append(f"{op.f} #{last_invocations.get(op.process, op).index}")
+        elif process != op.process:
+            ops.append(replace(op, process=process))
+        else:
+            ops.append(op)
+    return (replace(history, ops=ops), timeout_names) if timeout_names else None

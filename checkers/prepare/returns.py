@@ -35,12 +35,12 @@ def nothing_of_key(key: Value, _result: Value) -> Recorded:
 
 def query(key: Value, result: Value) -> Recorded:
     """Record an operation whose only argument, if any, is a key, such as a read."""
-    return answer(key if key is None or _names_object(key) else [key, None], result)
+    return answer(key if key is None or _is_key_with_nil(key) else [key, None], result)
 
 
 def answer(argument: Value, result: Value) -> Recorded:
     """Record an operation whose completion holds its result in place of its argument."""
-    return Recorded(argument, [argument[0], result] if _names_object(argument) else result)
+    return Recorded(argument, [argument[0], result] if _is_key_with_nil(argument) else result)
 
 
 def argument_and_answer(argument: Value, result: Value) -> Recorded:
@@ -58,6 +58,7 @@ def argument_and_answer(argument: Value, result: Value) -> Recorded:
 def swapped(argument: Value, result: Value) -> Recorded:
     """Record a compare-and-set. A result of False means that the register held another value, so it is a failure."""
     if is_list(argument) and len(argument) == 3:
+        # The method's arguments (key, old, new) become [key, [old, new]].
         argument = [argument[0], argument[1:]]
     return Recorded(argument, argument, "fail", "mismatch") if result is False else nothing(argument, result)
 
@@ -77,13 +78,15 @@ def micro_operations(asked: Value, result: Value) -> Recorded:
 
     A transaction that only writes need not return them.
     """
-    writes = is_list(asked) and all(is_list(micro) and micro[:1] in (["w"], ["append"]) for micro in asked)
-    return Recorded(asked, asked if writes and not is_list(result) else result)
+    only_writes = is_list(asked) and all(
+        is_list(micro) and micro[:1] in (["w"], ["append"]) for micro in asked
+    )
+    return Recorded(asked, asked if only_writes and not is_list(result) else result)
 
 
 def _is_pair(value: Value) -> bool:
     return is_list(value) and len(value) == 2
 
 
-def _names_object(value: Value) -> bool:
+def _is_key_with_nil(value: Value) -> bool:
     return _is_pair(value) and value[1] is None

@@ -20,7 +20,9 @@ def has_values(history: History) -> bool:
             continue
         if not is_pair(value) or not _is_blank(value[1]):
             return True
-        keyed = looks_keyed(history) if keyed is None else keyed
+        # The value is a pair whose first item may be only a key. Finding that out is slow, so it is done once.
+        if keyed is None:
+            keyed = looks_keyed(history)
         if not keyed:
             return True
     return False
@@ -32,20 +34,22 @@ def _is_blank(value: Any) -> bool:
         return value is None or value == ""
     if is_pair(value) and all(part in (None, "") for part in value):
         return True
-    return all(
-        isinstance(micro, list)
-        and micro
-        and micro[0] in _MICRO_OPERATIONS
-        and micro[1 if micro[0] == "poll" else 2 :] in ([], [None], [""])
-        for micro in value
-    )
+    return all(map(_is_blank_micro_operation, value))
+
+
+def _is_blank_micro_operation(micro: Any) -> bool:
+    if not isinstance(micro, list) or not micro or micro[0] not in _MICRO_OPERATIONS:
+        return False
+    # The data follows the name and the key. A poll has no key.
+    data = micro[1:] if micro[0] == "poll" else micro[2:]
+    return data in ([], [None], [""])
 
 
 def unused_fields(history: History) -> str:
     """Return a hint that names the file's unknown fields, which may hold the missing values; "" if there are none."""
     fields = [f"`{field:.40}`" for field in history.facts.get("unused_fields", ())[:_FIELDS_NAMED]]
-    if len(fields) > 1:
-        return f"the fields {listed(fields)} are not used: if one holds the values, rename it to `value`"
-    return (
-        f"the field {fields[0]} is not used: if it holds the values, rename it to `value`" if fields else ""
-    )
+    if not fields:
+        return ""
+    if len(fields) == 1:
+        return f"the field {fields[0]} is not used: if it holds the values, rename it to `value`"
+    return f"the fields {listed(fields)} are not used: if one holds the values, rename it to `value`"
