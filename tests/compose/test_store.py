@@ -83,7 +83,7 @@ def test_the_build_takes_the_first_server_that_it_can_have_and_names_it(
 
     commands: list[tuple[str, ...]] = []
     monkeypatch.setattr(images, "docker", lambda *words: commands.append(words))
-    monkeypatch.setattr(images, "_can_have", lambda _: pulls)
+    monkeypatch.setattr(images, "_is_available_or_pulled", lambda _: pulls)
     monkeypatch.setattr(images, "_build_stage", lambda *_: None)
     monkeypatch.setattr(store, "volume_has_seaweedfs", lambda _: old_volume)
     monkeypatch.setattr(store, "add_minio", add_minio)
