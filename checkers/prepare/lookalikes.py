@@ -6,6 +6,7 @@ This happens if a client does not parse the values that it reads, or if the syst
 from __future__ import annotations
 
 import json
+import re
 import unicodedata
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
@@ -94,7 +95,7 @@ def lookalike_keys(history: History, anomalies: Sequence[Anomaly]) -> Iterator[s
 def _keys(value: Any, keyed: bool) -> Iterator[Any]:
     """Yield the keys in an operation's value: of a pair, a map of accounts, or micro-operations."""
     if isinstance(value, dict):
-        yield from value
+        yield from map(_key_of_map, value)
     elif not isinstance(value, list):
         return
     elif all(isinstance(step, list) and step and step[0] in _MICRO_OPERATIONS for step in value):
@@ -102,9 +103,15 @@ def _keys(value: Any, keyed: bool) -> Iterator[Any]:
             if len(step) == 3:
                 yield step[1]
             elif isinstance(step[-1], dict):  # a poll
-                yield from step[-1]
+                yield from map(_key_of_map, step[-1])
     elif keyed and is_pair(value):
         yield value[0]
+
+
+def _key_of_map(key: Any) -> Any:
+    """Read a map's key "7" as the number 7. JSON allows only text there, so the client had no other way to write it."""
+    is_number = isinstance(key, str) and re.fullmatch(r"0|-?[1-9][0-9]{0,18}", key)
+    return int(key) if is_number else key
 
 
 def _successful_rows(calls: Calls) -> list[int]:
