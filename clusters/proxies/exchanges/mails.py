@@ -12,6 +12,8 @@ from email.message import Message
 
 # A longer mail is cut off, because the proxy parses it while other connections wait.
 MOST_BYTES = 8 * 2**20
+# A longer line is cut off too. SMTP allows only 1,000 bytes, but not all clients keep to that.
+MAX_LINE_BYTES = 256 * 1024
 # The length of a header's column, and of the column `text`.
 _MAX_CHARACTERS = 2000
 # Up to this length a text is compared as such, so that masks can cover its ids and times. A longer one has a digest.
@@ -40,7 +42,9 @@ def row_of(recipients: Sequence[str], data: bytes) -> str:
     row["more_text"] = [_content(more.encode(errors="replace")) for more in rest if more]
     row["links"] = [_link(url) for part in bodies for url in _urls(part)]
     row["attached"] = [_content(_payload(part)) for part in parts if part not in bodies]
-    row["is_cut"] = len(data) >= MOST_BYTES
+    # A line that was cut off may also have lost a leading dot, and a carriage return at its end.
+    has_cut_line = any(len(line) >= MAX_LINE_BYTES - 2 for line in data.split(b"\n"))
+    row["is_cut"] = len(data) >= MOST_BYTES or has_cut_line
     return json.dumps({name: value for name, value in row.items() if value})
 
 

@@ -22,7 +22,6 @@ _TLS_HANDSHAKE = b"\x16"
 _CLOSING = Replace(
     "421 Service not available", b"421 4.3.2 Service not available, closing transmission channel\r\n"
 )
-_MAX_LINE_BYTES = 2**20
 
 
 class Smtp(Parser):
@@ -114,7 +113,7 @@ class Smtp(Parser):
 def _read_mail(stream: Stream, mail: bytearray) -> Parsing[None]:
     """Read the lines after a DATA command into `mail`. A line with only a dot ends them."""
     while True:
-        line = yield from stream.line(_MAX_LINE_BYTES)
+        line = yield from stream.line(mails.MAX_LINE_BYTES)
         if line == b".":
             return
         # The client has put another dot before each line that starts with one.

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from collections.abc import Iterator, Mapping
 
-from crosswind.clusters.proxies.exchanges.mails import MOST_BYTES
+from crosswind.clusters.proxies.exchanges.mails import MAX_LINE_BYTES, MOST_BYTES
 from crosswind.harness.explore.state.tracker import Change, Delta, Remarks
 from crosswind.harness.scripted import App
 from crosswind.nemesis.nemesis import CLIENT
@@ -58,7 +58,8 @@ class Exchanges:
         mail = json.loads(text)
         if mail.get("is_cut"):
             self._remarks.gap(
-                f"a mail in `{table}` has over {MOST_BYTES >> 20} MB, and its end is not judged"
+                f"a mail in `{table}` has over {MOST_BYTES >> 20} MB or a line of over {MAX_LINE_BYTES >> 10} KB,"
+                " and the rest is not judged"
             )
         earlier = (json.loads(other) for other_table, other in self._mails if other_table == table)
         if "id" in mail and any(_is_repeat(mail, other) for other in earlier):

@@ -1,5 +1,6 @@
 """What only the proxies see: the links and attachments of mails, and calls to images that may be stores."""
 
+import json
 import secrets
 import smtplib
 from email.message import EmailMessage
@@ -8,6 +9,7 @@ from types import SimpleNamespace
 import pytest
 
 import crosswind
+from crosswind.clusters.proxies.exchanges.mails import row_of
 from crosswind.harness.explore.state import Stores, differences, stores_of
 from crosswind.harness.explore.state.exchanges import Exchanges
 from crosswind.harness.explore.state.masks import Masks
@@ -75,7 +77,9 @@ def test_a_repeat_with_new_tokens_counts_once(second_id, count, app):
 def test_a_mail_that_is_cut_off_is_a_gap(app):
     with Stores(stores_of(app)) as stores:
         state_after(app, stores, receipt(bill=bytes(7_000_000)))
-    assert stores.gaps == ["a mail in `mail:mails` has over 8 MB, and its end is not judged"]
+    assert stores.gaps == [
+        "a mail in `mail:mails` has over 8 MB or a line of over 256 KB, and the rest is not judged"
+    ]
 
 
 @pytest.mark.parametrize(
@@ -98,3 +102,9 @@ def test_an_unknown_image_is_a_gap_once_another_service_calls_it(source, target,
     log.append(SimpleNamespace(source=source, target=target, protocol=protocol, **call))
     exchanges.delta()
     assert remarks.gaps == gaps
+
+
+@pytest.mark.parametrize(("line_bytes", "is_cut"), [(1000, False), (256 * 1024, True)])
+def test_a_mail_is_marked_if_a_line_reaches_the_limit(line_bytes, is_cut):
+    row = row_of(["ann@example.org"], b"Subject: hello\n\n" + b"x" * line_bytes + b"\n")
+    assert ("is_cut" in json.loads(row)) is is_cut
