@@ -16,10 +16,10 @@ from crosswind.checkers.history import History
 from crosswind.checkers.raft import events
 
 Event = dict[str, Any]
-# A command without its session, so that retries are equal: (op, key, value) as texts. Written values are
-# unique.
+# A command without its session, so that a retry equals the first attempt: (op, key, value), each as text.
+# Clients never write the same value twice, so this identifies the command.
 Want = tuple[str, str, str]
-# The command that says that a minute has passed. A session expires after so many of them without a command.
+# The command that says that a minute has passed. A session expires after SESSION_TICKS of them without a command.
 TICK = '{"op":"tick"}'
 SESSION_TICKS = 24 * 60
 
@@ -50,6 +50,7 @@ class AgreedLog:
 
 
 def agreed_log(history: History) -> AgreedLog:
+    """Collect the entries that all nodes applied, and note where they disagree."""
     log = AgreedLog()
     applies = (
         event
@@ -60,15 +61,15 @@ def agreed_log(history: History) -> AgreedLog:
     disputed: set[int] = set()
     for event in sorted(applies, key=lambda event: event["time_ns"]):
         index = event["index"]
-        before = log.entries.get(index)
-        if before is None:
+        known_entry = log.entries.get(index)
+        if known_entry is None:
             log.entries[index] = event
-        elif (before["term"], before["digest"]) != (event["term"], event["digest"]):
+        elif (known_entry["term"], known_entry["digest"]) != (event["term"], event["digest"]):
             log.entries[index] = event
             log.outcomes.pop(index, None)
             if index not in disputed:
                 disputed.add(index)
-                log.disagreements.append((before, event))
+                log.disagreements.append((known_entry, event))
         log.outcomes.setdefault(index, {}).setdefault(event["outcome"], event)
     while log.end + 1 in log.entries:
         log.end += 1
@@ -113,7 +114,7 @@ class Replay:
         self._sessions: dict[str, int] = {}
         # client -> how many ticks ago its session was used last
         self._idle: dict[str, int] = {}
-        # key -> the indices at which it changed, and what was appended there, or what the register held then.
+        # key -> the indices at which it changed, and the element appended, or the value written, at each of them
         self._lists: dict[str, tuple[list[int], list[Any]]] = {}
         self._registers: dict[str, tuple[list[int], list[str]]] = {}
         for index in range(1, log.end + 1):
@@ -131,37 +132,48 @@ class Replay:
         return values[position - 1] if position else None
 
     def _apply(self, index: int, entry: Event) -> None:
+        """Apply one log entry: open a session, advance the time, or run a client's command."""
         text = entry["command"]
         if entry["kind"] == "session":
             for client in _clients(text):
                 self._sessions.setdefault(client, -1)
                 self._idle.setdefault(client, 0)
-        if entry["kind"] == "command" and text == TICK:
-            self._idle = {
-                client: ticks + 1 for client, ticks in self._idle.items() if ticks + 1 < SESSION_TICKS
-            }
-            self._sessions = {client: self._sessions[client] for client in self._idle}
-        if entry["kind"] != "command" or (parsed := _parse(text)) is None:
+        if entry["kind"] != "command":
             return
+        if text == TICK:
+            self._expire_sessions()
+        parsed = _parse(text)
+        if parsed is None:
+            return
+
         client, seq, want, expected = parsed
-        last = self._sessions.get(client)
-        if last is not None:
-            self._idle[client] = 0
-        if last is None:
-            outcome = "no-session"
-        elif seq <= last:
-            outcome = "duplicate" if seq == last else "stale"
-        else:
-            outcome = "applied"
-            self._sessions[client] = seq
+        op, key, _ = want
+        outcome = self._use_session(client, seq)
         self.copies.setdefault((client, seq), []).append(index)
+
         command = Command(index, client, seq, want, expected, outcome)
-        if outcome == "applied" and want[0] == "cas":
-            seen = self.register(want[1], index)
-            command = Command(index, client, seq, want, expected, outcome, seen, seen == expected)
+        if outcome == "applied" and op == "cas":
+            seen = self.register(key, index)
+            command = Command(index, client, seq, want, expected, outcome, seen, swapped=seen == expected)
         self.commands[index] = command
         if command.took_effect:
             self._change(index, want)
+
+    def _expire_sessions(self) -> None:
+        """Age all sessions by one tick, and drop those that have been idle for too long."""
+        self._idle = {client: ticks + 1 for client, ticks in self._idle.items() if ticks + 1 < SESSION_TICKS}
+        self._sessions = {client: self._sessions[client] for client in self._idle}
+
+    def _use_session(self, client: str, seq: int) -> str:
+        """Record the client's command number `seq` in its session, and return the command's outcome."""
+        last_seq = self._sessions.get(client)
+        if last_seq is None:
+            return "no-session"
+        self._idle[client] = 0
+        if seq <= last_seq:
+            return "duplicate" if seq == last_seq else "stale"
+        self._sessions[client] = seq
+        return "applied"
 
     def _change(self, index: int, want: Want) -> None:
         op, key, value = want
@@ -176,6 +188,7 @@ class Replay:
 
 
 def _clients(text: str) -> Iterator[str]:
+    """Yield the client that a session entry names, or nothing if the entry is malformed."""
     try:
         yield str(json.loads(text)["client"])
     except (ValueError, TypeError, KeyError):
@@ -186,8 +199,12 @@ def _parse(text: str) -> tuple[str, int, Want, str | None] | None:
     """Parse an append, put or cas command from JSON text. Return None for any other command or for invalid text."""
     try:
         command = json.loads(text)
-        op, key, value = command["op"], command["key"], command["value"]
-        client, seq, expected = command["client"], command["seq"], command.get("expected")
+        op = command["op"]
+        key = command["key"]
+        value = command["value"]
+        client = command["client"]
+        seq = command["seq"]
+        expected = command.get("expected")
     except (ValueError, TypeError, KeyError):
         return None
     if op not in ("append", "put", "cas") or not isinstance(seq, int):

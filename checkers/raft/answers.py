@@ -31,15 +31,15 @@ def worker_states(history: History) -> Sequence[Answer]:
     return _checked("worker_states.jsonl", history.worker_states, _WORKERS)
 
 
-def _checked(file: str, given: Sequence[Any], fields: dict[str, type]) -> Sequence[Answer]:
+def _checked(file: str, records: Sequence[Any], fields: dict[str, type]) -> Sequence[Answer]:
     """Return the records after checking their fields. Raises HistoryError with the record's line number in `file`."""
-    for number, answer in enumerate(given, 1):
+    for number, answer in enumerate(records, 1):
         if not isinstance(answer, dict):
             raise HistoryError(f"{file}:{number}: not an answer: expected a JSON object")
-        for name, kind in fields.items():
-            if not isinstance(answer.get(name), kind):
+        for name, field_type in fields.items():
+            if not isinstance(answer.get(name), field_type):
                 raise HistoryError(
                     f"{file}:{number}: {name} is missing or has the wrong type; expected the fields"
                     f" {', '.join(fields)}"
                 )
-    return given
+    return records

@@ -16,24 +16,29 @@ NAME = "at-most-once"
 
 
 def at_most_once(history: History) -> Verdict:
+    """Check that no retried command took effect twice, and that each retry got the answer to the first attempt."""
     log = agreed_log(history)
     replay = Replay(log)
-    repeated = {command: indices for command, indices in replay.copies.items() if len(indices) > 1}
-    # Where nodes applied different logs, sessions differ too: committed-log reports that.
-    split = [
-        f"{name_event(a)} and {name_event(b)} applied different entries at one index"
-        for a, b in log.disagreements
+
+    # If nodes applied different logs, their sessions differ too. The checker committed-log reports that.
+    disagreements = [
+        f"{name_event(first)} and {name_event(second)} applied different entries at one index"
+        for first, second in log.disagreements
     ]
-    anomalies = [] if split else [*_wrong_outcomes(log, replay), *_wrong_answers(history, replay)]
-    duplicates = sum(len(indices) - 1 for indices in repeated.values())
+    anomalies = []
+    if not disagreements:
+        anomalies = [*_wrong_outcomes(log, replay), *_wrong_answers(history, replay)]
+
+    duplicates = sum(len(indices) - 1 for indices in replay.copies.values())
+    vacuous = []
+    if not duplicates:
+        vacuous.append("no retried command reached the log, so no command could have been applied twice")
     return conclude(
         NAME,
         f"{duplicates} retried commands reached the log; none took effect twice",
         anomalies=anomalies,
-        unknown=[*split, *events.gaps(history)],
-        vacuous=[]
-        if duplicates
-        else ["no retried command reached the log, so no command could have been applied twice"],
+        unknown=[*disagreements, *events.gaps(history)],
+        vacuous=vacuous,
         evidence={"duplicates": duplicates, "commands": len(replay.copies)},
     )
 
@@ -45,21 +50,23 @@ def _wrong_outcomes(log: AgreedLog, replay: Replay) -> list[Anomaly]:
         for outcome, event in log.outcomes[index].items():
             if outcome == command.outcome:
                 continue
-            first = replay.copies[command.client, command.seq][0]
-            concerned: tuple[dict[str, Any], ...] = (event,)
-            which = f"command {command.seq} of {command.client} at index {index}"
-            story = f"{name_event(event)} handled {which} as {outcome}"
+            first_index = replay.copies[command.client, command.seq][0]
+            shown_events: tuple[dict[str, Any], ...] = (event,)
+            command_name = f"command {command.seq} of {command.client} at index {index}"
+            what_happened = f"{name_event(event)} handled {command_name} as {outcome}"
             if outcome == "applied" and command.outcome in ("duplicate", "stale"):
                 kind = "applied-twice"
-                why = f"it is {command.outcome}: index {first} already holds the same command"
-                if first == index:
+                objection = f"it is {command.outcome}: index {first_index} already holds the same command"
+                if first_index == index:
                     kind = "applied-stale"
-                    why = "a later command of the same session comes before it in the log"
-                concerned = (log.entries[first], event)
+                    objection = "a later command of the same session comes before it in the log"
+                shown_events = (log.entries[first_index], event)
             else:
                 kind = "wrong-outcome"
-                why = f"by the log it is {command.outcome}"
-            anomalies.append(Anomaly(kind, f"{story}, but {why}", (), concerned, event["time_ns"]))
+                objection = f"by the log it is {command.outcome}"
+            anomalies.append(
+                Anomaly(kind, f"{what_happened}, but {objection}", (), shown_events, event["time_ns"])
+            )
     return anomalies
 
 
@@ -70,19 +77,20 @@ def _wrong_answers(history: History, replay: Replay) -> list[Anomaly]:
     """
     anomalies = []
     for call in history.calls():
-        wanted = want(call)
-        effects = replay.effects.get(wanted, []) if wanted is not None else []
-        if len(effects) > 1:
-            message = f"{name_call(call)} took effect at log indices {', '.join(map(str, effects))}"
+        expected_command = want(call)
+        effect_indices = replay.effects.get(expected_command, []) if expected_command is not None else []
+        if len(effect_indices) > 1:
+            message = f"{name_call(call)} took effect at log indices {', '.join(map(str, effect_indices))}"
             anomalies.append(Anomaly("applied-twice", message, (call.invoke.index,), (), call.invoke.time_ns))
-        answer = call.completion.witness if call.completion is not None else None
-        command = replay.commands.get(answer) if answer is not None else None
-        if command is None or command.want != wanted:
+
+        answered_index = call.completion.witness if call.completion is not None else None
+        command = replay.commands.get(answered_index) if answered_index is not None else None
+        if command is None or command.want != expected_command:
             continue
-        first = replay.copies[command.client, command.seq][0]
-        if answer != first:
+        first_index = replay.copies[command.client, command.seq][0]
+        if answered_index != first_index:
             message = (
-                f"{name_with_asker(call)} is at log index {first}, but was answered with {answer}, the"
+                f"{name_with_asker(call)} is at log index {first_index}, but was answered with {answered_index}, the"
                 " index of its retry"
             )
             anomalies.append(Anomaly("wrong-answer", message, (call.invoke.index,), (), call.invoke.time_ns))

@@ -7,7 +7,7 @@ fsync and before they acknowledge the entry.
 
 from __future__ import annotations
 
-from typing import Any
+from typing import Any, NamedTuple
 
 from crosswind.checkers.history import History
 from crosswind.checkers.raft import events
@@ -19,34 +19,43 @@ NAME = "leader-completeness"
 Event = dict[str, Any]
 
 
+class _Commit(NamedTuple):
+    """An entry that a leader committed, and the event that shows the commit."""
+
+    entry_index: int
+    entry_term: int
+    event: Event
+
+
 def leader_completeness(history: History) -> Verdict:
+    """Check that each committed entry was on a majority's disks, and in the log of every later leader."""
     gaps = events.gaps(history)
     timeline = events.timeline(history)
-    anomalies, ledger = _commits(timeline, events.nodes(history))
-    missing, elections = _missing(timeline, ledger)
+    anomalies, highest_commits = _check_commits(timeline, events.nodes(history))
+    incomplete_leaders, elections = _check_new_leaders(timeline, highest_commits)
     return conclude(
         NAME,
-        f"every entry committed in {count(len(ledger), 'term')} was on a majority's disks and in every later"
+        f"every entry committed in {count(len(highest_commits), 'term')} was on a majority's disks and in every later"
         " leader's log",
         # A missing event may be the append that would show that an entry was on disk.
-        anomalies=[] if gaps else anomalies + missing,
+        anomalies=[] if gaps else anomalies + incomplete_leaders,
         unknown=gaps,
-        vacuous=[] if ledger else ["no leader ever committed an entry"],
-        evidence={"terms_with_commits": len(ledger), "elections": elections},
+        vacuous=[] if highest_commits else ["no leader ever committed an entry"],
+        evidence={"terms_with_commits": len(highest_commits), "elections": elections},
     )
 
 
-def _commits(
-    timeline: list[Event], nodes: list[str]
-) -> tuple[list[Anomaly], dict[int, tuple[int, int, Event]]]:
+def _check_commits(timeline: list[Event], nodes: list[str]) -> tuple[list[Anomaly], dict[int, _Commit]]:
     """Check that leaders committed only entries of their own term that a majority had on disk.
 
-    Return the anomalies, and a dict {leader's term: (index, entry's term, event)} with the highest entry that each
-    leader committed. The key is the leader's term, because the leaders of all later terms must have the entry.
+    Return the anomalies, and a dict {leader's term: the highest entry that this leader committed}.
+    The key is the leader's term, because the leaders of all later terms must have the entry.
     """
     logs = {node: NodeLog() for node in nodes}
-    held_by: dict[tuple[int, int], set[str]] = {}
-    ledger: dict[int, tuple[int, int, Event]] = {}
+    held_by: dict[
+        tuple[int, int], set[str]
+    ] = {}  # {(index, term): the nodes that have had this entry on disk}
+    highest_commits: dict[int, _Commit] = {}
     anomalies: list[Anomaly] = []
     for event in timeline:
         node = event["node"]
@@ -58,9 +67,10 @@ def _commits(
         elif kind == "commit" and event["role"] == "leader":
             index = event["index"]
             term = event["term"]
-            # A majority of followers may have it on disk before the leader does.
             entry_term = logs[node].term(index)
-            entry_term = term if entry_term is None else entry_term
+            if entry_term is None:
+                # A majority of followers may have the entry on disk before the leader does.
+                entry_term = term
             if entry_term != term:
                 message = (
                     f"{name_event(event)} led term {term} and committed index {index}, an entry of term"
@@ -68,6 +78,7 @@ def _commits(
                     " term (Raft, §5.4.2)"
                 )
                 anomalies.append(Anomaly("committed-old-term", message, (), (event,), event["time_ns"]))
+
             holders = held_by.get((index, entry_term), set())
             if len(holders) <= len(nodes) // 2:
                 message = (
@@ -76,12 +87,15 @@ def _commits(
                     f" ({listed(sorted(holders)) or 'none'}); a commit needs a majority"
                 )
                 anomalies.append(Anomaly("commit-without-majority", message, (), (event,), event["time_ns"]))
-            if term not in ledger or ledger[term][0] < index:
-                ledger[term] = (index, entry_term, event)
-    return anomalies, ledger
+
+            if term not in highest_commits or highest_commits[term].entry_index < index:
+                highest_commits[term] = _Commit(index, entry_term, event)
+    return anomalies, highest_commits
 
 
-def _missing(timeline: list[Event], ledger: dict[int, tuple[int, int, Event]]) -> tuple[list[Anomaly], int]:
+def _check_new_leaders(
+    timeline: list[Event], highest_commits: dict[int, _Commit]
+) -> tuple[list[Anomaly], int]:
     """Find new leaders that lack an entry committed in an earlier term.
 
     Return the anomalies and the number of elections.
@@ -95,14 +109,16 @@ def _missing(timeline: list[Event], ledger: dict[int, tuple[int, int, Event]]) -
         if event["event"] != "role" or event["role"] != "leader":
             continue
         elections += 1
-        for term, (index, entry_term, commit) in sorted(ledger.items()):
-            if term >= event["term"] or index < log.base_index or log.term(index) == entry_term:
+        for term, (index, entry_term, commit) in sorted(highest_commits.items()):
+            has_entry = index < log.base_index or log.term(index) == entry_term  # in its snapshot or its log
+            if term >= event["term"] or has_entry:
                 continue
-            has = log.term(index)
+            held_term = log.term(index)
+            held_entry = "no entry" if held_term is None else f"an entry of term {held_term}"
             message = (
                 f"{name_event(event)} became leader of term {event['term']} without index {index} (term"
                 f" {entry_term}), which {name_event(commit)} had committed in term {term}; its log has"
-                f" {'no entry' if has is None else f'an entry of term {has}'} there"
+                f" {held_entry} there"
             )
             anomalies.append(Anomaly("leader-incomplete", message, (), (commit, event), event["time_ns"]))
             break

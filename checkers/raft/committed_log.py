@@ -22,20 +22,25 @@ COMMANDS = {"append": "append", "write": "put", "cas": "cas"}
 
 
 def committed_log(history: History) -> Verdict:
+    """Check the order and the results of all operations against a replay of the committed log."""
     log = agreed_log(history)
-    judge = _Judge(history, log)
-    judge.judge_log()
-    for call in judge.calls:
-        judge.judge_call(call)
-    judge.judge_order()
+    comparison = _LogComparison(history, log)
+    comparison.judge_log()
+    for call in comparison.calls:
+        comparison.judge_call(call)
+    comparison.judge_order()
     return conclude(
         NAME,
-        f"{judge.acknowledged} acknowledged operations match the {log.end} committed entries, in order and in"
+        f"{comparison.acknowledged} acknowledged operations match the {log.end} committed entries, in order and in"
         " result",
-        anomalies=judge.anomalies,
-        unknown=[*judge.gaps, *judge.unknown],
-        vacuous=[] if judge.acknowledged else ["no operation was acknowledged"],
-        evidence={"acknowledged": judge.acknowledged, "log_end": log.end, "placed": len(judge.placed)},
+        anomalies=comparison.anomalies,
+        unknown=[*comparison.gaps, *comparison.unknown],
+        vacuous=[] if comparison.acknowledged else ["no operation was acknowledged"],
+        evidence={
+            "acknowledged": comparison.acknowledged,
+            "log_end": log.end,
+            "placed": len(comparison.placed),
+        },
     )
 
 
@@ -45,10 +50,12 @@ def want(call: Call) -> Want | None:
     if op is None:
         return None
     key, value = call.invoke.value
-    return (op, str(key), str(value[1] if op == "cas" else value))
+    if op == "cas":
+        value = value[1]  # a cas has the pair (expected value, new value)
+    return (op, str(key), str(value))
 
 
-class _Judge:
+class _LogComparison:
     """Compares each call with a replay of the log.
 
     placed: calls with their log index, to check the real-time order
@@ -71,92 +78,108 @@ class _Judge:
     # The log by itself
 
     def judge_log(self) -> None:
+        """Report what is wrong with the log itself, whatever the clients were told."""
         for before, after in self.log.disagreements:
             self._add(
                 "diverged-log",
                 f"different entries were applied at index {before['index']}: {name_event(before)}"
                 f" applied {name_entry(before)}, {name_event(after)} applied {name_entry(after)}",
-                concerned=(before, after),
+                shown_events=(before, after),
             )
         self._judge_effects()
-        beyond = len(self.log.entries) - self.log.end
-        if beyond:
+        unreachable_entries = len(self.log.entries) - self.log.end
+        if unreachable_entries:
             self.unknown.append(
-                f"no node recorded log index {self.log.end + 1}, so the {beyond} entries after it cannot be"
+                f"no node recorded log index {self.log.end + 1},"
+                f" so the {unreachable_entries} entries after it cannot be"
                 " replayed"
             )
 
     def _judge_effects(self) -> None:
         """Find commands that took effect twice, and entries that no client asked for."""
-        asked: dict[Want, Call] = {}
+        callers: dict[Want, Call] = {}
         for call in self.calls:
-            wanted = want(call)
-            if wanted is not None and asked.setdefault(wanted, call) is not call:
-                self._ambiguous[wanted] = None
+            command = want(call)
+            if command is None:
+                continue
+            if command not in callers:
+                callers[command] = call
+            else:
+                self._ambiguous[command] = None
                 self.unknown.append(
-                    f"{name_call(asked[wanted])} and {name_call(call)} write the same value, so the log"
+                    f"{name_call(callers[command])} and {name_call(call)} write the same value, so the log"
                     " cannot tell them apart"
                 )
-        keys = {str(call.invoke.value[0]) for call in self.calls}
-        for wanted, indices in self.replay.effects.items():
-            asker_call = asked.get(wanted)
-            if asker_call is None and wanted[1] in keys:
+
+        tested_keys = {str(call.invoke.value[0]) for call in self.calls}
+        for command, indices in self.replay.effects.items():
+            op, key, value = command
+            caller = callers.get(command)
+            if caller is None and key in tested_keys:
                 self._add(
                     "unasked",
-                    f"the log has {wanted[0]} of {wanted[2]} to {wanted[1]} at index {indices[0]}, but no"
-                    " client invoked it",
-                    concerned=(self.log.entries[indices[0]],),
+                    f"the log has {op} of {value} to {key} at index {indices[0]}, but no client invoked it",
+                    shown_events=(self.log.entries[indices[0]],),
                 )
-            elif asker_call is not None and len(indices) > 1:
+            elif caller is not None and len(indices) > 1:
                 self._add(
                     "duplicate-apply",
-                    f"{name_call(asker_call)} took effect {len(indices)} times, at log indices"
+                    f"{name_call(caller)} took effect {len(indices)} times, at log indices"
                     f" {', '.join(map(str, indices))}",
-                    asker_call,
-                    concerned=tuple(self.log.entries[index] for index in indices),
+                    caller,
+                    shown_events=tuple(self.log.entries[index] for index in indices),
                 )
 
     # Call by call
 
     def judge_call(self, call: Call) -> None:
-        self.acknowledged += call.type == "ok"
-        wanted = want(call)
-        if wanted is None:
+        """Compare one call's result with the replay, and note its log index for the check of the order."""
+        if call.type == "ok":
+            self.acknowledged += 1
+        expected_command = want(call)
+        if expected_command is None:
             if call.type == "ok":
                 self._judge_read(call)
             return
-        if wanted in self._ambiguous:
+        if expected_command in self._ambiguous:
             return
-        effects = self.replay.effects.get(wanted, [])
+        effects = self.replay.effects.get(expected_command, [])
         if call.type == "ok":
-            self._judge_acknowledged(call, wanted, effects)
+            self._judge_acknowledged(call, expected_command, effects)
         elif call.type == "fail":
-            self._judge_refused(call, wanted, effects)
-        elif effects:
+            self._judge_refused(call, expected_command, effects)
+        elif effects:  # the client does not know the outcome, but the log does
             self._place(call, effects[0])
 
-    def _judge_acknowledged(self, call: Call, wanted: Want, effects: list[int]) -> None:
-        index = _witness(call)
+    def _judge_acknowledged(self, call: Call, expected_command: Want, effects: list[int]) -> None:
+        """Check that an acknowledged command took effect, and at the log index in its answer.
+
+        effects: the log indices at which the command took effect in the replay
+        """
+        index = _answered_index(call)
         if effects:
             self._place(call, effects[0])
             if index is not None and index not in effects:
                 self._add(
                     "wrong-index",
                     f"{name_with_asker(call)} was acknowledged at log index {index}, but it took"
-                    f" effect at index {effects[0]}; index {index} holds {self._entry(index)}",
+                    f" effect at index {effects[0]}; index {index} holds {self._describe_entry(index)}",
                     call,
                 )
             return
+
         command = self.replay.commands.get(index) if index is not None else None
-        if command is not None and command.want == wanted:
+        if command is not None and command.want == expected_command:
             self._judge_ineffective(call, command)
         elif self.gaps and (index is None or index > self.log.end):
-            self._not_in_evidence(call)
+            self._add_beyond_event_logs(call)
         else:
-            at = "" if index is None else f"; its log index, {index}, holds {self._entry(index)}"
+            index_note = (
+                "" if index is None else f"; its log index, {index}, holds {self._describe_entry(index)}"
+            )
             self._add(
                 f"lost-{call.invoke.f}",
-                f"{name_with_asker(call)} was acknowledged, but the committed log does not contain it{at}",
+                f"{name_with_asker(call)} was acknowledged, but the committed log does not contain it{index_note}",
                 call,
             )
 
@@ -171,35 +194,37 @@ class _Judge:
             f"{name_with_asker(call)} was acknowledged at log index {command.index}, but had no effect"
             f" there: {reason}",
             call,
-            concerned=(self.log.entries[command.index],),
+            shown_events=(self.log.entries[command.index],),
         )
 
-    def _judge_refused(self, call: Call, wanted: Want, effects: list[int]) -> None:
-        index = _witness(call)
+    def _judge_refused(self, call: Call, expected_command: Want, effects: list[int]) -> None:
+        """Check that a refused command had no effect, and that the log has it at the index in its answer, if any."""
+        index = _answered_index(call)
         if effects:
             self._add(
                 "refused-yet-applied",
                 f"{name_with_asker(call)} was refused ({call.completion and call.completion.error}),"
                 f" but it took effect at log index {effects[0]}",
                 call,
-                concerned=(self.log.entries[effects[0]],),
+                shown_events=(self.log.entries[effects[0]],),
             )
         elif index is None:
             return  # refused before it reached the log
         elif index > self.log.end and self.gaps:
-            self._not_in_evidence(call)
-        elif (command := self.replay.commands.get(index)) is None or command.want != wanted:
+            self._add_beyond_event_logs(call)
+        elif (command := self.replay.commands.get(index)) is None or command.want != expected_command:
             self._add(
                 "wrong-index",
                 f"{name_with_asker(call)} was refused as a mismatch at log index {index}, but that"
-                f" index holds {self._entry(index)}",
+                f" index holds {self._describe_entry(index)}",
                 call,
             )
         else:
             self._place(call, self.replay.copies[command.client, command.seq][0])
 
     def _judge_read(self, call: Call) -> None:
-        index = _witness(call)
+        """Check that a read returned what the replay gives at the log index in its answer."""
+        index = _answered_index(call)
         if index is None:
             self.unknown.append(
                 f"{name_call(call)} was answered without a log index, so its result cannot be checked"
@@ -207,7 +232,7 @@ class _Judge:
             return
         if index > self.log.end:
             if self.gaps or index in self.log.entries:
-                self._not_in_evidence(call)
+                self._add_beyond_event_logs(call)
             else:
                 message = (
                     f"{name_with_asker(call)} was answered from applied index {index}, but no node ever"
@@ -215,6 +240,7 @@ class _Judge:
                 )
                 self._add("wrong-index", message, call)
             return
+
         self._place(call, index)
         assert call.completion is not None  # it is ok
         key, seen = call.completion.value
@@ -223,24 +249,26 @@ class _Judge:
             if seen != expected:
                 self._add_wrong_list(call, index, expected, seen)
         else:
-            text = self.replay.register(key, index)
-            if text != (None if seen is None else str(seen)):
+            expected_text = self.replay.register(key, index)
+            if expected_text != (None if seen is None else str(seen)):
                 self._add(
                     "wrong-content",
                     f"{name_with_asker(call)} returned {shown(seen)} from applied index {index}; the"
-                    f" log gives {shown(text)} there",
+                    f" log gives {shown(expected_text)} there",
                     call,
                 )
 
     def _add_wrong_list(self, call: Call, index: int, expected: list[Any], seen: list[Any]) -> None:
-        same = next((i for i, (a, b) in enumerate(zip(expected, seen, strict=False)) if a != b), None)
-        at = min(len(expected), len(seen)) if same is None else same
-        says = f"{expected[at]}" if at < len(expected) else "no element"
-        has = f"{seen[at]}" if at < len(seen) else "no element"
-        again = " for the second time" if at < len(seen) and seen[at] in seen[:at] else ""
+        """Report the first position at which a list that was read differs from the list in the replay."""
+        common_length = min(len(expected), len(seen))
+        position = next((i for i in range(common_length) if expected[i] != seen[i]), common_length)
+        in_log = f"{expected[position]}" if position < len(expected) else "no element"
+        returned = f"{seen[position]}" if position < len(seen) else "no element"
+        is_repeated = position < len(seen) and seen[position] in seen[:position]
+        again = " for the second time" if is_repeated else ""
         self._add(
             "wrong-content",
-            f"{name_with_asker(call)} returned {has}{again} at position {at}; the log has {says} there at"
+            f"{name_with_asker(call)} returned {returned}{again} at position {position}; the log has {in_log} there at"
             f" applied index {index}",
             call,
         )
@@ -248,12 +276,13 @@ class _Judge:
     # The order
 
     def judge_order(self) -> None:
+        """Report the calls that come in the log before a call that had completed when they started."""
         for earlier, later in out_of_order(self.placed):
-            then = _story(earlier)
+            earlier_completion = _describe_completion(earlier)
             if later.is_command:
                 self._add(
                     "real-time-order",
-                    f"{name_with_asker(later.call)} started after {then}, but it took effect"
+                    f"{name_with_asker(later.call)} started after {earlier_completion}, but it took effect"
                     f" earlier, at log index {later.place}",
                     earlier.call,
                     later.call,
@@ -261,13 +290,13 @@ class _Judge:
             else:
                 self._add(
                     "stale-read",
-                    f"{name_with_asker(later.call)} started after {then}, but it was answered from"
-                    f" applied index {later.place}, which {self._lacks(earlier, later)}",
+                    f"{name_with_asker(later.call)} started after {earlier_completion}, but it was answered from"
+                    f" applied index {later.place}, which {self._describe_staleness(earlier, later)}",
                     earlier.call,
                     later.call,
                 )
 
-    def _lacks(self, earlier: Placed, later: Placed) -> str:
+    def _describe_staleness(self, earlier: Placed, later: Placed) -> str:
         key = later.call.invoke.value[0]
         earlier_key = earlier.call.invoke.value[0]
         if earlier.is_command and key == earlier_key and earlier.call.type == "ok":
@@ -279,28 +308,30 @@ class _Judge:
     def _place(self, call: Call, index: int) -> None:
         self.placed.append(Placed(call, index, is_command=call.invoke.f != "read"))
 
-    def _entry(self, index: int) -> str:
+    def _describe_entry(self, index: int) -> str:
         entry = self.log.entries.get(index)
         return name_entry(entry) if entry is not None else "no entry that a node applied"
 
-    def _not_in_evidence(self, call: Call) -> None:
-        index = _witness(call)
+    def _add_beyond_event_logs(self, call: Call) -> None:
+        index = _answered_index(call)
         where = "" if index is None else f" (log index {index})"
         self.unknown.append(
             f"{name_call(call)} was acknowledged{where}, but the nodes' event logs do not reach that far"
         )
 
-    def _add(self, kind: str, message: str, *calls: Call, concerned: tuple[dict[str, Any], ...] = ()) -> None:
+    def _add(
+        self, kind: str, message: str, *calls: Call, shown_events: tuple[dict[str, Any], ...] = ()
+    ) -> None:
         ops = tuple(call.invoke.index for call in calls)
-        time_ns = calls[-1].invoke.time_ns if calls else concerned[-1]["time_ns"]
-        self.anomalies.append(Anomaly(kind, message[0].upper() + message[1:], ops, concerned, time_ns))
+        time_ns = calls[-1].invoke.time_ns if calls else shown_events[-1]["time_ns"]
+        self.anomalies.append(Anomaly(kind, message[0].upper() + message[1:], ops, shown_events, time_ns))
 
 
-def _witness(call: Call) -> int | None:
+def _answered_index(call: Call) -> int | None:
     return call.completion.witness if call.completion is not None else None
 
 
-def _story(earlier: Placed) -> str:
+def _describe_completion(earlier: Placed) -> str:
     call = earlier.call
     if not earlier.is_command:
         return f"{name_with_asker(call)} was answered from applied index {earlier.place}"

@@ -45,23 +45,24 @@ def single_leader(history: History) -> Verdict:
 
 
 def one_vote(history: History) -> Verdict:
-    """Judge that no node votes for two candidates in one term, across restarts too."""
+    """Check that no node votes for two candidates in one term, not even across a restart."""
     anomalies = []
     votes = 0
     for node in events.nodes(history):
-        given: dict[int, dict[str, Any]] = {}
+        first_votes: dict[int, dict[str, Any]] = {}
         for event in events.stream(history, node):
             candidate = _vote(event)
             if candidate is None:
                 continue
-            first = given.setdefault(event["term"], event)
-            votes += first is event
-            if _vote(first) != candidate:
+            first_vote = first_votes.setdefault(event["term"], event)
+            if first_vote is event:
+                votes += 1
+            if _vote(first_vote) != candidate:
                 message = (
-                    f"{node} voted twice in term {event['term']}: for {_vote(first)} ({name_event(first)})"
+                    f"{node} voted twice in term {event['term']}: for {_vote(first_vote)} ({name_event(first_vote)})"
                     f" and for {candidate} ({name_event(event)})"
                 )
-                anomalies.append(Anomaly("two-votes", message, (), (first, event), event["time_ns"]))
+                anomalies.append(Anomaly("two-votes", message, (), (first_vote, event), event["time_ns"]))
     return conclude(
         ONE_VOTE,
         f"{count(votes, 'vote')}, at most one per node and term",
@@ -92,15 +93,15 @@ def _leaders(history: History) -> dict[int, dict[str, dict[str, Any]]]:
         for event in events.stream(history, node):
             if event["event"] == "role" and event["role"] == "leader":
                 claims.setdefault(event["term"], {}).setdefault(node, event)
-    for seen in answers(history):
-        if seen["role"] == "leader":
-            claims.setdefault(seen["term"], {}).setdefault(seen["node"], seen)
+    for status in answers(history):
+        if status["role"] == "leader":
+            claims.setdefault(status["term"], {}).setdefault(status["node"], status)
     return claims
 
 
 def _two_leaders(term: int, claims: dict[str, dict[str, Any]]) -> Anomaly:
     first_claims = sorted(claims.values(), key=lambda claim: claim["time_ns"])
-    sources = [
+    sources = [  # only events have a "seq"
         name_event(claim) if "seq" in claim else f"{claim['node']} (in its answer to Status)"
         for claim in first_claims
     ]
@@ -114,20 +115,21 @@ def _unelected(history: History, leaders: dict[int, dict[str, dict[str, Any]]]) 
     Nodes log a vote before they send it, so the event logs contain every vote that a leader received.
     """
     voters = events.nodes(history)
-    cast: dict[tuple[int, str], set[str]] = {}
+    votes_for: dict[tuple[int, str], set[str]] = {}
     for node in voters:
         for event in events.stream(history, node):
             candidate = _vote(event)
             if candidate is not None:
-                cast.setdefault((event["term"], candidate), set()).add(node)
+                votes_for.setdefault((event["term"], candidate), set()).add(node)
+
     anomalies = []
     for term, claims in sorted(leaders.items()):
         for leader, claim in claims.items():
-            by = cast.get((term, leader), set())
-            if len(by) <= len(voters) // 2:
+            supporters = votes_for.get((term, leader), set())
+            if len(supporters) <= len(voters) // 2:
                 message = (
-                    f"{leader} led term {term} with votes of only {len(by)} of {len(voters)} nodes"
-                    f" ({listed(sorted(by)) or 'none'}); an election needs a majority"
+                    f"{leader} led term {term} with votes of only {len(supporters)} of {len(voters)} nodes"
+                    f" ({listed(sorted(supporters)) or 'none'}); an election needs a majority"
                 )
                 anomalies.append(Anomaly("no-majority", message, (), (claim,), claim["time_ns"]))
     return anomalies

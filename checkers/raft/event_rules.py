@@ -8,6 +8,8 @@ from typing import Any
 
 from crosswind.checkers.raft.state import State
 
+_UNKNOWN_TERM = -1
+
 
 @dataclass(slots=True)
 class ObservedNode:
@@ -18,6 +20,7 @@ class ObservedNode:
     snapshot_index: the index of the last entry in its durable snapshot
     unsynced: the records that the node was writing when it stopped
     before: two versions of `disk` at the time the node stopped: one without and one with the unsynced records
+    disk_term, disk_vote: the term and the vote that are synced to its disk
     promised: the highest term in its event log
     votes: {term: the candidate that the node voted for}
     """
@@ -77,17 +80,20 @@ class EventRules:
         # {(term, candidate): the nodes that support its election}, and the candidates that asked for votes.
         self.supporters: dict[tuple[int, str], set[str]] = {}
         self.candidates: set[tuple[int, str]] = set()
-        # Terms with an election, and {node: a term without one that it has just entered}.
+        # The terms in which an election has begun.
         self.begun: set[int] = set()
-        self._first_in: dict[str, int] = {}
+        # {node: a term that it has just entered, before any election in that term was seen}
+        self._entered_first: dict[str, int] = {}
+        # {(index, term): the entry's digest, and the term of the entry before it}
         self._entries: dict[tuple[int, int], tuple[str, int]] = {}
         # Of every committed index from 1 on: the entry's term, and the term in which it was first committed.
         self.ledger: list[int] = []
         self._committed_in: list[int] = []
+        # {index: the term, digest and outcome with which the entry was first applied}
         self._applied: dict[int, tuple[int, str, str]] = {}
         # {index: the term of that entry, and the digest of the state after it}
         self._states: dict[int, tuple[int, str]] = {}
-        self._take = {
+        self._handlers = {
             "boot": self._boot,
             "term": self._term,
             "vote": self._vote,
@@ -101,65 +107,75 @@ class EventRules:
 
     def check(self, node: str, time_ns: int, event: str, fields: dict[str, Any]) -> None:
         """Check the next event of a node."""
-        if node in self._first_in:
-            self._check_begin(node, time_ns, event, fields)
-        take = self._take.get(event)
-        if take is not None:
-            take(node, time_ns, fields)
+        if node in self._entered_first:
+            self._check_election_started(node, time_ns, event, fields)
+        handler = self._handlers.get(event)
+        if handler is not None:
+            handler(node, time_ns, fields)
 
     def _check_recovered(self, node: str, time_ns: int, fields: dict[str, Any]) -> None:
         """Check that a restarted node recovered the log that was on its disk when it stopped."""
-        of = self.nodes[node]
+        observed = self.nodes[node]
         base = fields["base_index"]
-        of.before = of.disk, _after(of.disk, self.ledger, of.unsynced)
-        ends = [_end(terms) for terms in of.before]
-        found = fields["last_index"], fields["last_term"]
+        last_index = fields["last_index"]
+        last_term = fields["last_term"]
+        # The records that it was writing may or may not have reached the disk.
+        observed.before = observed.disk, _terms_after(observed.disk, self.ledger, observed.unsynced)
+        possible_ends = [_last_entry(terms) for terms in observed.before]
+
         # A leader's snapshot replaces a log that lacks the snapshot's last entry.
-        is_replaced = base == found[0] >= of.snapshot_index and of.disk[base - 1 : base] != [found[1]]
-        if found not in ends and not is_replaced:
-            (index, term) = ends[0]
-            (last, last_term) = found
+        has_only_snapshot = base == last_index and base >= observed.snapshot_index
+        is_replaced = has_only_snapshot and observed.disk[base - 1 : base] != [last_term]
+        if (last_index, last_term) not in possible_ends and not is_replaced:
+            synced_index, synced_term = possible_ends[0]
             message = (
-                f"restarted with a log up to entry {last} of term {last_term}, though its disk held entries up to"
-                f" {index} of term {term}"
+                f"restarted with a log up to entry {last_index} of term {last_term}, though its disk held entries up to"
+                f" {synced_index} of term {synced_term}"
             )
             self._report("entries-lost", message, time_ns, node)
 
     def _boot(self, node: str, time_ns: int, fields: dict[str, Any]) -> None:
-        of = self.nodes[node]
+        """Check that a node starts with the log, term and vote that it had, and reset what is known of it."""
+        observed = self.nodes[node]
         self._check_recovered(node, time_ns, fields)
         term = fields["term"]
         vote = fields["voted_for"]
         # A candidate may crash when its disk holds the term, but before its event log does.
         self.begun.add(term)
-        if term < of.promised:
-            self._report("term-fell", f"restarted in term {term} after term {of.promised}", time_ns, node)
-        known = of.votes.get(term)
-        if known is not None and vote != known:
-            message = f"voted for {known} in term {term}, but restarted with the vote {vote or 'missing'}"
+        if term < observed.promised:
+            self._report(
+                "term-fell", f"restarted in term {term} after term {observed.promised}", time_ns, node
+            )
+        earlier_vote = observed.votes.get(term)
+        if earlier_vote is not None and vote != earlier_vote:
+            message = (
+                f"voted for {earlier_vote} in term {term}, but restarted with the vote {vote or 'missing'}"
+            )
             self._report("vote-forgotten", message, time_ns, node)
         elif vote is not None:
-            of.votes[term] = vote  # its disk held the vote, but its event log did not yet
-        of.disk = self.ledger[: fields["base_index"]]
-        of.first_held = {}
-        of.disk_term = term
-        of.disk_vote = vote
-        of.commit_index = of.applied_index = of.snapshot_index = fields["base_index"]
+            observed.votes[term] = vote  # its disk held the vote, but its event log did not yet
+
+        # The `append` events that follow add the recovered entries after the snapshot.
+        observed.disk = self.ledger[: fields["base_index"]]
+        observed.first_held = {}
+        observed.disk_term = term
+        observed.disk_vote = vote
+        observed.commit_index = observed.applied_index = observed.snapshot_index = fields["base_index"]
 
     def _term(self, node: str, time_ns: int, fields: dict[str, Any]) -> None:
-        of = self.nodes[node]
-        if fields["term"] < of.promised:
+        observed = self.nodes[node]
+        if fields["term"] < observed.promised:
             self._report(
-                "term-fell", f"went to term {fields['term']} after term {of.promised}", time_ns, node
+                "term-fell", f"went to term {fields['term']} after term {observed.promised}", time_ns, node
             )
-        of.promised = max(of.promised, fields["term"])
+        observed.promised = max(observed.promised, fields["term"])
         if fields["term"] not in self.begun:
             self.begun.add(fields["term"])
-            self._first_in[node] = fields["term"]
+            self._entered_first[node] = fields["term"]
 
-    def _check_begin(self, node: str, time_ns: int, event: str, fields: dict[str, Any]) -> None:
+    def _check_election_started(self, node: str, time_ns: int, event: str, fields: dict[str, Any]) -> None:
         """Check that the first node to enter a term votes for itself at once (Raft, 5.1 and 5.2)."""
-        term = self._first_in.pop(node)
+        term = self._entered_first.pop(node)
         if event != "boot" and (event, fields.get("for")) != ("vote", node):
             self._report(
                 "term-without-election",
@@ -169,12 +185,14 @@ class EventRules:
             )
 
     def _vote(self, node: str, time_ns: int, fields: dict[str, Any]) -> None:
-        of = self.nodes[node]
+        observed = self.nodes[node]
         term = fields["term"]
         candidate = fields["for"]
-        known = of.votes.setdefault(term, candidate)
-        if known != candidate:
-            self._report("two-votes", f"voted for {known} and for {candidate} in term {term}", time_ns, node)
+        first_vote = observed.votes.setdefault(term, candidate)
+        if first_vote != candidate:
+            self._report(
+                "two-votes", f"voted for {first_vote} and for {candidate} in term {term}", time_ns, node
+            )
         elif candidate == node:
             self._check_support(node, time_ns, term)
         elif (term, candidate) not in self.candidates:
@@ -193,62 +211,70 @@ class EventRules:
             self._report("no-pre-vote", message, time_ns, node)
 
     def _role(self, node: str, time_ns: int, fields: dict[str, Any]) -> None:
+        """Check that a new leader is the only one of its term, has a majority's votes, and has all commits."""
         if fields["role"] != "leader":
             return
         term = fields["term"]
-        known = self.leaders.setdefault(term, node)
-        if known != node:
+        first_leader = self.leaders.setdefault(term, node)
+        if first_leader != node:
             self._report(
                 "two-leaders",
-                f"became leader of term {term}, but {known} leads that term already",
+                f"became leader of term {term}, but {first_leader} leads that term already",
                 time_ns,
                 node,
             )
             return
-        voters = [name for name, of in self.nodes.items() if of.votes.get(term) == node]
+
+        voters = [name for name, observed in self.nodes.items() if observed.votes.get(term) == node]
         if len(voters) < self.quorum:
             message = (
                 f"became leader of term {term} with votes of only {len(voters)} of {len(self.nodes)} nodes"
                 f" ({', '.join(voters) or 'none'})"
             )
             self._report("no-majority", message, time_ns, node)
-        # Only commits of earlier terms: a later term's commit may come after this election was decided.
+
+        # Only commits of earlier terms count: a later term's commit may come after this election was decided.
         terms = self._terms(node)
-        for index, (entry_term, committed_in) in enumerate(
-            zip(self.ledger, self._committed_in, strict=True), 1
-        ):
+        commits = zip(self.ledger, self._committed_in, strict=True)
+        for index, (entry_term, committed_in) in enumerate(commits, 1):
+            # A term of None stands for an entry that is in the node's snapshot.
             if committed_in < term and (index > len(terms) or terms[index - 1] not in (entry_term, None)):
-                has = f"an entry of term {terms[index - 1]}" if index <= len(terms) else "no entry"
+                held_entry = f"an entry of term {terms[index - 1]}" if index <= len(terms) else "no entry"
                 message = (
                     f"became leader of term {term} without entry {index} of term {entry_term}, which was"
-                    f" committed in term {committed_in}; its log has {has} there"
+                    f" committed in term {committed_in}; its log has {held_entry} there"
                 )
                 self._report("lost-commit", message, time_ns, node)
                 return
 
     def _append(self, node: str, time_ns: int, fields: dict[str, Any]) -> None:
+        """Check that appended entries match those of other nodes, and that recovered ones were on the disk."""
         recovered = fields.get("recovered")
-        of = self.nodes[node]
+        observed = self.nodes[node]
         for index, term, _, digest in fields["entries"]:
             if recovered:
-                of.hold(term)
-                if all(terms[index - 1 : index] != [term] for terms in of.before):
+                observed.hold(term)
+                if all(terms[index - 1 : index] != [term] for terms in observed.before):
                     message = f"restarted with an entry {index} of term {term}, which its disk did not hold"
                     self._report("entries-lost", message, time_ns, node)
+
             # If the log in memory has changed since, the entry before this one is unknown.
-            before = self._term_at(node, index - 1) if self._term_at(node, index) == term else None
-            known = self._entries.setdefault((index, term), (digest, before if before is not None else -1))
-            if known[0] != digest:
+            previous_term = self._term_at(node, index - 1) if self._term_at(node, index) == term else None
+            first_digest, first_previous_term = self._entries.setdefault(
+                (index, term), (digest, _UNKNOWN_TERM if previous_term is None else previous_term)
+            )
+            can_compare = previous_term is not None and first_previous_term > _UNKNOWN_TERM
+            if first_digest != digest:
                 self._report(
                     "log-mismatch",
                     f"has another entry {index} of term {term} than other nodes",
                     time_ns,
                     node,
                 )
-            elif before is not None and known[1] >= 0 and known[1] != before:
+            elif can_compare and first_previous_term != previous_term:
                 message = (
-                    f"has an entry of term {before} before entry {index} of term {term}; another node has one"
-                    f" of term {known[1]} there"
+                    f"has an entry of term {previous_term} before entry {index} of term {term}; another node has one"
+                    f" of term {first_previous_term} there"
                 )
                 self._report("log-mismatch", message, time_ns, node)
 
@@ -262,12 +288,16 @@ class EventRules:
             self._report("truncated-committed", message, time_ns, node)
 
     def _commit(self, node: str, time_ns: int, fields: dict[str, Any]) -> None:
-        of = self.nodes[node]
+        """Check that a node's commit index grows, and check each entry that it thereby commits."""
+        observed = self.nodes[node]
         index = fields["index"]
         term = fields["term"]
-        if index <= of.commit_index:
+        if index <= observed.commit_index:
             self._report(
-                "commit-fell", f"lowered its commit index from {of.commit_index} to {index}", time_ns, node
+                "commit-fell",
+                f"lowered its commit index from {observed.commit_index} to {index}",
+                time_ns,
+                node,
             )
             return
         self._on_commit()
@@ -277,11 +307,12 @@ class EventRules:
                 " leader may commit only entries of its own term by counting replicas (Raft, §5.4.2)"
             )
             self._report("commit-of-earlier-term", message, time_ns, node)
-        for one in range(of.commit_index + 1, index + 1):
-            self._commit_one(node, time_ns, one, term)
-        of.commit_index = index
+        for committed_index in range(observed.commit_index + 1, index + 1):
+            self._commit_one(node, time_ns, committed_index, term)
+        observed.commit_index = index
 
     def _commit_one(self, node: str, time_ns: int, index: int, term: int) -> None:
+        """Check that an entry equals the one committed at its index before, or else that a majority has it on disk."""
         entry_term = self._term_at(node, index)
         if entry_term is None and None in self._terms(node)[index - 1 : index]:
             return  # a snapshot has replaced the entry since
@@ -290,6 +321,7 @@ class EventRules:
                 "commit-of-nothing", f"committed entry {index}, which its log does not have", time_ns, node
             )
             return
+
         if index <= len(self.ledger):
             if self.ledger[index - 1] != entry_term:
                 message = (
@@ -298,7 +330,8 @@ class EventRules:
                 )
                 self._report("commit-differs", message, time_ns, node)
             return
-        holders = [name for name, of in self.nodes.items() if of.holds(index, entry_term)]
+
+        holders = [name for name, observed in self.nodes.items() if observed.holds(index, entry_term)]
         if len(holders) < self.quorum:
             message = (
                 f"committed entry {index} of term {entry_term}, but only {len(holders)} of {len(self.nodes)}"
@@ -309,20 +342,27 @@ class EventRules:
         self._committed_in.append(term)
 
     def _apply(self, node: str, time_ns: int, fields: dict[str, Any]) -> None:
-        of = self.nodes[node]
+        """Check that a node applies entries in order, and with the same result as other nodes."""
+        observed = self.nodes[node]
         index = fields["index"]
-        if index != of.applied_index + 1:
+        if index != observed.applied_index + 1:
             self._report(
-                "apply-order", f"applied entry {index} right after entry {of.applied_index}", time_ns, node
+                "apply-order",
+                f"applied entry {index} right after entry {observed.applied_index}",
+                time_ns,
+                node,
             )
-        of.applied_index = index
-        seen = (fields["term"], fields["digest"], fields["outcome"])
-        known = self._applied.get(index)
-        if known is None:
-            self._applied[index] = seen
+        observed.applied_index = index
+        result = (fields["term"], fields["digest"], fields["outcome"])
+        first_result = self._applied.get(index)
+        if first_result is None:
+            self._applied[index] = result
             self._check_outcome(node, time_ns, fields)
-        elif known != seen:
-            message = f"applied {_describe(seen)} at index {index}, but another node applied {_describe(known)} there"
+        elif first_result != result:
+            message = (
+                f"applied {_describe(result)} at index {index},"
+                f" but another node applied {_describe(first_result)} there"
+            )
             self._report("apply-differs", message, time_ns, node)
 
     def _snapshot(self, node: str, time_ns: int, fields: dict[str, Any]) -> None:
@@ -330,24 +370,32 @@ class EventRules:
 
         If the node restored the snapshot, also check that this did not undo any applied entries.
         """
-        of = self.nodes[node]
+        observed = self.nodes[node]
         index = fields["index"]
         self.check_state(node, time_ns, index, (fields["term"], fields["digest"]))
         if not fields["restored"]:
             return
-        if index < of.applied_index:
-            message = f"restored its state after entry {index}, though it had applied {of.applied_index}"
+        if index < observed.applied_index:
+            message = (
+                f"restored its state after entry {index}, though it had applied {observed.applied_index}"
+            )
             self._report("state-went-back", message, time_ns, node)
-        of.applied_index = index
-        of.commit_index = max(index, of.commit_index)
-        of.snapshot_index = max(index, of.snapshot_index)
+        observed.applied_index = index
+        observed.commit_index = max(index, observed.commit_index)
+        observed.snapshot_index = max(index, observed.snapshot_index)
 
     def check_state(self, node: str, time_ns: int, index: int, seen: tuple[int, str]) -> None:
-        known = self._states.setdefault(index, seen)
-        if known != seen:
-            what = "digest" if seen[1] != known[1] else "term"
-            has, other = (seen[1], known[1]) if seen[1] != known[1] else (seen[0], known[0])
-            message = f"its state after entry {index} has {what} {has}; another node's has {other}"
+        """Check that a node's state after entry `index`, given as (term, digest), equals that of other nodes."""
+        first_seen = self._states.setdefault(index, seen)
+        if first_seen != seen:
+            term, digest = seen
+            other_term, other_digest = first_seen
+            if digest != other_digest:
+                message = (
+                    f"its state after entry {index} has digest {digest}; another node's has {other_digest}"
+                )
+            else:
+                message = f"its state after entry {index} has term {term}; another node's has {other_term}"
             self._report("state-differs", message, time_ns, node)
 
     def _check_outcome(self, node: str, time_ns: int, fields: dict[str, Any]) -> None:
@@ -364,20 +412,20 @@ class EventRules:
             self._report(kind, message, time_ns, node)
 
 
-def _end(terms: Sequence[int]) -> tuple[int, int]:
+def _last_entry(terms: Sequence[int]) -> tuple[int, int]:
     """Return the last entry of a log as (index, term)."""
     return len(terms), terms[-1] if terms else 0
 
 
-def _after(terms: Sequence[int], committed: Sequence[int], records: Iterable[Any]) -> list[int]:
+def _terms_after(terms: Sequence[int], committed: Sequence[int], records: Iterable[Any]) -> list[int]:
     """Apply the disk `records` to a log whose entries have the given `terms`, and return the new list of terms."""
     after = list(terms)
     for record in records:
-        if hasattr(record, "entry"):
+        if hasattr(record, "entry"):  # an append
             after.append(record.entry.term)
-        elif hasattr(record, "from_index"):
+        elif hasattr(record, "from_index"):  # a truncation
             del after[record.from_index - 1 :]
-        elif hasattr(record, "base_index"):
+        elif hasattr(record, "base_index"):  # a rewrite of the log after a snapshot
             after = [*committed[: record.base_index], *(entry.term for entry in record.entries)]
     return after
 

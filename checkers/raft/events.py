@@ -44,7 +44,10 @@ def load_events(folder: Path) -> dict[str, list[list[Event]]]:
     """
     events: dict[str, list[list[Event]]] = {}
     for node in sorted(path for path in folder.iterdir() if path.is_dir()):
-        files = [(int(m[1]), path) for path in node.iterdir() if (m := _FILE.fullmatch(path.name))]
+        files = []
+        for path in node.iterdir():
+            if match := _FILE.fullmatch(path.name):
+                files.append((int(match[1]), path))
         if files:
             events[node.name] = [_load_boot(path, node.name, boot) for boot, path in sorted(files)]
     return events
@@ -60,11 +63,12 @@ def _load_boot(path: Path, node: str, boot: int) -> list[Event]:
             raise HistoryError(f"{path}:{number}: {error}") from None
     try:
         return [*events, _event(loads(tail), node, boot)] if tail else events
-    except ValueError:
+    except ValueError:  # the last line is incomplete
         return events
 
 
 def _event(event: Any, node: str, boot: int) -> Event:
+    """Return a decoded line of the node's event log. Raises ValueError if it is not an event of that boot."""
     if not isinstance(event, dict):
         raise ValueError("not an event: expected a JSON object")
     if event.get("v") != VERSION:
@@ -80,8 +84,8 @@ def _event(event: Any, node: str, boot: int) -> Event:
     fields = _FIELDS.get(event.get("event", ""))
     if fields is None:
         raise ValueError(f"an event of unknown kind {event.get('event')!r}; expected {', '.join(_FIELDS)}")
-    for name, kind in fields.items():
-        if name not in event or not isinstance(event[name], kind):
+    for name, field_type in fields.items():
+        if name not in event or not isinstance(event[name], field_type):
             raise ValueError(
                 f"the field `{name}` of a `{event['event']}` event is missing or has the wrong type"
             )
@@ -101,7 +105,8 @@ def stream(history: History, node: str) -> Iterator[Event]:
 
 def timeline(history: History) -> list[Event]:
     """Return all nodes' events in order of time; each node's own order is kept."""
-    return sorted((e for node in nodes(history) for e in stream(history, node)), key=lambda e: e["time_ns"])
+    events = [event for node in nodes(history) for event in stream(history, node)]
+    return sorted(events, key=lambda event: event["time_ns"])
 
 
 def gaps(history: History) -> list[str]:
@@ -111,7 +116,7 @@ def gaps(history: History) -> list[str]:
     explain.
     """
     starts = history.facts.get("starts")
-    counted = history.facts.get("events")
+    event_counts = history.facts.get("events")
     if starts is None:
         return [
             (
@@ -119,25 +124,28 @@ def gaps(history: History) -> list[str]:
                 " unnoticed"
             )
         ]
-    if counted is None:
+    if event_counts is None:
         return [
             (
                 "the run did not record how many events each node wrote, so missing last events would go"
                 " unnoticed"
             )
         ]
-    found = []
+
+    messages = []
     for node in nodes(history):
         boots = history.events.get(node, [])
-        lengths = counted.get(node, [])
+        lengths = event_counts.get(node, [])
         if len(boots) != starts.get(node, 0):
-            found.append(f"{node} was started {starts.get(node, 0)} times, but has {len(boots)} event logs")
+            messages.append(
+                f"{node} was started {starts.get(node, 0)} times, but has {len(boots)} event logs"
+            )
         if len(boots) != len(lengths):
-            found.append(f"{node} has {len(boots)} event logs, but the run collected {len(lengths)}")
+            messages.append(f"{node} has {len(boots)} event logs, but the run collected {len(lengths)}")
         for number, boot in enumerate(boots, 1):
             length = lengths[number - 1] if number <= len(lengths) else 0
-            found += _gaps_in_boot(_name(node, number), number, boot, length)
-    return [*found, *_unwritten(history)]
+            messages += _gaps_in_boot(_name(node, number), number, boot, length)
+    return [*messages, *_unwritten(history)]
 
 
 def _name(node: str, boot: int) -> str:
@@ -174,14 +182,15 @@ def _unwritten(history: History) -> Iterator[str]:
         for node in nodes(history)
         for number, boot in enumerate(history.events.get(node, ()), 1)
     }
-    said: dict[tuple[str, int], int] = {}
+    reported: dict[tuple[str, int], int] = {}
     for answer in answers(history):
         key = answer["node"], answer["boot"]
-        said[key] = max(said.get(key, 0), answer["applied_index"])
-    for (node, boot), index in said.items():
-        if index > (known := written.get((node, boot), 0)):
+        reported[key] = max(reported.get(key, 0), answer["applied_index"])
+    for (node, boot), index in reported.items():
+        written_index = written.get((node, boot), 0)
+        if index > written_index:
             yield (
-                f"{_name(node, boot)} ends at applied index {known}, but the node had answered Status with"
+                f"{_name(node, boot)} ends at applied index {written_index}, but the node had answered Status with"
                 f" applied index {index}"
             )
 

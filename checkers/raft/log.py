@@ -20,6 +20,7 @@ Event = dict[str, Any]
 
 
 def log_matching(history: History) -> Verdict:
+    """Check that the nodes' logs match, and that all nodes applied the same entries."""
     gaps = events.gaps(history)
     logs = _Logs(complete=not gaps)
     for node in events.nodes(history):
@@ -42,6 +43,7 @@ class _Logs:
 
     entries: {(index, term): (digest, term of the previous entry or None if unknown, event that shows the entry)}
     applied: {index: the first event that applied the entry at this index}
+    complete: whether no event is missing. Otherwise the checks that a missing event could mislead are skipped
     """
 
     def __init__(self, *, complete: bool) -> None:
@@ -53,16 +55,17 @@ class _Logs:
         self.snapshots: dict[int, Event] = {}
         self.anomalies: list[Anomaly] = []
         # node -> index -> term of what it applied, over all of its boots.
-        self._applied_by: dict[str, dict[int, int]] = {}
+        self._applied_terms: dict[str, dict[int, int]] = {}
 
     def take_boot(self, node: str, boot: list[Event]) -> None:
+        """Check the events of one boot of a node, in order, and add its entries to the combined logs."""
         log = NodeLog()
-        applied_by = self._applied_by.setdefault(node, {})
+        applied_terms = self._applied_terms.setdefault(node, {})
         commit_index = applied_index = 0
         for event in boot:
             kind = event["event"]
             if kind == "truncate" and self.complete:
-                self._check_truncate(log, applied_by, event)
+                self._check_truncate(log, applied_terms, event)
             log.take(event)
             if kind == "boot":
                 commit_index = applied_index = event["base_index"]
@@ -74,16 +77,16 @@ class _Logs:
             elif kind == "append":
                 for index, term, _, digest in event["entries"]:
                     # A missing event may have put another entry there.
-                    before = log.term(index - 1) if self.complete else None
-                    self._take_entry(index, term, digest, before, event)
+                    previous_term = log.term(index - 1) if self.complete else None
+                    self._take_entry(index, term, digest, previous_term, event)
             elif kind == "commit":
                 commit_index = max(commit_index, event["index"])
             elif kind == "apply":
                 if self.complete:
-                    self._check_turn(event, applied_index, commit_index)
+                    self._check_apply_order(event, applied_index, commit_index)
                     self._check_held(log, event)
                 applied_index = event["index"]
-                applied_by[event["index"]] = event["term"]
+                applied_terms[event["index"]] = event["term"]
                 self._take_apply(event)
 
     def check_states(self) -> None:
@@ -95,7 +98,10 @@ class _Logs:
                 return
             state.apply(index, entry["kind"], entry["command"])
             event = self.snapshots.get(index)
-            if event is not None and event["digest"] != (digest := state.digest()):
+            if event is None:
+                continue
+            digest = state.digest()
+            if event["digest"] != digest:
                 message = (
                     f"after index {index} the state of {name_event(event)} has digest {event['digest']}; the"
                     f" entries up to there give {digest}"
@@ -103,8 +109,13 @@ class _Logs:
                 self._add("diverged-state", message, event)
                 return
 
-    def _take_entry(self, index: int, term: int, digest: str, before: int | None, event: Event) -> None:
-        known_digest, known_before, first = self.entries.setdefault((index, term), (digest, before, event))
+    def _take_entry(
+        self, index: int, term: int, digest: str, previous_term: int | None, event: Event
+    ) -> None:
+        """Check that an entry, and the term before it, are the same in each log that has its index and term."""
+        known_digest, known_previous_term, first = self.entries.setdefault(
+            (index, term), (digest, previous_term, event)
+        )
         if known_digest != digest:
             message = (
                 f"{name_event(first)} and {name_event(event)} have different entries with index {index} and term"
@@ -112,17 +123,18 @@ class _Logs:
                 " per index"
             )
             self._add("log-mismatch", message, first, event)
-        elif known_before is None:
-            self.entries[index, term] = (digest, before, event)
-        elif before is not None and known_before != before:
+        elif known_previous_term is None:
+            self.entries[index, term] = (digest, previous_term, event)
+        elif previous_term is not None and known_previous_term != previous_term:
             message = (
                 f"{name_event(first)} and {name_event(event)} both have index {index} of term {term}, but the"
-                f" entry before it has term {known_before} on {first['node']} and term {before} on"
+                f" entry before it has term {known_previous_term} on {first['node']} and term {previous_term} on"
                 f" {event['node']}; logs with the same entry must be identical before it"
             )
             self._add("prefix-mismatch", message, first, event)
 
     def _take_apply(self, event: Event) -> None:
+        """Check that a node applied the same entry as the first node that applied this index."""
         self.applies += 1
         index = event["index"]
         term = event["term"]
@@ -138,6 +150,7 @@ class _Logs:
             self._take_entry(index, term, digest, None, event)
 
     def _take_snapshot(self, event: Event, applied_index: int) -> None:
+        """Check that a snapshot equals other nodes' at its index, and that restoring it undid no applied entry."""
         index = event["index"]
         first = self.snapshots.setdefault(index, event)
         if (first["term"], first["digest"]) != (event["term"], event["digest"]):
@@ -153,7 +166,7 @@ class _Logs:
             )
             self._add("state-went-back", message, event)
 
-    def _check_turn(self, event: Event, applied_index: int, commit_index: int) -> None:
+    def _check_apply_order(self, event: Event, applied_index: int, commit_index: int) -> None:
         index = event["index"]
         if index != applied_index + 1:
             message = f"{name_event(event)} applied index {index} right after index {applied_index}"
@@ -167,18 +180,18 @@ class _Logs:
 
         A missing entry is allowed, because a leader may apply an entry before it is on its own disk.
         """
-        held = log.term(event["index"])
-        if held is not None and held != event["term"]:
+        held_term = log.term(event["index"])
+        if held_term is not None and held_term != event["term"]:
             message = (
                 f"{name_event(event)} applied {name_entry(event)} at index {event['index']}, but its own log"
-                f" has an entry of term {held} there"
+                f" has an entry of term {held_term} there"
             )
             self._add("applied-unheld", message, event)
 
-    def _check_truncate(self, log: NodeLog, applied_by: dict[int, int], event: Event) -> None:
+    def _check_truncate(self, log: NodeLog, applied_terms: dict[int, int], event: Event) -> None:
         for index in range(event["from_index"], log.last_index + 1):
             term = log.term(index)
-            if term is not None and applied_by.get(index) == term:
+            if term is not None and applied_terms.get(index) == term:
                 message = (
                     f"{name_event(event)} deleted its log from index {event['from_index']} on, although it"
                     f" had applied index {index} (term {term}); committed entries must stay"
@@ -186,6 +199,6 @@ class _Logs:
                 self._add("truncated-committed", message, event)
                 return
 
-    def _add(self, kind: str, message: str, *concerned: Event) -> None:
-        time_ns = max(event["time_ns"] for event in concerned)
-        self.anomalies.append(Anomaly(kind, message, (), concerned, time_ns))
+    def _add(self, kind: str, message: str, *shown_events: Event) -> None:
+        time_ns = max(event["time_ns"] for event in shown_events)
+        self.anomalies.append(Anomaly(kind, message, (), shown_events, time_ns))

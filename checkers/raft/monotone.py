@@ -20,29 +20,30 @@ Event = dict[str, Any]
 
 
 def monotone(history: History) -> Verdict:
+    """Check that no node lost a term, a vote, a commit index or a durable entry."""
     anomalies: list[Anomaly] = []
-    checked = restarts = 0
+    event_count = restarts = 0
     gaps = events.gaps(history)
     for node in events.nodes(history):
-        record = _Node(complete=not gaps)
+        state = _PersistentState(complete=not gaps)
         for event in events.stream(history, node):
-            checked += 1
-            record.take(event)
-        anomalies += record.anomalies
+            event_count += 1
+            state.take(event)
+        anomalies += state.anomalies
         restarts += max(0, len(history.events.get(node, ())) - 1)
     anomalies += _fallen_answers(history)
     return conclude(
         NAME,
-        f"no term, vote, commit index or durable entry was lost in {count(checked, 'event')} and"
+        f"no term, vote, commit index or durable entry was lost in {count(event_count, 'event')} and"
         f" {count(restarts, 'restart')}",
         anomalies=anomalies,
         unknown=gaps,
-        vacuous=[] if checked else ["no node wrote an event"],
-        evidence={"events": checked, "restarts": restarts, "observations": len(history.observations)},
+        vacuous=[] if event_count else ["no node wrote an event"],
+        evidence={"events": event_count, "restarts": restarts, "observations": len(history.observations)},
     )
 
 
-class _Node:
+class _PersistentState:
     """Tracks one node's persistent state through its events. `complete` is true if no event is missing."""
 
     def __init__(self, *, complete: bool) -> None:
@@ -50,8 +51,8 @@ class _Node:
         self.anomalies: list[Anomaly] = []
         self._term = 0
         self._voted_for: str | None = None
-        self._promise: Event | None = None
-        self._commit: Event | None = None
+        self._term_event: Event | None = None
+        self._last_commit: Event | None = None
         self._log = NodeLog()
 
     def take(self, event: Event) -> None:
@@ -65,6 +66,7 @@ class _Node:
         self._log.take(event)
 
     def _take_boot(self, event: Event) -> None:
+        """Check that a node restarts with its term, its vote and its durable entries."""
         self._take_term(event)
         if event["term"] == self._term and self._voted_for not in (None, event["voted_for"]):
             vote = f"its vote for {event['voted_for']}" if event["voted_for"] else "no vote"
@@ -74,12 +76,13 @@ class _Node:
             )
             self._add("vote-lost", message, event)
         self._voted_for = event["voted_for"]
-        self._commit = None
+        self._last_commit = None
+
         last_index = event["last_index"]
         lost = self._log.last_index - event["last_index"]
-        # Shorter *and* the same at its end: nothing was written over what is gone. (A log that ends in
-        # another entry may have been truncated and overwritten just before the kill, with the event
-        # unwritten.) A missing event may be the truncation that took it.
+        # Entries are lost only if the new log is a prefix of the old one. A log that ends in another entry may have
+        # been truncated and overwritten just before the kill, before the event was written.
+        # If events are missing, one of them may be a truncation.
         if self._complete and lost > 0 and self._log.term(last_index) == event["last_term"]:
             message = (
                 f"{name_event(event)} restarted with a log up to index {last_index}, but entries up to index"
@@ -94,32 +97,36 @@ class _Node:
         if term < self._term:
             how = "restarted in" if event["event"] == "boot" else "went to"
             message = f"{name_event(event)} {how} term {term} after term {self._term}; a term never decreases"
-            self._add("term-fell", message, *([self._promise] if self._promise else []), event)
+            if self._term_event:
+                self._add("term-fell", message, self._term_event, event)
+            else:
+                self._add("term-fell", message, event)
         if term != self._term:
             self._term = term
             self._voted_for = None
         if event["event"] == "vote" and term == self._term:
             self._voted_for = event["for"]
-        self._promise = event
+        self._term_event = event
 
     def _take_commit(self, event: Event) -> None:
-        before = self._commit
-        if before is not None and before["boot"] != event["boot"]:
-            before = None  # the event of the boot is missing
-        if before is not None and event["index"] < before["index"]:
+        """Check that neither the index nor the term of a node's commits falls within one boot."""
+        previous = self._last_commit
+        if previous is not None and previous["boot"] != event["boot"]:
+            previous = None  # the event of the boot is missing
+        if previous is not None and event["index"] < previous["index"]:
             message = (
-                f"{name_event(event)} lowered its commit index from {before['index']} to {event['index']}"
+                f"{name_event(event)} lowered its commit index from {previous['index']} to {event['index']}"
                 " within one boot"
             )
-            self._add("commit-fell", message, before, event)
-        if before is not None and event["term"] < before["term"]:
-            after = f"after a commit in term {before['term']}"
+            self._add("commit-fell", message, previous, event)
+        if previous is not None and event["term"] < previous["term"]:
+            after = f"after a commit in term {previous['term']}"
             message = f"{name_event(event)} committed in term {event['term']} {after}"
-            self._add("term-fell", message, before, event)
-        self._commit = event
+            self._add("term-fell", message, previous, event)
+        self._last_commit = event
 
-    def _add(self, kind: str, message: str, *concerned: Event) -> None:
-        self.anomalies.append(Anomaly(kind, message, (), concerned, concerned[-1]["time_ns"]))
+    def _add(self, kind: str, message: str, *shown_events: Event) -> None:
+        self.anomalies.append(Anomaly(kind, message, (), shown_events, shown_events[-1]["time_ns"]))
 
 
 def _fallen_answers(history: History) -> list[Anomaly]:
@@ -128,15 +135,15 @@ def _fallen_answers(history: History) -> list[Anomaly]:
     Responses are compared only within one boot, because a reported term may not have been durable yet.
     """
     anomalies = []
-    last: dict[tuple[str, int], Event] = {}
-    for seen in answers(history):
-        before = last.get((seen["node"], seen["boot"]))
-        last[seen["node"], seen["boot"]] = seen
-        for kind, name in (("term-fell", "term"), ("commit-fell", "commit_index")):
-            if before is not None and seen[name] < before[name]:
+    latest: dict[tuple[str, int], Event] = {}
+    for status in answers(history):
+        previous = latest.get((status["node"], status["boot"]))
+        latest[status["node"], status["boot"]] = status
+        for kind, field in (("term-fell", "term"), ("commit-fell", "commit_index")):
+            if previous is not None and status[field] < previous[field]:
                 message = (
-                    f"{seen['node']} (boot {seen['boot']}) answered Status with {name} {before[name]}, and"
-                    f" later with {seen[name]}"
+                    f"{status['node']} (boot {status['boot']}) answered Status with {field} {previous[field]}, and"
+                    f" later with {status[field]}"
                 )
-                anomalies.append(Anomaly(kind, message, (), (before, seen), seen["time_ns"]))
+                anomalies.append(Anomaly(kind, message, (), (previous, status), status["time_ns"]))
     return anomalies

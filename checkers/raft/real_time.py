@@ -26,22 +26,26 @@ def out_of_order(placed: Iterable[Placed]) -> Iterator[tuple[Placed, Placed]]:
     `later` was invoked after `earlier` had completed, but does not come after it in the log. If several calls qualify
     as `earlier`, the one with the highest log position is reported.
     """
-    by_invocation = sorted(placed, key=lambda one: order(one.call.invoke))
+    by_invocation = sorted(placed, key=lambda candidate: order(candidate.call.invoke))
     # At an info the client stopped waiting; the operation may still take effect later.
-    ended = [one for one in by_invocation if one.call.type in ("ok", "fail")]
-    by_completion = sorted(ended, key=lambda one: order(one.call.completion or one.call.invoke))
-    done = 0
-    highest = None
+    ended = [candidate for candidate in by_invocation if candidate.call.type in ("ok", "fail")]
+    by_completion = sorted(
+        ended, key=lambda candidate: order(candidate.call.completion or candidate.call.invoke)
+    )
+    completed_count = 0
+    last_in_log = None
     for later in by_invocation:
+        # Of the calls that completed before this one began, find the one that comes last in the log.
         began = order(later.call.invoke)
-        while done < len(by_completion):
-            candidate = by_completion[done]
+        while completed_count < len(by_completion):
+            candidate = by_completion[completed_count]
             if order(candidate.call.completion or candidate.call.invoke) >= began:
                 break
-            if highest is None or candidate.place > highest.place:
-                highest = candidate
-            done += 1
-        if highest is None or highest.place < later.place:
+            if last_in_log is None or candidate.place > last_in_log.place:
+                last_in_log = candidate
+            completed_count += 1
+        if last_in_log is None or last_in_log.place < later.place:
             continue
-        if highest.place > later.place or later.is_command:
-            yield highest, later
+        # A read may share its position with an earlier call. A command may not.
+        if last_in_log.place > later.place or later.is_command:
+            yield last_in_log, later

@@ -33,11 +33,13 @@ Event = dict[str, Any]
 
 
 def recovery(history: History) -> Verdict:
+    """Check that the cluster soon had a leader after each start, kill and heal, and that followers kept up."""
     phases = history.facts.get("phases") or {}
     if "start" not in phases or "end" not in phases:
         return conclude(NAME, "", unknown=["the run did not record when it started and ended"])
     if len(_boots_ns(history)) < _majority(history):
         return conclude(NAME, "", unknown=["fewer than a majority of the nodes recorded a start"])
+
     leaders = _Leaders(history)
     followers = _Followers(history)
     summary = (
@@ -52,6 +54,7 @@ def recovery(history: History) -> Verdict:
         )
     elif len(events.nodes(history)) > 1:
         vacuous.append("no command was applied while no fault was active, so followers' delay is not known")
+
     evidence = {
         "moments_judged": leaders.judged,
         "moments_overtaken": leaders.overtaken,
@@ -82,12 +85,12 @@ def conclude_delays(
     The verdict is unknown if events are missing, since one of them may prove that the limit was met. It is also unknown
     if a fault never healed, since that fault may have caused the delay.
     """
-    excuses = [*events.gaps(history), *still_harmed(history)]
-    unknown = [*excuses, *(reason for delays in judged for reason in delays.unknown)]
+    doubts = [*events.gaps(history), *still_harmed(history)]
+    unknown = [*doubts, *(reason for delays in judged for reason in delays.unknown)]
     return conclude(
         checker,
         summary,
-        anomalies=[] if excuses else [anomaly for delays in judged for anomaly in delays.anomalies],
+        anomalies=[] if doubts else [anomaly for delays in judged for anomaly in delays.anomalies],
         unknown=unknown,
         vacuous=vacuous,
         evidence={"host_too_slow": only_too_slow(unknown), **evidence},
@@ -98,13 +101,14 @@ def conclude_delays(
 class _Moment:
     """The time of a cluster start, a kill or a heal. The cluster must have a leader soon afterwards.
 
-    own_step: the schedule step of the fault that was injected or healed
+    step:         the schedule step of the fault that was injected or healed
+    is_mandatory: whether the time limit holds even if another fault follows before it has expired
     """
 
     at_ns: int
     name: str
-    own_step: int | None
-    must: bool = False
+    step: int | None
+    is_mandatory: bool = False
 
 
 class _Leaders:
@@ -118,15 +122,18 @@ class _Leaders:
         self._history = history
         self._faults = [fault for fault in history.faults() if strikes_nodes(fault, history)]
         self._end_ns = history.facts["phases"]["end"]
-        self._signs = _Signs(history)
+        self._leader_evidence = _LeaderEvidence(history)
         self.anomalies: list[Anomaly] = []
         self.unknown: list[str] = []
-        self.judged = self.overtaken = self.slowest_ns = 0
+        self.judged = 0
+        self.overtaken = 0
+        self.slowest_ns = 0
         for moment in self._moments():
             self._judge(moment)
 
     def _moments(self) -> list[_Moment]:
-        start = _Moment(_started(self._history), "the start", None, must=True)
+        """Return the start, the kills that leave a majority running, and the heals, in order of time."""
+        start = _Moment(_started_ns(self._history), "the start", None, is_mandatory=True)
         kills = [
             _Moment(
                 fault.injected_ns,
@@ -136,11 +143,19 @@ class _Leaders:
             for fault in self._faults
             if fault.does.deposes and fault.does.restarts and self._majority_survives(fault)
         ]
+
         healed = [(fault.healed_ns, fault) for fault in self._faults if fault.healed_ns is not None]
-        last = max((at for at, _ in healed), default=None) if len(healed) == len(self._faults) else None
+        final_heal_ns = None
+        if len(healed) == len(self._faults):
+            final_heal_ns = max((at_ns for at_ns, _ in healed), default=None)
         heals = [
-            _Moment(at, f"the heal of {fault.nemesis} (step {fault.step})", fault.step, must=at == last)
-            for at, fault in healed
+            _Moment(
+                at_ns,
+                f"the heal of {fault.nemesis} (step {fault.step})",
+                fault.step,
+                is_mandatory=at_ns == final_heal_ns,
+            )
+            for at_ns, fault in healed
         ]
         return sorted([start, *kills, *heals], key=lambda moment: moment.at_ns)
 
@@ -149,43 +164,46 @@ class _Leaders:
         return 2 * len([node for node in nodes if node not in fault.nodes]) > len(nodes)
 
     def _judge(self, moment: _Moment) -> None:
-        recovered_ns = self._signs.after(moment.at_ns)
-        overtaken_ns = None if moment.must else self._overtaken(moment)
-        if overtaken_ns is not None and (recovered_ns is None or recovered_ns > overtaken_ns):
-            if judge(self._history.lag, moment.at_ns, overtaken_ns, LEADER_BOUND_NS) is Met.IN_TIME:
+        """Check that there was a leader in time after `moment`, unless another fault came first."""
+        recovered_ns = self._leader_evidence.after(moment.at_ns)
+        next_fault_ns = None if moment.is_mandatory else self._next_fault_ns(moment)
+        if next_fault_ns is not None and (recovered_ns is None or recovered_ns > next_fault_ns):
+            if judge(self._history.lag, moment.at_ns, next_fault_ns, LEADER_BOUND_NS) is Met.IN_TIME:
                 self.overtaken += 1
                 return
             recovered_ns = None  # the bound had passed before the next fault came
+
         until_ns = recovered_ns
         if until_ns is None:
-            until_ns = self._end_ns if overtaken_ns is None else overtaken_ns
+            until_ns = self._end_ns if next_fault_ns is None else next_fault_ns
         took_ns = max(0, until_ns - moment.at_ns)
-        met = judge(self._history.lag, moment.at_ns, until_ns, LEADER_BOUND_NS)
+        timeliness = judge(self._history.lag, moment.at_ns, until_ns, LEADER_BOUND_NS)
+
         self.judged += 1
-        if recovered_ns is not None and met is Met.IN_TIME:
+        if recovered_ns is not None and timeliness is Met.IN_TIME:
             self.slowest_ns = max(self.slowest_ns, took_ns)
-        elif met is Met.LATE:
+        elif timeliness is Met.LATE:
             limit = seconds(LEADER_BOUND_NS)
             message = f"no leader for {seconds(took_ns)} after {moment.name}; the limit is {limit}"
             self.anomalies.append(Anomaly("no-leader", message, time_ns=moment.at_ns))
-        elif met is Met.HOST_TOO_SLOW:
+        elif timeliness is Met.HOST_TOO_SLOW:
             self.unknown.append(f"{TOO_SLOW}: {seconds(took_ns)} without a leader after {moment.name}")
         else:
             self.unknown.append(
                 f"the run ended {seconds(took_ns)} after {moment.name}, before a leader was seen"
             )
 
-    def _overtaken(self, moment: _Moment) -> int | None:
+    def _next_fault_ns(self, moment: _Moment) -> int | None:
         """Return the earliest time at or after `moment` when another fault was active, or None.
 
         From that time on, the other fault may be the reason why there is no leader.
         """
-        excuses = [
+        active_times = [
             max(moment.at_ns, fault.inject_ns)
             for fault in self._faults
-            if fault.step != moment.own_step and (fault.healed_ns is None or fault.healed_ns > moment.at_ns)
+            if fault.step != moment.step and (fault.healed_ns is None or fault.healed_ns > moment.at_ns)
         ]
-        return min(excuses, default=None)
+        return min(active_times, default=None)
 
 
 def strikes_nodes(fault: FaultWindow, history: History) -> bool:
@@ -194,13 +212,13 @@ def strikes_nodes(fault: FaultWindow, history: History) -> bool:
     return bool(fault.nodes) and not all(node in others for node in fault.nodes)
 
 
-def _started(history: History) -> int:
+def _started_ns(history: History) -> int:
     """Return the time at which a majority of the nodes had booted for the first time.
 
     The time limit for a leader starts only then, because the startup time of processes depends on the host.
     """
-    asked_ns: int = history.facts["phases"]["start"]
-    return max(asked_ns, _boots_ns(history)[_majority(history) - 1])
+    requested_ns: int = history.facts["phases"]["start"]
+    return max(requested_ns, _boots_ns(history)[_majority(history) - 1])
 
 
 def _boots_ns(history: History) -> list[int]:
@@ -212,7 +230,7 @@ def _majority(history: History) -> int:
     return len(events.nodes(history)) // 2 + 1
 
 
-class _Signs:
+class _LeaderEvidence:
     """The times at which there was proof of a leader."""
 
     def __init__(self, history: History) -> None:
@@ -229,9 +247,9 @@ class _Signs:
             if call.completion is not None and call.type == "ok" and call.completion.witness is not None
         ]
         self._invoked = [call.invoke.time_ns for call in answered]
-        # earliest[i]: when the first of the answers to calls i, i + 1, … came.
-        earliest = [call.completion.time_ns for call in answered if call.completion]
-        self._earliest = list(accumulate(reversed(earliest), min))[::-1]
+        # _earliest[i] is the time of the first answer to any of the calls i, i + 1, …
+        answer_times = [call.completion.time_ns for call in answered if call.completion]
+        self._earliest = list(accumulate(reversed(answer_times), min))[::-1]
 
     def after(self, at_ns: int) -> int | None:
         """Return the time of the first evidence of a leader since at_ns, or None.
@@ -252,99 +270,108 @@ class _Followers:
     def __init__(self, history: History) -> None:
         self._history = history
         self._end_ns = history.facts["phases"]["end"]
-        self._bound_ns = FOLLOWER_BOUND_NS + _syncs_ns(history)
+        self._bound_ns = FOLLOWER_BOUND_NS + _slow_sync_allowance_ns(history)
         self.anomalies: list[Anomaly] = []
         self.unknown: list[str] = []
-        self.followed = self.slowest_ns = 0
+        self.followed = 0
+        self.slowest_ns = 0
+
         applied = self._applied_at()
-        self._calm = [(_caught_up(applied, start), end) for start, end in _calm(history)]
-        for event in self._led():
+        self._fault_free_periods = [
+            (_caught_up_ns(applied, start), end) for start, end in _fault_free_periods(history)
+        ]
+        for event in self._applied_by_leader():
             others = [node for node in events.nodes(history) if node != event["node"]]
             in_time = [self._judge(event, node, applied[node]) for node in others]
-            self.followed += bool(others) and all(in_time)
+            if others and all(in_time):
+                self.followed += 1
 
-    def _led(self) -> list[Event]:
+    def _applied_by_leader(self) -> list[Event]:
         """Return, for each command, the event in which a leader first applied it.
 
         Include an event only if it is in a fault-free period that lasts long enough for followers to apply the command.
         """
-        found: dict[int, Event] = {}
+        first_applies: dict[int, Event] = {}
         for node in events.nodes(self._history):
             role = ""
             for event in events.stream(self._history, node):
                 if event["event"] in ("boot", "role"):
                     role = event.get("role", "follower")
                 elif event["event"] == "apply" and event["kind"] == "command" and role == "leader":
-                    first = found.setdefault(event["index"], event)
+                    first = first_applies.setdefault(event["index"], event)
                     if event["time_ns"] < first["time_ns"]:
-                        found[event["index"]] = event
-        return [event for _, event in sorted(found.items()) if self._is_calm(event["time_ns"])]
+                        first_applies[event["index"]] = event
+        return [event for _, event in sorted(first_applies.items()) if self._is_fault_free(event["time_ns"])]
 
-    def _is_calm(self, at_ns: int) -> bool:
-        return any(start <= at_ns and at_ns + FOLLOWER_BOUND_NS <= end for start, end in self._calm)
+    def _is_fault_free(self, at_ns: int) -> bool:
+        return any(
+            start <= at_ns and at_ns + FOLLOWER_BOUND_NS <= end for start, end in self._fault_free_periods
+        )
 
     def _applied_at(self) -> dict[str, dict[int, int]]:
         """Return {node: {index: when the node first applied it}}."""
-        return {
-            node: {
-                event["index"]: event["time_ns"]
-                for event in reversed(list(events.stream(self._history, node)))
-                if event["event"] == "apply"
-            }
-            for node in events.nodes(self._history)
-        }
+        times_by_node: dict[str, dict[int, int]] = {}
+        for node in events.nodes(self._history):
+            times = times_by_node[node] = {}
+            for event in events.stream(self._history, node):
+                if event["event"] == "apply" and event["index"] not in times:
+                    times[event["index"]] = event["time_ns"]
+        return times_by_node
 
     def _judge(self, event: Event, node: str, applied: dict[int, int]) -> bool:
         """Return whether the node applied the leader's entry in time."""
         at_ns = event["time_ns"]
-        done_ns = applied.get(event["index"])
-        until_ns = done_ns if done_ns is not None else self._end_ns
-        met = judge(self._history.lag, at_ns, until_ns, self._bound_ns)
+        applied_ns = applied.get(event["index"])
+        until_ns = applied_ns if applied_ns is not None else self._end_ns
+        timeliness = judge(self._history.lag, at_ns, until_ns, self._bound_ns)
         took_ms = (until_ns - at_ns) / 1e6
-        if met is Met.IN_TIME:
+        if timeliness is Met.IN_TIME:
             self.slowest_ns = max(self.slowest_ns, until_ns - at_ns)
-        elif met is Met.HOST_TOO_SLOW:
+        elif timeliness is Met.HOST_TOO_SLOW:
             self.unknown.append(f"{TOO_SLOW}: index {event['index']} reached {node} after {took_ms:.0f} ms")
         else:
-            late = f"{took_ms:.0f} ms later" if done_ns is not None else "never"
+            late = f"{took_ms:.0f} ms later" if applied_ns is not None else "never"
             message = (
                 f"{name_event(event)} applied index {event['index']} as leader while no fault was active, but"
                 f" {node} applied it {late}; the limit is {self._bound_ns // 1_000_000} ms"
             )
             self.anomalies.append(Anomaly("slow-follower", message, (), (event,), at_ns))
-        return met is Met.IN_TIME
+        return timeliness is Met.IN_TIME
 
 
-def _syncs_ns(history: History) -> int:
+def _slow_sync_allowance_ns(history: History) -> int:
     """Return the extra time that a follower may need for two syncs, if the simulated disks are configured as slow."""
     knobs = (history.facts.get("tuning") or {}).get("knobs") or {}
     sync_ms = knobs.get("sync_ms", 0.0)
     return int(2 * SLOWEST_SYNC * max(0.0, sync_ms - USUAL_SYNC_MS) * 1e6)
 
 
-def _calm(history: History) -> list[tuple[int, int]]:
+def _fault_free_periods(history: History) -> list[tuple[int, int]]:
     """Return the fault-free periods (start, end): before the first fault, and after recovery from the last fault."""
     phases = history.facts["phases"]
-    struck = [fault for fault in history.faults() if strikes_nodes(fault, history)]
+    faults = [fault for fault in history.faults() if strikes_nodes(fault, history)]
     start = phases.get("load")
     end = phases["end"]
-    if not struck:
+    if not faults:
         return [(start, end)] if start is not None else []
-    calm = []
+    periods = []
     if start is not None:
-        calm.append((start, min(fault.inject_ns for fault in struck)))
+        periods.append((start, min(fault.inject_ns for fault in faults)))
     recovered = phases.get("recovered")
-    if recovered is not None and all(fault.healed_ns is not None for fault in struck):
-        calm.append((max(recovered, *(fault.healed_ns or 0 for fault in struck)), end))
-    return calm
+    if recovered is not None and all(fault.healed_ns is not None for fault in faults):
+        periods.append((max(recovered, *(fault.healed_ns or 0 for fault in faults)), end))
+    return periods
 
 
-def _caught_up(applied: dict[str, dict[int, int]], at_ns: int) -> int:
+def _caught_up_ns(applied: dict[str, dict[int, int]], at_ns: int) -> int:
     """Return the time at which the slowest node caught up with the highest index applied at `at_ns`.
 
     Nodes that never applied that index are ignored. The result is never earlier than `at_ns`.
     """
-    early = (i for indices in applied.values() for i, time in indices.items() if time <= at_ns)
-    highest = max(early, default=0)
-    times = [indices.get(highest) for indices in applied.values()]
+    highest_index = 0
+    for times_by_index in applied.values():
+        for index, time_ns in times_by_index.items():
+            if time_ns <= at_ns:
+                highest_index = max(highest_index, index)
+    times = [times_by_index.get(highest_index) for times_by_index in applied.values()]
     return max((at_ns, *(time for time in times if time is not None)))

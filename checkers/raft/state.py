@@ -7,15 +7,16 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterator
+from dataclasses import dataclass
 from hashlib import blake2b
 from itertools import count, zip_longest
 from typing import Any
 
 from crosswind.checkers.raft.agreed_log import SESSION_TICKS, TICK
 
-# A snapshot has a longer list in pieces of so many elements.
+# A snapshot stores a long list in pieces of this many elements.
 PIECE = 1000
-# Characters of a line in a message.
+# How many characters of a snapshot's line a message shows.
 MOST_SHOWN = 200
 
 
@@ -32,6 +33,7 @@ def long_life() -> Iterator[tuple[str, str]]:
     for address in ("a:1", "a:2"):
         yield "command", _line({"op": "register_worker", "worker": "w", "address": address, "cloud": "é"})
     yield "command", _line({"op": "worker_silence", "silent_ms": {"w": 1500}})
+
     numbers = count()
     # (the expected value, the new one): the register is unset at first.
     for expected, value in (
@@ -46,15 +48,29 @@ def long_life() -> Iterator[tuple[str, str]]:
         yield "command", _command(client, next(numbers), "cas", value, expected=expected)
     for value in ("", "é", "é", *map(str, range(PIECE))):
         yield "command", _command(client, next(numbers), "append", value)
+
+    # A command, its duplicate, and a stale one; then a client without a session, and an unknown operation.
     sequence = next(numbers)
     for repeated in (sequence, sequence, sequence - 1):
         yield "command", _command(client, repeated, "put", str(repeated))
     yield "command", _command("nobody", 0, "put", "x")
     yield "command", _command(other, 0, "no such command", "x")
+
+    # Only the session that is used within the day survives it.
     yield from [("command", TICK)] * (SESSION_TICKS - 1)
     yield "command", _command(client, sequence + 1, "put", "kept")
     yield "command", TICK
     yield "command", _command(other, 1, "put", "lost")
+
+
+@dataclass(slots=True)
+class _Session:
+    """A client's session: where it was opened, its last command with the answer, and the tick of its last use."""
+
+    opened_index: int
+    last_seq: int
+    last_answer: dict[str, Any] | None
+    used_tick: int
 
 
 class State:
@@ -67,8 +83,7 @@ class State:
         self._registers: dict[str, str] = {}
         self._workers: dict[str, dict[str, str]] = {}
         self._silent_ms: dict[str, int] = {}
-        # {client: [the index at which its session was opened, its last command, the answer, when that was]}
-        self._sessions: dict[str, list[Any]] = {}
+        self._sessions: dict[str, _Session] = {}
         # {(client, sequence number): the answer to the command}
         self._answers: dict[tuple[str, int], dict[str, Any]] = {}
 
@@ -78,17 +93,17 @@ class State:
         if kind not in ("command", "session"):
             return "none"
         try:
-            said = json.loads(command)
+            request = json.loads(command)
             if kind == "session":
-                return self._open(index, said["client"])
-            if said["op"] == "tick":
+                return self._open(index, request["client"])
+            if request["op"] == "tick":
                 self._tick()
-            elif said["op"] == "register_worker":
-                self._workers[said["worker"]] = {"address": said["address"], "cloud": said["cloud"]}
-            elif said["op"] == "worker_silence":
-                self._silent_ms = {**said["silent_ms"]}
+            elif request["op"] == "register_worker":
+                self._workers[request["worker"]] = {"address": request["address"], "cloud": request["cloud"]}
+            elif request["op"] == "worker_silence":
+                self._silent_ms = {**request["silent_ms"]}
             else:
-                return self._apply_once(index, said)
+                return self._apply_once(index, request)
         except (ValueError, TypeError, KeyError):
             return "malformed"
         return "applied"
@@ -100,8 +115,7 @@ class State:
     def last_answer(self, command: str) -> dict[str, Any] | None:
         """Return the latest response stored in the session of the client that sent `command`, or None."""
         session = self._sessions.get(json.loads(command).get("client"))
-        answer: dict[str, Any] | None = session[2] if session is not None else None
-        return answer
+        return session.last_answer if session is not None else None
 
     def answer(self, client: str, sequence: int) -> dict[str, Any] | None:
         """Return the answer to a client's command; None if it has not taken effect."""
@@ -117,9 +131,11 @@ class State:
 
     def difference(self, data: bytes) -> str:
         """Compare the snapshot `data` with this state, and describe the first difference. Return "" if they match."""
-        for right, found in zip_longest(self.data().split(b"\n"), data.split(b"\n"), fillvalue=b"nothing"):
-            if right != found:
-                return f"it has {_shown(found)} where its entries give {_shown(right)}"
+        for expected_line, actual_line in zip_longest(
+            self.data().split(b"\n"), data.split(b"\n"), fillvalue=b"nothing"
+        ):
+            if expected_line != actual_line:
+                return f"it has {_shown(actual_line)} where its entries give {_shown(expected_line)}"
         return ""
 
     def _rows(self) -> Iterator[tuple[Any, ...]]:
@@ -130,43 +146,55 @@ class State:
         yield from (("register", *item) for item in self._registers.items())
         yield from (("worker", *item) for item in self._workers.items())
         yield from (("silence", *item) for item in self._silent_ms.items())
-        yield from (("session", client, *session) for client, session in self._sessions.items())
+        for client, session in self._sessions.items():
+            yield (
+                "session",
+                client,
+                session.opened_index,
+                session.last_seq,
+                session.last_answer,
+                session.used_tick,
+            )
 
     def _open(self, index: int, client: str) -> str:
         if client in self._sessions:
             return "duplicate"
-        self._sessions[client] = [index, -1, None, self._ticks]
+        self._sessions[client] = _Session(index, last_seq=-1, last_answer=None, used_tick=self._ticks)
         return "applied"
 
     def _tick(self) -> None:
         self._ticks += 1
         oldest = self._ticks - SESSION_TICKS
         self._sessions = {
-            client: session for client, session in self._sessions.items() if session[3] > oldest
+            client: session for client, session in self._sessions.items() if session.used_tick > oldest
         }
 
-    def _apply_once(self, index: int, said: dict[str, Any]) -> str:
-        session = self._sessions.get(said["client"])
+    def _apply_once(self, index: int, request: dict[str, Any]) -> str:
+        """Run a client's command unless its session shows that it is a retry or stale. Return the outcome."""
+        session = self._sessions.get(request["client"])
         if session is None:
             return "no-session"
-        session[3] = self._ticks
-        if said["seq"] <= session[1]:
-            return "duplicate" if said["seq"] == session[1] else "stale"
-        key = said["key"]
-        value = said["value"]
+        session.used_tick = self._ticks
+        if request["seq"] <= session.last_seq:
+            return "duplicate" if request["seq"] == session.last_seq else "stale"
+
+        key = request["key"]
+        value = request["value"]
         answer = {"index": index}
-        if said["op"] == "append":
+        if request["op"] == "append":
             self._lists.setdefault(key, []).append(value)
-        elif said["op"] == "put":
+        elif request["op"] == "put":
             self._registers[key] = value
-        elif said["op"] == "cas":
-            answer["swapped"] = self._registers.get(key) == said["expected"]
+        elif request["op"] == "cas":
+            answer["swapped"] = self._registers.get(key) == request["expected"]
             if answer["swapped"]:
                 self._registers[key] = value
         else:
             return "malformed"
-        session[1:3] = said["seq"], answer
-        self._answers[said["client"], said["seq"]] = answer
+
+        session.last_seq = request["seq"]
+        session.last_answer = answer
+        self._answers[request["client"], request["seq"]] = answer
         return "applied"
 
 

@@ -89,7 +89,7 @@ from crosswind.checkers.raft.state import State, long_life
 NO_TERM = 0
 # Random election timeouts are never equal to the nanosecond this many times.
 SAME = 3
-# At the end of a run no fault is active, and nodes answer much sooner than this.
+# How long a node may leave a request unanswered at the end of a run. No fault is active then, so nodes are much faster.
 PATIENCE_NS = 2_000_000_000
 
 
@@ -132,10 +132,10 @@ class Watchdog:
         self._nodes = self._events.nodes
         self.state = self._events.state
         # The state at the latest snapshot, to compare the next one with.
-        self._earlier = State()
+        self._snapshot_state = State()
         # When the first unanswered request was made, when the latest one was, and how many clients wait.
-        self._asked_ns: int | None = None
-        self._last_asked_ns = 0
+        self._first_request_ns: int | None = None
+        self._last_request_ns = 0
         self._waiting = 0
         self._timeouts: Counter[int] = Counter()
 
@@ -146,31 +146,31 @@ class Watchdog:
 
     def _count_commit(self) -> None:
         self.commits += 1
-        self._asked_ns = None
+        self._first_request_ns = None
 
     def durable(self, node: str, time_ns: int, records: Iterable[Any]) -> None:
         """Track and check the log records that a node has just synced to its disk."""
-        of = self._nodes[node]
+        observed = self._nodes[node]
         for record in records:
             entry = getattr(record, "entry", None)
-            if entry is not None:
-                of.hold(entry.term)
-            elif hasattr(record, "from_index"):
-                del of.disk[record.from_index - 1 :]
-            elif hasattr(record, "base_index"):
-                if record.base_index > of.snapshot_index:
+            if entry is not None:  # an append
+                observed.hold(entry.term)
+            elif hasattr(record, "from_index"):  # a truncation
+                del observed.disk[record.from_index - 1 :]
+            elif hasattr(record, "base_index"):  # a rewrite of the log after a snapshot
+                if record.base_index > observed.snapshot_index:
                     message = (
                         f"cut off its log up to entry {record.base_index}, while its durable snapshot ends at"
-                        f" {of.snapshot_index}"
+                        f" {observed.snapshot_index}"
                     )
                     self.object("log-cut-early", message, time_ns, node)
                 self._check_rewrite(node, time_ns, record)
-                of.disk = self._events.ledger[: record.base_index]
-                for kept in record.entries:
-                    of.hold(kept.term)
-                self._remember(node, time_ns, record.state)
-            else:
-                self._remember(node, time_ns, record)
+                observed.disk = self._events.ledger[: record.base_index]
+                for kept_entry in record.entries:
+                    observed.hold(kept_entry.term)
+                self._record_term_and_vote(node, time_ns, record.state)
+            else:  # a term and a vote
+                self._record_term_and_vote(node, time_ns, record)
 
     def _check_rewrite(self, node: str, time_ns: int, record: Any) -> None:
         """Check that a node keeps all entries when it rewrites its log, except the entries covered by a snapshot."""
@@ -182,41 +182,41 @@ class Watchdog:
             )
             self.object("log-mismatch", message, time_ns, node)
         elif disk[base - 1 : base] == [record.base_term] and len(disk) - base != len(record.entries):
-            kept = len(record.entries)
-            held = len(disk) - base
-            message = f"its new log has {kept} entries after entry {base}; the old one had {held}"
+            new_count = len(record.entries)
+            old_count = len(disk) - base
+            message = f"its new log has {new_count} entries after entry {base}; the old one had {old_count}"
             self.object("entries-lost", message, time_ns, node)
 
-    def _remember(self, node: str, time_ns: int, state: Any) -> None:
+    def _record_term_and_vote(self, node: str, time_ns: int, state: Any) -> None:
         """Record the term and vote that a node has just synced to disk, and check that neither went backwards."""
-        of = self._nodes[node]
-        if state.term < of.disk_term:
-            message = f"wrote term {state.term} to its disk after term {of.disk_term}"
+        observed = self._nodes[node]
+        if state.term < observed.disk_term:
+            message = f"wrote term {state.term} to its disk after term {observed.disk_term}"
             self.object("term-fell", message, time_ns, node)
-        elif state.term == of.disk_term and of.disk_vote not in (None, state.voted_for):
+        elif state.term == observed.disk_term and observed.disk_vote not in (None, state.voted_for):
             message = (
                 f"wrote the vote {state.voted_for or 'none'} in term {state.term} to its disk, which held a vote"
-                f" for {of.disk_vote}"
+                f" for {observed.disk_vote}"
             )
             self.object("vote-forgotten", message, time_ns, node)
-        of.disk_term = state.term
-        of.disk_vote = state.voted_for
+        observed.disk_term = state.term
+        observed.disk_vote = state.voted_for
 
     def saved(self, node: str, time_ns: int, index: int, data: bytes) -> None:
         """Record and check a snapshot up to entry `index`, which has become durable on the node's disk."""
-        of = self._nodes[node]
-        if self._earlier.index <= index <= self.state.index:
-            for number, entry in enumerate(
-                self._events.commands[self._earlier.index : index], self._earlier.index + 1
-            ):
-                self._earlier.apply(number, *entry)
-            if difference := self._earlier.difference(data):
+        observed = self._nodes[node]
+        if self._snapshot_state.index <= index <= self.state.index:
+            # Bring the reference state up to this snapshot's index, and compare the two.
+            new_commands = self._events.commands[self._snapshot_state.index : index]
+            for entry_index, (kind, command) in enumerate(new_commands, self._snapshot_state.index + 1):
+                self._snapshot_state.apply(entry_index, kind, command)
+            if difference := self._snapshot_state.difference(data):
                 message = f"its snapshot up to entry {index} is wrong: {difference}"
                 self.object("state-differs", message, time_ns, node)
-        if index < of.snapshot_index:
-            message = f"replaces its snapshot up to entry {of.snapshot_index} by one up to {index}"
+        if index < observed.snapshot_index:
+            message = f"replaces its snapshot up to entry {observed.snapshot_index} by one up to {index}"
             self.object("snapshot-fell", message, time_ns, node)
-        of.snapshot_index = index
+        observed.snapshot_index = index
 
     def holds(self, node: str, index: int, term: int) -> bool:
         """Return whether the node's disk holds this entry, in the log or in a snapshot."""
@@ -231,22 +231,23 @@ class Watchdog:
 
         Return a description of the first difference, or "" if there is none.
         """
-        of = self._nodes[node]
-        if term > of.disk_term:
-            return f"that it is in term {term}, while its disk has term {of.disk_term}"
-        if last_index > max(len(of.disk), of.snapshot_index):
-            return f"that it has entries up to {last_index}, while its disk has them up to {len(of.disk)}"
-        if applied_index > max(of.applied_index, of.snapshot_index):
+        observed = self._nodes[node]
+        if term > observed.disk_term:
+            return f"that it is in term {term}, while its disk has term {observed.disk_term}"
+        if last_index > max(len(observed.disk), observed.snapshot_index):
             return (
-                f"that it has applied entry {applied_index}; its event log ends with entry {of.applied_index}"
+                f"that it has entries up to {last_index}, while its disk has them up to {len(observed.disk)}"
             )
+        if applied_index > max(observed.applied_index, observed.snapshot_index):
+            return f"that it has applied entry {applied_index}; its event log ends with entry {observed.applied_index}"
         return ""
 
     def sends_vote(self, node: str, time_ns: int, term: int, candidate: str) -> None:
         """Check that a vote is on the node's own disk when the node sends it."""
-        of = self._nodes[node]
-        if of.disk_term < term or (of.disk_term == term and of.disk_vote != candidate):
-            held = f"term {of.disk_term} and {f'a vote for {of.disk_vote}' if of.disk_vote else 'no vote'}"
+        observed = self._nodes[node]
+        if observed.disk_term < term or (observed.disk_term == term and observed.disk_vote != candidate):
+            vote = f"a vote for {observed.disk_vote}" if observed.disk_vote else "no vote"
+            held = f"term {observed.disk_term} and {vote}"
             self.object(
                 "vote-not-durable",
                 f"sent a vote for {candidate} in term {term} while its disk held {held}",
@@ -262,14 +263,17 @@ class Watchdog:
         If `entry_term` is None, the node's log may have changed, so a weaker condition is checked. At some time, the
         node's disk must have held an entry at `index` whose term was at most `term`.
         """
-        of = self._nodes[node]
+        observed = self._nodes[node]
         if entry_term is None:
-            is_held = index <= of.snapshot_index or of.first_held.get(index, term + 1) <= term
+            lowest_term = observed.first_held.get(index)
+            is_held = index <= observed.snapshot_index or (lowest_term is not None and lowest_term <= term)
         else:
-            is_held = index == 0 or of.holds(index, entry_term)
+            is_held = index == 0 or observed.holds(index, entry_term)
         if not is_held:
-            past_end = index > len(of.disk)
-            held = f"only {len(of.disk)}" if past_end else f"one of term {of.disk[index - 1]} there"
+            past_end = index > len(observed.disk)
+            held = (
+                f"only {len(observed.disk)}" if past_end else f"one of term {observed.disk[index - 1]} there"
+            )
             self.object(
                 "ack-not-durable",
                 f"acknowledged entries up to {index} in term {term} while its disk held {held}",
@@ -288,9 +292,9 @@ class Watchdog:
 
     def asked(self, time_ns: int) -> None:
         """Record that a client sent a request."""
-        if self._asked_ns is None:
-            self._asked_ns = time_ns
-        self._last_asked_ns = time_ns
+        if self._first_request_ns is None:
+            self._first_request_ns = time_ns
+        self._last_request_ns = time_ns
         self._waiting += 1
 
     def answered(self) -> None:
@@ -303,10 +307,10 @@ class Watchdog:
         since_ns, now_ns: a period in which no fault was injected or healed
         healthy: the number of nodes that were up and connected in that period
         """
-        if healthy < self._events.quorum or self._asked_ns is None:
+        if healthy < self._events.quorum or self._first_request_ns is None:
             return
-        until_ns = now_ns if self._waiting else self._last_asked_ns
-        waited_ns = until_ns - max(since_ns, self._asked_ns)
+        until_ns = now_ns if self._waiting else self._last_request_ns
+        waited_ns = until_ns - max(since_ns, self._first_request_ns)
         if waited_ns > bound_ns:
             message = (
                 f"no entry was committed for {waited_ns / 1e9:.1f} s, although clients sent requests and"
@@ -332,12 +336,13 @@ class Watchdog:
         index, term:  the last entry that the node applied
         data, digest: a snapshot of the state, and the snapshot's digest
         """
-        of = self._nodes[node]
-        told = min(of.commit_index, of.applied_index)
-        if told < index:
-            message = f"applied entries up to {index}, but its event log ends at {told}"
+        observed = self._nodes[node]
+        logged_index = min(observed.commit_index, observed.applied_index)
+        if logged_index < index:
+            message = f"applied entries up to {index}, but its event log ends at {logged_index}"
             self.object("untold", message, time_ns, node)
-        if index == self.state.index and (difference := self.state.difference(data)):
+        difference = self.state.difference(data) if index == self.state.index else ""
+        if difference:
             self.object(
                 "state-differs", f"its state after entry {index} is wrong: {difference}", time_ns, node
             )
@@ -359,11 +364,12 @@ class Watchdog:
         for index, (kind, command) in enumerate(long_life(), self.state.index + 1):
             outcome, answer = apply(index, kind, command)
             expected = self.state.apply(index, kind, command)
-            right = self.state.last_answer(command)
-            if outcome != expected or (right and outcome in ("applied", "duplicate") and answer != right):
+            expected_answer = self.state.last_answer(command)
+            has_answer = expected_answer and outcome in ("applied", "duplicate")
+            if outcome != expected or (has_answer and answer != expected_answer):
                 message = (
                     f"would take this command for {outcome!r} with the answer {answer}, but it is {expected!r}"
-                    f" with {right}: {command}"
+                    f" with {expected_answer}: {command}"
                 )
                 self.object("wrong-outcome", message, time_ns, node)
                 return
@@ -399,7 +405,7 @@ class Watchdog:
 
         committed: the last committed index when the read began
         """
-        self._asked_ns = None
+        self._first_request_ns = None
         if applied_index < committed:
             message = (
                 f"answered a read from the state after entry {applied_index}, but entry {committed} was"
@@ -417,9 +423,13 @@ class Watchdog:
         if index > self.state.index:
             message = f"answered a read from the state after entry {index}, which no node has applied"
             self.object("wrong-answer", message, time_ns, node)
-        elif index == self.state.index and seen != (held := self.state.read(key)):
-            message = f"answered a read of {key} with {seen}, but its entries up to {index} give {held}"
-            self.object("wrong-answer", message, time_ns, node)
+        elif index == self.state.index:
+            expected = self.state.read(key)
+            if seen != expected:
+                message = (
+                    f"answered a read of {key} with {seen}, but its entries up to {index} give {expected}"
+                )
+                self.object("wrong-answer", message, time_ns, node)
 
     def acknowledges(
         self, node: str, time_ns: int, client: str, sequence: int, answer: dict[str, Any]
@@ -427,8 +437,8 @@ class Watchdog:
         """Check a node's response to a client's command against the reference state machine."""
         expected = self.state.answer(client, sequence)
         if answer != expected:
-            but = f"its entry gives {expected}" if expected else "no node has applied it"
-            message = f"answered command {sequence} of client {client} with {answer}, but {but}"
+            objection = f"its entry gives {expected}" if expected else "no node has applied it"
+            message = f"answered command {sequence} of client {client} with {answer}, but {objection}"
             self.object("wrong-answer", message, time_ns, node)
 
     def died(self, node: str, time_ns: int, why: str) -> None:
@@ -437,9 +447,12 @@ class Watchdog:
 
     def object(self, kind: str, message: str, time_ns: int, node: str = "") -> None:
         """Report a violation. Other parts of the simulator call this too."""
-        # Most messages go on from the node's name, as in "cp-aws-1 voted for …".
-        is_sentence = message.startswith(("its ", "a ", "as "))
-        text = f"{node}{':' if is_sentence else ''} {message.removeprefix('it ')}" if node else message
+        text = message
+        if node:
+            # Most messages go on from the node's name, as in "cp-aws-1 voted for …". A whole sentence gets a colon.
+            is_sentence = message.startswith(("its ", "a ", "as "))
+            colon = ":" if is_sentence else ""
+            text = f"{node}{colon} {message.removeprefix('it ')}"
         self.violations.append(Violation(kind, text, time_ns, node))
         if self.on_violation is not None:
             self.on_violation()

@@ -57,6 +57,7 @@ _TURNS_ENDED = {
 
 
 def coverage(history: History) -> Verdict:
+    """Check that the run had enough successful operations and proven faults to show a violation."""
     from crosswind.checkers.online.stored import table_of  # with numpy
 
     calls = table_of(history)
@@ -64,52 +65,70 @@ def coverage(history: History) -> Verdict:
     invoked = calls.functions()
     ok = calls.functions("ok")
     proven = sum(fault.took_effect for fault in faults)
-    struck = Counter(fault.word for fault in faults)
-    effect = " that all took effect" if proven == len(faults) else f", {proven} of which took effect"
-    under = f"under {count(len(faults), 'fault')}{effect}" if faults else "without faults"
-    under += f", with {count(len(paired), 'proven pair')}" if (paired := proven_pairs(history)) else ""
-    slow = slow_connects(history)
-    unread = list(_unread(history))
+    fault_counts = Counter(fault.word for fault in faults)
+    conditions = _describe_conditions(history, faults)
+
+    unverified_end = list(_unverified_end(history))
     too_few = [] if workloads_of(history) else list(_too_few(invoked, ok, history))
-    for reasons in (unread, too_few):
-        if slow and reasons:
-            reasons[0] += f"; {slow}"
+    # Slow connects may explain either of these. If there is neither, they get a warning of their own.
+    slow_hint = slow_connects(history)
+    for reasons in (unverified_end, too_few):
+        if slow_hint and reasons:
+            reasons[0] += f"; {slow_hint}"
+
     no_effect = [*_no_effect(history, faults), *unproven_pairs(history)]
-    if actions := background_actions(history):
-        under += f", and {count(actions, 'maintenance action')} in the background"
-    else:
+    has_background_actions = background_actions(history) > 0
+    if not has_background_actions:
         no_effect += untested_in_background(history)
-    may_skip = proven and history.facts.get("back_to_back", {}).get("may_skip")
+
+    unknown = [_unhealed(fault) for fault in faults if fault.healed_ns is None]
+    unknown += broken_actions(faults) or broken_in_background(history)
+    unknown += still_harmed(history)
+    unknown += unverified_end
+
+    vacuous = [*refuted(history), *unproven_upgrades(history, faults, calls), *too_few]
+    warnings = []
+    may_skip_faults = proven and history.facts.get("back_to_back", {}).get("may_skip")
+    if may_skip_faults:
+        warnings += no_effect
+    else:
+        vacuous += no_effect
+    vacuous += _without_operations(calls, faults)
+
+    warnings += untested_actions(faults)
+    if has_background_actions:
+        warnings += untested_in_background(history)
+    warnings += unconfirmed(history, faults)
+    warnings += unfinished_upgrades(history, faults)
+    warnings += failing_while_mixed(history, faults, calls)
+    warnings += _unfilled(history)
+    if slow_hint and not unverified_end and not too_few:
+        warnings.append(slow_hint)
+
     return conclude(
         NAME,
-        f"{ok.total()} of {invoked.total()} operations succeeded, {under}",
-        unknown=[_unhealed(fault) for fault in faults if fault.healed_ns is None]
-        + (broken_actions(faults) or broken_in_background(history))
-        + still_harmed(history)
-        + unread,
-        vacuous=[
-            *refuted(history),
-            *unproven_upgrades(history, faults, calls),
-            *too_few,
-            *([] if may_skip else no_effect),
-            *_apart(calls, faults),
-        ],
-        warnings=[
-            *(no_effect if may_skip else []),
-            *untested_actions(faults),
-            *(untested_in_background(history) if actions else []),
-            *unconfirmed(history, faults),
-            *unfinished_upgrades(history, faults),
-            *failing_while_mixed(history, faults, calls),
-            *_unfilled(history),
-            *([slow] if slow and not unread and not too_few else []),
-        ],
+        f"{ok.total()} of {invoked.total()} operations succeeded, {conditions}",
+        unknown=unknown,
+        vacuous=vacuous,
+        warnings=warnings,
         evidence={
             "invoked": dict(sorted(invoked.items())),
             "ok": dict(sorted(ok.items())),
-            "faults": dict(sorted(struck.items())),
+            "faults": dict(sorted(fault_counts.items())),
         },
     )
+
+
+def _describe_conditions(history: History, faults: list[FaultWindow]) -> str:
+    """Describe the run's faults, pairs of faults and maintenance actions, for the verdict's summary."""
+    proven = sum(fault.took_effect for fault in faults)
+    effect = " that all took effect" if proven == len(faults) else f", {proven} of which took effect"
+    description = f"under {count(len(faults), 'fault')}{effect}" if faults else "without faults"
+    if pairs := proven_pairs(history):
+        description += f", with {count(len(pairs), 'proven pair')}"
+    if actions := background_actions(history):
+        description += f", and {count(actions, 'maintenance action')} in the background"
+    return description
 
 
 def workload_coverage(history: History) -> Verdict:
@@ -123,16 +142,19 @@ def workload_coverage(history: History) -> Verdict:
     faults = list(history.faults())
     invoked = calls.functions()
     ok = calls.functions("ok")
-    met = sum(calls.in_flight(*exposed(fault)) for fault in faults)
-    during = f"; some were under way during {met} of {count(len(faults), 'fault')}" if faults else ""
+    overlapped_faults = sum(calls.in_flight(*exposed(fault)) for fault in faults)
+
+    during = ""
+    vacuous = list(_too_few(invoked, ok, history))
+    if faults:
+        during = f"; some were under way during {overlapped_faults} of {count(len(faults), 'fault')}"
+        if not overlapped_faults:
+            vacuous.append("no operation was under way during any fault")
     return conclude(
         NAME,
         f"{ok.total()} of {invoked.total()} operations succeeded{during}",
         unknown=list(_unanswered(history)),
-        vacuous=[
-            *_too_few(invoked, ok, history),
-            *(["no operation was under way during any fault"] if faults and not met else []),
-        ],
+        vacuous=vacuous,
         warnings=list(_unfilled(history)),
         evidence={"invoked": dict(sorted(invoked.items())), "ok": dict(sorted(ok.items()))},
     )
@@ -150,16 +172,21 @@ def _unfilled(history: History) -> Iterator[str]:
 def slow_connects(history: History) -> str:
     """Return a message that says how often connecting exceeded the timeout, and how to fix that; "" if it never did."""
     times = history.facts.get("slow_connects")
-    said = f"connecting took over timeout_s {count(times or 0, 'time')} while no fault was active"
-    return f"{said}: {CONNECT_FASTER}" if times else ""
+    if not times:
+        return ""
+    return (
+        f"connecting took over timeout_s {count(times, 'time')} while no fault was active: {CONNECT_FASTER}"
+    )
 
 
 def _unhealed(fault: FaultWindow) -> str:
-    why = fault.summary.partition("heal failed: ")[2]
-    return f"{_name(fault)} was never healed, so later checks prove nothing" + (why and f": {why}")
+    message = f"{_describe_fault(fault)} was never healed, so later checks prove nothing"
+    # A stored history has the error of a failed heal only in the fault's summary.
+    _, _, heal_error = fault.summary.partition("heal failed: ")
+    return f"{message}: {heal_error}" if heal_error else message
 
 
-def _unread(history: History) -> Iterator[str]:
+def _unverified_end(history: History) -> Iterator[str]:
     if unsettled := history.facts.get("unsettled"):
         yield unsettled
     yield from _unanswered(history)
@@ -174,8 +201,8 @@ def _unanswered(history: History) -> Iterator[str]:
 
 
 def _too_few(invoked: Counter[str], ok: Counter[str], history: History) -> Iterator[str]:
-    of_roll_call = history.facts.get("roll_call", {}).get("ok", 0)
-    succeeded = ok.total() - of_roll_call
+    roll_call_successes = history.facts.get("roll_call", {}).get("ok", 0)
+    succeeded = ok.total() - roll_call_successes
     if succeeded < OK_OPERATIONS:
         yield f"only {count(succeeded, 'operation')} succeeded; expected at least {OK_OPERATIONS}"
     for f in sorted(invoked):
@@ -184,34 +211,38 @@ def _too_few(invoked: Counter[str], ok: Counter[str], history: History) -> Itera
 
 
 def _no_effect(history: History, faults: list[FaultWindow]) -> Iterator[str]:
+    """Yield a message for each planned nemesis that injected no fault, and for each fault that lacks proof."""
     planned = history.facts.get("nemeses") or ()
-    struck = {"none", SWARM, *(fault.word for fault in faults)}
-    missing = [nemesis for nemesis in planned if nemesis not in struck]
+    accounted_for = {"none", SWARM, *(fault.word for fault in faults)}
+    missing = [nemesis for nemesis in planned if nemesis not in accounted_for]
     turns = history.facts.get("back_to_back", {})
-    if unreached := [nemesis for nemesis in missing if nemesis in turns.get("not_reached", ())]:
+    unreached = [nemesis for nemesis in missing if nemesis in turns.get("not_reached", ())]
+    if unreached:
         yield f"no turn came for {', '.join(unreached)}: {_TURNS_ENDED[turns['ended']]}"
     for nemesis in missing:
         if nemesis not in unreached:
             yield f"{nemesis} was planned, but injected no fault"
+
     if SWARM in planned:
         # Its faults are random and overlap, so some of them may have nothing to affect.
         if not any(fault.took_effect for fault in faults):
             yield f"{SWARM} was planned, but none of its {len(faults)} faults shows proof that it took effect"
         return
-    proven = {fault.word for fault in faults if fault.took_effect}
-    # Nodes of a user's system may have nothing to say to each other just then, so one proven fault is enough. But
-    # where users' own commands prove faults, all of them must succeed.
+
+    # Nodes of a user's system may have nothing to say to each other just then, so one proven fault of a kind is
+    # enough. But where users' own commands prove faults, all of them must succeed.
+    proven_kinds = {fault.word for fault in faults if fault.took_effect}
+    proven_kinds -= set(history.facts.get("own_faults", ()))
     may_be_quiet = "system" in history.facts and history.facts.get("cluster") != "running"
-    proven -= set(history.facts.get("own_faults", ()))
     for fault in faults:
         one_is_enough = may_be_quiet or not fault.does.harms
-        if not fault.took_effect and not (one_is_enough and fault.word in proven):
-            yield f"{_name(fault)} shows no proof that it took effect" + (
-                f": {fault.summary}" if fault.summary else ""
-            )
+        if fault.took_effect or (one_is_enough and fault.word in proven_kinds):
+            continue
+        details = f": {fault.summary}" if fault.summary else ""
+        yield f"{_describe_fault(fault)} shows no proof that it took effect{details}"
 
 
-def _apart(calls: CallTable, faults: list[FaultWindow]) -> Iterator[str]:
+def _without_operations(calls: CallTable, faults: list[FaultWindow]) -> Iterator[str]:
     """Yield a message for each kind of fault that never overlapped with a client operation."""
     for nemesis in sorted({fault.word for fault in faults}):
         windows = [fault for fault in faults if fault.word == nemesis]
@@ -219,6 +250,6 @@ def _apart(calls: CallTable, faults: list[FaultWindow]) -> Iterator[str]:
             yield f"no operation was under way during any {nemesis}"
 
 
-def _name(fault: FaultWindow) -> str:
+def _describe_fault(fault: FaultWindow) -> str:
     on = f" of {listed(fault.nodes)}" if fault.nodes else ""
     return f"{fault.word} {fault.target}{on} (step {fault.step})".replace("  ", " ")

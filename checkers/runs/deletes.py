@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 from crosswind.checkers.history import History
 from crosswind.checkers.verdict import Verdict
 
-# What a method shows as if it deletes too little, too much or too late.
+# The anomalies that result if a method deletes too little, too much or too late.
 _SYMPTOMS = ("stale-read", "reads-go-back", "lost-element", "revived-element")
 
 
@@ -27,10 +27,11 @@ def about_deletes(history: History, verdicts: Sequence[Verdict]) -> Iterator[str
 
 
 def _failed_before_faults(history: History, verdicts: Sequence[Verdict], workload: str) -> bool:
-    return any(
-        anomaly.kind in _SYMPTOMS
-        and all((anomaly.time_ns or 0) < fault.inject_ns for fault in history.faults())
-        for verdict in verdicts
-        if verdict.workload in ("", workload)
-        for anomaly in verdict.anomalies
-    )
+    for verdict in verdicts:
+        if verdict.workload not in ("", workload):
+            continue
+        for anomaly in verdict.anomalies:
+            anomaly_ns = anomaly.time_ns or 0
+            if anomaly.kind in _SYMPTOMS and all(anomaly_ns < fault.inject_ns for fault in history.faults()):
+                return True
+    return False

@@ -19,63 +19,75 @@ NAME = "durability"
 def hides_losses(consistency: str | None) -> bool:
     """Return whether the models allow stale reads. Below read committed, not even an append has to last."""
     names = split_names(consistency or DEFAULT)
-    is_fresh = any(forbids(it, "G-single-item-realtime") for it in names)
-    return not is_fresh and any(forbids(it, "G1a") for it in names)
+    is_fresh = any(forbids(model, "G-single-item-realtime") for model in names)
+    return not is_fresh and any(forbids(model, "G1a") for model in names)
 
 
 class Commits:
     """Tracks the values that final reads must show or lack, in every order of commits that the models allow."""
 
     def __init__(self, consistency: str = "serializable") -> None:
-        self._by_time, self._by_process = (
-            any(forbids(it, cycle) for it in split_names(consistency))
-            for cycle in ("G0-realtime", "G0-process")
-        )
+        models = split_names(consistency)
+        self._orders_by_time = any(forbids(model, "G0-realtime") for model in models)
+        self._orders_by_process = any(forbids(model, "G0-process") for model in models)
         # {register: {a value that nothing has replaced yet: (its writer's process, the index of its completion)}}
         self._written: defaultdict[Any, dict[Any, tuple[int, int]]] = defaultdict(dict)
         # {key: {value: (whether a read must show it or must not, the transaction)}}. A row is its own key.
         self._expected: defaultdict[Any, dict[Any, tuple[bool, int]]] = defaultdict(dict)
 
-    def note(self, index: int, micros: Any, process: int, completion: int) -> None:
+    def note(self, index: int, micro_ops: Any, process: int, completion: int) -> None:
         """Add a committed transaction. index, completion: the indexes of its invocation and of its completion"""
-        for at, (f, key, value) in enumerate(micros):
+        for position, (f, key, value) in enumerate(micro_ops):
             if f == "append":
                 self._expected[key][value] = True, index
             elif f == "w":
-                # A write replaces the initial value, what its transaction has seen, and what a model orders before it.
-                earlier = [
-                    old
-                    for old, (writer, ended) in self._written[key].items()
-                    if (self._by_time and ended < index) or (self._by_process and writer == process)
-                ]
-                for old in (None, *earlier, *(seen for _, other, seen in micros[:at] if other == key)):
-                    self._expected[key][old] = False, index
-                    self._written[key].pop(old, None)
-                if self._by_time or self._by_process:
+                # A write replaces the initial value, what a model orders before it, and what its transaction has seen.
+                ordered_before = self._ordered_before(key, index, process)
+                seen_values = [seen for _, other_key, seen in micro_ops[:position] if other_key == key]
+                for replaced in (None, *ordered_before, *seen_values):
+                    self._expected[key][replaced] = False, index
+                    self._written[key].pop(replaced, None)
+                if self._orders_by_time or self._orders_by_process:
                     self._written[key][value] = process, completion
-            elif f != "r":
-                self._expected[key][key] = f == "insert", index
+            elif (
+                f != "r"
+            ):  # an insert, delete or move of a row; a move goes from the row `key` to the row `value`
+                row_exists = f == "insert"
+                self._expected[key][key] = row_exists, index
                 if f == "move":
                     self._expected[value][value] = True, index
 
-    def doubt(self, micros: Any) -> None:
+    def _ordered_before(self, key: Any, index: int, process: int) -> list[Any]:
+        """Return the register's values whose writers the models order before the transaction `index` of `process`."""
+        return [
+            value
+            for value, (writer, completion) in self._written[key].items()
+            if (self._orders_by_time and completion < index)
+            or (self._orders_by_process and writer == process)
+        ]
+
+    def doubt(self, micro_ops: Any) -> None:
         """Forget the rows that a transaction with an unknown outcome may have removed."""
-        for f, key, _ in micros:
+        for f, key, _ in micro_ops:
             if f in ("delete", "move"):
                 self._expected.pop(key, None)
 
     def missed_by(self, read: Any) -> dict[str, Any] | None:
-        """Return a "writer" that the result of a final read does not show, and "what" is wrong; or None."""
-        ((_, where, result),) = read
-        shown = set(result) if isinstance(result, list) else {result}
-        is_range = isinstance(where, list)
-        for key in range(where[0], where[1] + 1) if is_range else [where]:
-            for value, (is_there, writer) in self._expected.get(key, {}).items():
-                if (value in shown) != is_there:
-                    what = (
-                        f"row {value}" if is_range else f"{'no value' if value is None else value} in {key}"
-                    )
-                    return {"writer": writer, "what": f"{'lacks' if is_there else 'has'} {what}"}
+        """Check the result of a final read, which has one micro-operation, against the committed transactions.
+
+        Return None if it shows them all. Otherwise return a dict with a "writer" that it misses, and "what" is wrong.
+        """
+        ((_, target, result),) = read
+        returned = set(result) if isinstance(result, list) else {result}
+        is_range = isinstance(target, list)
+        keys = range(target[0], target[1] + 1) if is_range else [target]
+        for key in keys:
+            for value, (must_show, writer) in self._expected.get(key, {}).items():
+                if (value in returned) == must_show:
+                    continue
+                value_name = "no value" if value is None else value
+                what = f"row {value}" if is_range else f"{value_name} in {key}"
+                return {"writer": writer, "what": f"{'lacks' if must_show else 'has'} {what}"}
         return None
 
 
@@ -84,10 +96,10 @@ def lost_commits(history: History) -> list[Verdict]:
     anomalies = [
         Anomaly(
             "lost-transaction",
-            f"#{it['writer']} committed, but the final read #{it['read']} still {it['what']}"
+            f"#{loss['writer']} committed, but the final read #{loss['read']} still {loss['what']}"
             f" after {history.facts['roll_call']['catch_up_s']:g} s (catch_up_s)",
-            (it["writer"], it["read"]),
+            (loss["writer"], loss["read"]),
         )
-        for it in history.facts.get("final_reads", {}).get("lost", ())
+        for loss in history.facts.get("final_reads", {}).get("lost", ())
     ]
     return [conclude(NAME, "", anomalies=anomalies)] if anomalies else []

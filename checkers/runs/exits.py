@@ -9,16 +9,14 @@ NAME = "exits"
 
 
 def exits(history: History) -> Verdict:
+    """Check that no process ended unless the run stopped it."""
     ended = history.facts.get("exits")
-    anomalies = [
-        Anomaly(
-            "unexpected-exit",
-            f"{end['node']} ended with exit code {end['code']}, though the run did not stop it"
-            + (f"; it said: {end['why']}" if end.get("why") else "; see the end of its log"),
-            time_ns=end["time_ns"],
-        )
-        for end in ended or ()
-    ]
+    anomalies = []
+    for process in ended or ():
+        message = f"{process['node']} ended with exit code {process['code']}, though the run did not stop it"
+        message += f"; it said: {process['why']}" if process.get("why") else "; see the end of its log"
+        anomalies.append(Anomaly("unexpected-exit", message, time_ns=process["time_ns"]))
+
     starts = history.facts.get("starts") or {}
     return conclude(
         NAME,

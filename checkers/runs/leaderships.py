@@ -56,26 +56,38 @@ def observed(history: History) -> list[Leadership]:
     """
     polls = _polls(history.observations)
     sharded = bool(history.facts.get("sharded"))
-    found: list[Leadership] = []
-    newest: set[str] = set()
+    leaderships: list[Leadership] = []
+    current_leaders: set[str] = set()
     last_claims: dict[str, tuple[int, int]] = {}  # {node that leads or has led: (time, term)}
-    for at, poll in enumerate(polls):
-        won = set()
+    for position, poll in enumerate(polls):
+        winners = set()
         for node, term in poll.claims.items():
+            # A node that has never led counts as one whose last claim is long ago.
             claimed_ns, claimed_term = last_claims.get(node, (poll.time_ns - QUIET_NS, None))
             is_recent = poll.time_ns - claimed_ns < QUIET_NS
-            if node in newest or (term == claimed_term and sharded):
-                pass
-            elif not found or _takes_over(
-                node, newest, polls[at : at + POLLS], is_recent=is_recent, is_old=term == claimed_term
-            ):
-                won.add(node)
-            elif not is_recent and term != claimed_term:
-                continue
+            never_stepped_down = term == claimed_term
+            still_leads = node in current_leaders or (never_stepped_down and sharded)
+            if not still_leads:
+                next_polls = polls[position : position + POLLS]
+                is_first_leader = not leaderships
+                if is_first_leader or _takes_over(
+                    node,
+                    current_leaders,
+                    next_polls,
+                    is_recent=is_recent,
+                    never_stepped_down=never_stepped_down,
+                ):
+                    winners.add(node)
+                elif not is_recent and not never_stepped_down:
+                    continue  # the claim does not count, so it must not make the node's next claim look recent
             last_claims[node] = poll.time_ns, term
-        found += [Leadership(poll.time_ns, node, term) for node, term in poll.claims.items() if node in won]
-        newest = won or newest
-    return found
+
+        for node, term in poll.claims.items():
+            if node in winners:
+                leaderships.append(Leadership(poll.time_ns, node, term))
+        if winners:
+            current_leaders = winners
+    return leaderships
 
 
 def failovers(history: History, won: Sequence[Leadership]) -> list[Leadership]:
@@ -89,28 +101,32 @@ def failovers(history: History, won: Sequence[Leadership]) -> list[Leadership]:
 
 
 def _takes_over(
-    node: str, leaders: set[str], polls: Sequence[_Poll], *, is_recent: bool, is_old: bool
+    node: str, leaders: set[str], polls: Sequence[_Poll], *, is_recent: bool, never_stepped_down: bool
 ) -> bool:
     """Return whether a node's claim to be leader, in the first of `polls`, counts as a change of leader.
 
-    is_recent: the node has been leader before, and its last claim was within QUIET_NS
-    is_old:    the node has been leader before, and has never denied being leader since
+    is_recent:          the node has been leader before, and its last claim was within QUIET_NS
+    never_stepped_down: the node has been leader before, and has never denied being leader since
     """
-    alone = [leaders.isdisjoint(poll.claims) for poll in polls]
+    # For each poll: whether none of the previous leaders claims to lead, and whether this node denies that it leads.
+    unopposed = [leaders.isdisjoint(poll.claims) for poll in polls]
     denied = [node in poll.denials for poll in polls]
-    if is_old:  # such as a deposed leader that has just been resumed
-        return all(alone) and not any(denied)
-    outlasts = alone[-1] and all(alone[1:]) and not any(denied)
-    return all(alone) or outlasts or not (is_recent or any(denied[:2]))
+    if never_stepped_down:  # such as a deposed leader that has just been resumed
+        return all(unopposed) and not any(denied)
+
+    # These are the three cases in the module's docstring.
+    outlasts_leaders = unopposed[-1] and all(unopposed[1:]) and not any(denied)
+    is_fresh_claim = not is_recent and not any(denied[:2])
+    return all(unopposed) or outlasts_leaders or is_fresh_claim
 
 
 def _polls(observations: Iterable[Mapping[str, Any]]) -> list[_Poll]:
     polls: list[_Poll] = []
-    for said in observations:
-        if not polls or polls[-1].time_ns != said["time_ns"]:
-            polls.append(_Poll(said["time_ns"]))
-        if said["role"] == "leader":
-            polls[-1].claims[said["node"]] = said["term"]
+    for status in observations:
+        if not polls or polls[-1].time_ns != status["time_ns"]:
+            polls.append(_Poll(status["time_ns"]))
+        if status["role"] == "leader":
+            polls[-1].claims[status["node"]] = status["term"]
         else:
-            polls[-1].denials.add(said["node"])
+            polls[-1].denials.add(status["node"])
     return polls

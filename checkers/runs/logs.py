@@ -23,42 +23,59 @@ def judge_logs(nodes: Mapping[str, Mapping[str, Any]]) -> Verdict:
     `nodes` maps each node's name to the data collected about its logs. An unreadable log makes the verdict unknown only
     if the node has patterns.
     """
-    searched = {node for node, said in nodes.items() if said["patterns"]}
-    patterns = list(dict.fromkeys(pattern for said in nodes.values() for pattern in said["patterns"]))
-    lines = sum(said["lines"] for node, said in nodes.items() if node in searched or not searched)
-    matches = [(node, match) for node, said in nodes.items() for match in said["matches"]]
-    unread = {
-        node: f"the logs of {node} cannot be read: {it['unread']}"
-        for node, it in nodes.items()
-        if it["unread"]
-    }
-    missing = list(_missing({node: said for node, said in nodes.items() if node not in unread}))
+    searched_nodes = {node for node, log in nodes.items() if log["patterns"]}
+    patterns = list(dict.fromkeys(pattern for log in nodes.values() for pattern in log["patterns"]))
+    counted_nodes = searched_nodes or nodes.keys()
+    lines = sum(nodes[node]["lines"] for node in counted_nodes)
+    if patterns:
+        alternatives = " or ".join(f"`{pattern}`" for pattern in patterns)
+        summary = f"none of {count(lines, 'line')} matches {alternatives}"
+    else:
+        summary = f"{count(lines, 'line')} of log files saved; there are no log_patterns to look for"
+
+    anomalies = [_anomaly(node, match) for node, log in nodes.items() for match in log["matches"]]
+    anomalies.sort(key=lambda anomaly: anomaly.time_ns or 0)
+
+    unknown = []
+    warnings = []
+    readable_logs = {}
+    for node, log in nodes.items():
+        if not log["unread"]:
+            readable_logs[node] = log
+            continue
+        message = f"the logs of {node} cannot be read: {log['unread']}"
+        if node in searched_nodes:
+            unknown.append(message)
+        else:
+            warnings.append(message)
+
+    vacuous = [] if nodes else ["no logs were saved"]
+    missing_files = list(_missing(readable_logs))
+    for message, is_serious in missing_files:
+        if is_serious:
+            vacuous.append(message)
+        else:
+            warnings.append(message)
+    warnings += _vanished(nodes)
+    if not lines and not missing_files:
+        warnings.append("the nodes wrote no line; if they log to files, name these in log_files")
+
     return conclude(
         NAME,
-        f"none of {count(lines, 'line')} matches {' or '.join(f'`{it}`' for it in patterns)}"
-        if patterns
-        else f"{count(lines, 'line')} of log files saved; there are no log_patterns to look for",
-        anomalies=[_anomaly(*it) for it in sorted(matches, key=lambda it: it[1]["time_ns"])],
-        unknown=[why for node, why in unread.items() if node in searched],
-        vacuous=[why for why, matters in missing if matters] if nodes else ["no logs were saved"],
-        warnings=[
-            *(why for node, why in unread.items() if node not in searched),
-            *(why for why, matters in missing if not matters),
-            *_vanished(nodes),
-            *(
-                ["the nodes wrote no line; if they log to files, name these in log_files"]
-                * (not lines and not missing)
-            ),
-        ],
+        summary,
+        anomalies=anomalies,
+        unknown=unknown,
+        vacuous=vacuous,
+        warnings=warnings,
         evidence={"lines": lines, "patterns": patterns},
     )
 
 
 def _anomaly(node: str, match: Mapping[str, Any]) -> Anomaly:
     more = f", the first of {match['count']} such lines" if match["count"] > 1 else ""
-    place = f"{match['file']}, line {match['line']}{more}"
+    location = f"{match['file']}, line {match['line']}{more}"
     return Anomaly(
-        KIND, f"{node} logged `{match['pattern']}` ({place}): {match['text']}", time_ns=match["time_ns"]
+        KIND, f"{node} logged `{match['pattern']}` ({location}): {match['text']}", time_ns=match["time_ns"]
     )
 
 
@@ -67,18 +84,18 @@ def _missing(nodes: Mapping[str, Mapping[str, Any]]) -> Iterator[tuple[str, bool
 
     `is_serious` is true if the file existed on no node, although there were patterns to search for in it.
     """
-    for file in dict.fromkeys(file for said in nodes.values() for file in said["files"]):
-        named = {node: said for node, said in nodes.items() if file in said["files"]}
-        lacking = [node for node, said in named.items() if not said["files"][file]]
-        if len(lacking) == len(named):
-            why = f"no node ever had the log file {file}; correct log_files"
-            yield why, any(said["patterns"] for said in named.values())
-        elif lacking:
-            yield f"{listed(lacking)} never had the log file {file}", False
+    for file in dict.fromkeys(file for log in nodes.values() for file in log["files"]):
+        expecting_nodes = {node: log for node, log in nodes.items() if file in log["files"]}
+        lacking_nodes = [node for node, log in expecting_nodes.items() if not log["files"][file]]
+        if len(lacking_nodes) == len(expecting_nodes):
+            message = f"no node ever had the log file {file}; correct log_files"
+            yield message, any(log["patterns"] for log in expecting_nodes.values())
+        elif lacking_nodes:
+            yield f"{listed(lacking_nodes)} never had the log file {file}", False
 
 
 def _vanished(nodes: Mapping[str, Mapping[str, Any]]) -> Iterator[str]:
-    if files := [f"{file} of {node}" for node, said in nodes.items() for file in said["vanished"]]:
+    if files := [f"{file} of {node}" for node, log in nodes.items() for file in log["vanished"]]:
         yield (
             f"the last lines of {listed(files)} may be missing: a running node deleted, renamed or overwrote the"
             " file; let log_files match the rotated files too"

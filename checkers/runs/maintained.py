@@ -11,8 +11,10 @@ MAINTENANCE = "maintenance"
 
 def broken_actions(faults: Sequence[FaultWindow]) -> list[str]:
     """Return one message for each maintenance action that does not exist or that raised an unexpected exception."""
-    facts = [fault.evidence for fault in faults if fault.nemesis == MAINTENANCE]
-    return list({one.get("action"): one["bug"] for one in facts if "bug" in one}.values())
+    all_evidence = [fault.evidence for fault in faults if fault.nemesis == MAINTENANCE]
+    return list(
+        {evidence.get("action"): evidence["bug"] for evidence in all_evidence if "bug" in evidence}.values()
+    )
 
 
 def untested_actions(faults: Sequence[FaultWindow]) -> list[str]:
@@ -28,7 +30,7 @@ def untested_actions(faults: Sequence[FaultWindow]) -> list[str]:
 
 def background_actions(history: History) -> int:
     """Count the actions that succeeded in the background of a run."""
-    return sum(it["succeeded"] for it in history.facts.get("background", {}).values())
+    return sum(record["succeeded"] for record in history.facts.get("background", {}).values())
 
 
 def background_spans(history: History) -> list[tuple[int, int | None]]:
@@ -41,11 +43,11 @@ def background_spans(history: History) -> list[tuple[int, int | None]]:
 
 def untested_in_background(history: History) -> list[str]:
     return [
-        f"the action {action} never succeeded in the background; last: {it['last']}"
-        for action, it in history.facts.get("background", {}).items()
-        if not it["succeeded"]
+        f"the action {action} never succeeded in the background; last: {record['last']}"
+        for action, record in history.facts.get("background", {}).items()
+        if not record["succeeded"]
     ]
 
 
 def broken_in_background(history: History) -> list[str]:
-    return [it["bug"] for it in history.facts.get("background", {}).values() if "bug" in it]
+    return [record["bug"] for record in history.facts.get("background", {}).values() if "bug" in record]

@@ -18,31 +18,40 @@ NAME = "members"
 
 
 def members(history: History) -> Verdict:
+    """Check that the nodes agreed about the members after each replacement of a member, and at the end."""
     changes = [fault for fault in history.faults() if "members" in fault.does.harms]
     anomalies = []
     unknown = []
-    disagreements = [
-        (it, f"{it['node']} was {it['change']}, with no other fault in force")
-        for fault in changes
-        for it in fault.evidence.get("disagreements", ())[:1]
-    ]
-    if not disagreements and not still_harmed(history) and (last := history.facts.get("last_members")):
-        lists = {node: listed for node, listed in last["members"].items() if listed is not None}
-        if len(set(map(tuple, lists.values()))) > 1:
-            disagreements.append((last | {"members": lists}, "the last fault"))
-        if silent := " and ".join(node for node in last["members"] if node not in lists):
+
+    # Each item is a recorded disagreement, and the event after which it was seen.
+    disagreements = []
+    for fault in changes:
+        if recorded := fault.evidence.get("disagreements"):
+            first = recorded[0]
+            disagreements.append(
+                (first, f"{first['node']} was {first['change']}, with no other fault in force")
+            )
+
+    final_poll = history.facts.get("last_members")
+    if final_poll and not disagreements and not still_harmed(history):
+        views = {node: listed for node, listed in final_poll["members"].items() if listed is not None}
+        if len(set(map(tuple, views.values()))) > 1:
+            disagreements.append((final_poll | {"members": views}, "the last fault"))
+        if silent := " and ".join(node for node in final_poll["members"] if node not in views):
             unknown.append(f"{silent} listed the members before a change, but not at the end of the run")
-    for found, when in disagreements:
-        said = (
-            f"{found['for_s']:g} s (catch_up_s) after {when}, the nodes still disagreed about the members:"
-            f" {_tell(found['members'])}"
+
+    for disagreement, when in disagreements:
+        message = (
+            f"{disagreement['for_s']:g} s (catch_up_s) after {when}, the nodes still disagreed about the members:"
+            f" {_describe_views(disagreement['members'])}"
         )
-        until_ns = found["time_ns"]
-        limit_ns = int(found["for_s"] * NS_PER_S)
+        until_ns = disagreement["time_ns"]
+        limit_ns = int(disagreement["for_s"] * NS_PER_S)
         if lag_within(history.lag, until_ns - limit_ns, until_ns) > limit_ns / 2:
-            unknown.append(f"{TOO_SLOW}: {said}")
+            unknown.append(f"{TOO_SLOW}: {message}")
         else:
-            anomalies.append(Anomaly("members-disagree", said, time_ns=until_ns))
+            anomalies.append(Anomaly("members-disagree", message, time_ns=until_ns))
+
     proven = sum(fault.took_effect for fault in changes)
     return conclude(
         NAME,
@@ -54,8 +63,10 @@ def members(history: History) -> Verdict:
     )
 
 
-def _tell(lists: Mapping[str, Sequence[str]]) -> str:
+def _describe_views(views: Mapping[str, Sequence[str]]) -> str:
     nodes = defaultdict(list)
-    for node, listed in lists.items():
+    for node, listed in views.items():
         nodes[", ".join(listed)].append(node)
-    return "; ".join(f"[{listed}] at {' and '.join(at)}" for listed, at in nodes.items())
+    return "; ".join(
+        f"[{listed}] at {' and '.join(agreeing_nodes)}" for listed, agreeing_nodes in nodes.items()
+    )

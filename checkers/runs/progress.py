@@ -10,7 +10,7 @@ from __future__ import annotations
 import math
 from collections import Counter
 from collections.abc import Iterator
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from crosswind.checkers.history import FaultWindow, History
 from crosswind.checkers.host import TOO_SLOW, lag_within, only_too_slow
@@ -32,33 +32,43 @@ BUSY = 0.1
 
 
 def progress(history: History) -> Verdict:
+    """Check that clients were served during and after faults, and that a leader that was hit was replaced."""
     from crosswind.checkers.online.stored import table_of  # with numpy
 
     faults = [fault for fault in history.faults() if fault.took_effect and fault.does.harms]
-    won = observed(history)
-    changes = [it for it in won if it.time_ns > won[0].time_ns]
     calls = table_of(history)
-    led = f"; the leader changed {count(len(changes), 'time')}" if has_leaders(history) else ""
-    amid = sum(_served_during(history, fault, calls) for fault in faults)
-    during = f" during {amid} of {count(len(faults), 'fault')}, and after the last" if faults else ""
+    leaderships = observed(history)
+
+    summary = "clients were served"
+    if faults:
+        served_faults = sum(_served_during(history, fault, calls) for fault in faults)
+        summary += f" during {served_faults} of {count(len(faults), 'fault')}, and after the last"
+    if has_leaders(history):
+        changes = [leadership for leadership in leaderships if leadership.time_ns > leaderships[0].time_ns]
+        summary += f"; the leader changed {count(len(changes), 'time')}"
+
     anomalies, unknown = _stuck(history) if "roll_call" in history.facts else _no_recovery(history)
-    unserved = list(_no_service(history, faults, calls))
+
+    vacuous = [] if calls.functions("ok") else ["no operation succeeded"]
+    vacuous += _no_takeover(history, faults)
+    warnings: list[str] = []
+    if _has_replicas(history):
+        vacuous += _no_service(history, faults, calls)
+    else:
+        warnings += _no_service(history, faults, calls)
+
+    evidence: dict[str, Any] = {"leaders": [leadership.node for leadership in leaderships]}
+    if can_fail_over(history):
+        evidence["failovers"] = len(failovers(history, leaderships))
+    evidence["host_too_slow"] = only_too_slow(unknown)
     return conclude(
         NAME,
-        f"clients were served{during}{led}",
+        summary,
         anomalies=anomalies,
         unknown=unknown,
-        vacuous=[
-            *([] if calls.functions("ok") else ["no operation succeeded"]),
-            *_no_takeover(history, faults),
-            *(unserved if _has_replicas(history) else ()),
-        ],
-        warnings=[] if _has_replicas(history) else unserved,
-        evidence={
-            "leaders": [it.node for it in won],
-            **({"failovers": len(failovers(history, won))} if can_fail_over(history) else {}),
-            "host_too_slow": only_too_slow(unknown),
-        },
+        vacuous=vacuous,
+        warnings=warnings,
+        evidence=evidence,
     )
 
 
@@ -83,8 +93,8 @@ def workload_progress(history: History) -> Verdict:
 
 def can_fail_over(history: History) -> bool:
     """Return whether at least two nodes can become leader. A node that reports the role "up" cannot."""
-    others = {said["node"] for said in history.observations if said["role"] == "up"}
-    return has_leaders(history) and len(set(history.facts.get("nodes") or ()) - others) > 1
+    non_candidates = {status["node"] for status in history.observations if status["role"] == "up"}
+    return has_leaders(history) and len(set(history.facts.get("nodes") or ()) - non_candidates) > 1
 
 
 def has_leaders(history: History) -> bool:
@@ -101,39 +111,49 @@ def _stuck(history: History) -> tuple[list[Anomaly], list[str]]:
 
     Return a list of anomalies, and a list of reasons for an unknown verdict.
     """
-    call = history.facts["roll_call"]
+    roll_call = history.facts["roll_call"]
     phases = history.facts["phases"]
     faults = list(history.faults())
-    damaged = {node for fault in faults if _damages(fault) for node in fault.nodes}
-    damaged |= {node for fault in faults for node in fault.evidence.get("excused", ())}
-    # A node that was started again but never became ready is stuck. No fault is in force there.
-    starts_nodes = history.facts.get("cluster") != "running"
-    in_force = still_harmed(history) or any(
-        fault.healed_ns is None
-        and not (starts_nodes and _only_restarts(fault) and "is not ready" in fault.summary)
-        for fault in faults
-    )
-    limit_ns = int(call["catch_up_s"] * NS_PER_S)
+    excused_nodes = {node for fault in faults if _damages(fault) for node in fault.nodes}
+    excused_nodes |= {node for fault in faults for node in fault.evidence.get("excused", ())}
+
+    has_unhealed_fault = any(_is_still_in_force(history, fault) for fault in faults)
+    fault_in_force = still_harmed(history) or has_unhealed_fault
+    limit_ns = int(roll_call["catch_up_s"] * NS_PER_S)
     until_ns = phases["recovered"] + limit_ns
+
     anomalies = []
     unknown = []
-    for node, last in sorted(call["stuck"].items()):
-        if node in damaged:
+    for node, last_attempt in sorted(roll_call["stuck"].items()):
+        if node in excused_nodes:
             continue
-        said = (
-            f"{node} answered before the faults, but did not serve again within {call['catch_up_s']:g} s"
-            f" (catch_up_s) after them; last: {last['why']}"
+        message = (
+            f"{node} answered before the faults, but did not serve again within {roll_call['catch_up_s']:g} s"
+            f" (catch_up_s) after them; last: {last_attempt['why']}"
         )
-        if in_force:
-            unknown.append(f"{said}; but a fault was still in force")
-        elif last["may_follow"]:
-            unknown.append(f"{said}; followers had refused in other words")
+        if fault_in_force:
+            unknown.append(f"{message}; but a fault was still in force")
+        elif last_attempt["may_follow"]:
+            unknown.append(f"{message}; followers had refused in other words")
         elif lag_within(history.lag, phases["recovered"], until_ns) > limit_ns / 2:
-            unknown.append(f"{TOO_SLOW}: {said}")
+            unknown.append(f"{TOO_SLOW}: {message}")
         else:
-            ops = () if last["op"] is None else (last["op"],)
-            anomalies.append(Anomaly("node-stuck", said, ops, time_ns=until_ns))
+            ops = () if last_attempt["op"] is None else (last_attempt["op"],)
+            anomalies.append(Anomaly("node-stuck", message, ops, time_ns=until_ns))
     return anomalies, unknown
+
+
+def _is_still_in_force(history: History, fault: FaultWindow) -> bool:
+    """Return whether the fault was never healed.
+
+    A node that was started again but never became ready does not count: that node is stuck, and no fault is in force.
+    """
+    if fault.healed_ns is not None:
+        return False
+    starts_nodes = history.facts.get("cluster") != "running"
+    # A stored history has the error of a failed heal only in the fault's summary.
+    never_became_ready = starts_nodes and _only_restarts(fault) and "is not ready" in fault.summary
+    return not never_became_ready
 
 
 def _only_restarts(fault: FaultWindow) -> bool:
@@ -159,50 +179,56 @@ def _no_recovery(history: History) -> tuple[list[Anomaly], list[str]]:
         return [], []
     if still_harmed(history) or any(fault.healed_ns is None for fault in history.faults()):
         return [], ["no operation succeeded at the end, but a fault was still in force"]
+
     tried_ns = phases["end"] - phases["heal"]
-    said = f"after the last fault had ended, no operation succeeded within {seconds(tried_ns)}"
-    said += f"; {slow}" if (slow := slow_connects(history)) else ""
+    message = f"after the last fault had ended, no operation succeeded within {seconds(tried_ns)}"
+    if slow_hint := slow_connects(history):
+        message += f"; {slow_hint}"
     waited_ns = lag_within(history.lag, phases["heal"], phases["end"])
     if waited_ns > BUSY * tried_ns:
         return [], [
-            f"{TOO_SLOW}: {said}, but for {seconds(waited_ns)} of these the host kept processes waiting"
+            f"{TOO_SLOW}: {message}, but for {seconds(waited_ns)} of these the host kept processes waiting"
         ]
-    return [Anomaly("no-recovery", said[0].upper() + said[1:], time_ns=phases["heal"])], []
+    return [Anomaly("no-recovery", message[0].upper() + message[1:], time_ns=phases["heal"])], []
 
 
 def _no_takeover(history: History, faults: list[FaultWindow]) -> Iterator[str]:
+    """Yield a message if faults hit the leader, but no other node ever took over."""
     failover_s = history.facts.get("failover_s")
     if failover_s is None or not has_leaders(history) or not _has_replicas(history):
         return
-    leaderships = [(it.time_ns, it.node) for it in observed(history)]
+    leaderships = observed(history)
     if not leaderships:
         yield "no leader was ever seen"
         return
+
     hits = []
-    taken_over = False
-    for fault in _of_few(history, faults):
-        if taken_over:
-            return
-        before = [node for at_ns, node in leaderships if at_ns <= fault.inject_ns]
-        leading = _leading(history, fault.inject_ns) if history.facts.get("sharded") else before[-1:]
-        if fault.does.deposes and set(leading) & set(fault.nodes):
+    for fault in _minority_faults(history, faults):
+        if history.facts.get("sharded"):
+            leaders = _leaders_at(history, fault.inject_ns)
+        else:
+            earlier_leaders = [earlier.node for earlier in leaderships if earlier.time_ns <= fault.inject_ns]
+            leaders = earlier_leaders[-1:]
+        if fault.does.deposes and set(leaders) & set(fault.nodes):
+            if any(later.time_ns > fault.inject_ns and later.node not in leaders for later in leaderships):
+                return  # one takeover is enough
             hits.append(fault)
-            taken_over |= any(at_ns > fault.inject_ns and node not in leading for at_ns, node in leaderships)
-    if not hits or taken_over:
+    if not hits:
         return
+
     if all(fault.target in PARTIAL_CUTS for fault in hits):
         yield "the leader lost only some of its links, and no other node took over; raise --time-limit for more faults"
     else:
         yield (
-            f"the leader was hit by {count(len(hits), 'fault')} of {_lengths(hits)}, but no other node took"
+            f"the leader was hit by {count(len(hits), 'fault')} of {_describe_lengths(hits)}, but no other node took"
             f" over. Faults are made for failover_s = {failover_s:g}: raise it if a failover takes longer, or"
             " have the system notice failures sooner"
         )
 
 
-def _leading(history: History, at_ns: int) -> list[str]:
+def _leaders_at(history: History, at_ns: int) -> list[str]:
     """Return the nodes whose last response up to at_ns said that they were the leader."""
-    roles = {said["node"]: said["role"] for said in history.observations if said["time_ns"] <= at_ns}
+    roles = {status["node"]: status["role"] for status in history.observations if status["time_ns"] <= at_ns}
     return [node for node, role in roles.items() if role == "leader"]
 
 
@@ -211,11 +237,11 @@ def _no_service(history: History, faults: list[FaultWindow], calls: CallTable) -
 
     Faults shorter than a failover do not count, since they may end before clients can be served again.
     """
-    least_ns = (history.facts.get("failover_s") or 0) * NS_PER_S
+    failover_ns = (history.facts.get("failover_s") or 0) * NS_PER_S
     windows = [
         fault
-        for fault in _of_few(history, faults)
-        if fault.heal_ns is None or fault.heal_ns - fault.injected_ns >= least_ns
+        for fault in _minority_faults(history, faults)
+        if fault.heal_ns is None or fault.heal_ns - fault.injected_ns >= failover_ns
     ]
     if windows and not any(_served_during(history, fault, calls) for fault in windows):
         remedy = "if a failover takes longer, raise failover_s"
@@ -224,48 +250,51 @@ def _no_service(history: History, faults: list[FaultWindow], calls: CallTable) -
         elif not has_leaders(history):
             remedy += "; if the data has no replicas, set has_replicas = False"
         yield (
-            f"no operation succeeded during {count(len(windows), 'fault')} of {_lengths(windows)} that left"
+            f"no operation succeeded during {count(len(windows), 'fault')} of {_describe_lengths(windows)} that left"
             f" most nodes alone; {slow_connects(history) or remedy}"
         )
 
 
-def _of_few(history: History, faults: list[FaultWindow]) -> list[FaultWindow]:
+def _minority_faults(history: History, faults: list[FaultWindow]) -> list[FaultWindow]:
     """Return the faults that affected fewer than half of the nodes in each role.
 
     Nodes hit by concurrent faults count as affected too.
     """
     facts = history.facts
+    # If all nodes are equal, they all count as having the one role None.
     roles = {} if facts.get("equal_nodes", True) else facts["roles"]
-    sizes = Counter(map(roles.get, facts.get("nodes") or ()))
-    return [
-        fault
-        for fault in faults
-        if fault.word not in facts.get("own_faults", ())  # what such a fault leaves possible is not known
-        and not fault.does.at_points  # it ends at once
-        and not cuts_clients(fault)  # its peers still hear the node, so none of them must take over
-        and all(
-            2 * hit < sizes[role] for role, hit in Counter(map(roles.get, _hit_during(fault, faults))).items()
-        )
-    ]
+    role_sizes = Counter(map(roles.get, facts.get("nodes") or ()))
+
+    minority_faults = []
+    for fault in faults:
+        if fault.word in facts.get("own_faults", ()):
+            continue  # what a user-defined fault leaves possible is not known
+        if fault.does.at_points:
+            continue  # it ends at once
+        if cuts_clients(fault):
+            continue  # its peers still hear the node, so none of them must take over
+        hits_by_role = Counter(map(roles.get, _hit_during(fault, faults)))
+        if all(2 * hits < role_sizes[role] for role, hits in hits_by_role.items()):
+            minority_faults.append(fault)
+    return minority_faults
 
 
 def _hit_during(fault: FaultWindow, faults: list[FaultWindow]) -> set[str]:
     """Return the nodes affected by `fault` or by any fault that overlaps it in time."""
     start_ns = fault.inject_ns
     end_ns = fault.healed_ns or math.inf
-    return {
-        node
-        for other in faults
-        if other.inject_ns <= end_ns and start_ns <= (other.healed_ns or math.inf)
-        for node in (*other.nodes, *other.evidence.get("also_down", ()))
-    }
+    nodes: set[str] = set()
+    for other in faults:
+        if other.inject_ns <= end_ns and start_ns <= (other.healed_ns or math.inf):
+            nodes.update(other.nodes, other.evidence.get("also_down", ()))
+    return nodes
 
 
 def _served_during(history: History, fault: FaultWindow, calls: CallTable) -> bool:
     return calls.served(fault.injected_ns, fault.heal_ns or math.inf, history.facts.get("local", ()))
 
 
-def _lengths(faults: list[FaultWindow]) -> str:
+def _describe_lengths(faults: list[FaultWindow]) -> str:
     lengths_s = [
         (fault.heal_ns - fault.injected_ns) / NS_PER_S for fault in faults if fault.heal_ns is not None
     ]

@@ -42,7 +42,7 @@ class _Refusal(NamedTuple):
     """
 
     cas: Call
-    done: Op
+    completion: Op
     before: Call | None
     may_be_locked: bool
     after: Call | None = None
@@ -54,21 +54,25 @@ class _Register:
 
     value:    the value that the latest successful operation read or wrote
     shown_by: the call that first showed this value
-    doubt_ns: when a write last ended with an unknown outcome; None once a later write has succeeded
+    unknown_write_ns: when a write last ended with an unknown outcome; None once a later write has succeeded
     refusals: the cas operations that expected `value` and returned False. They are kept until `value` is seen again
     deletes:  {operation index: time of acknowledgement, or infinity if there is none} for deletes that did not fail
     """
 
     value: Value = None
     shown_by: Call | None = None
-    doubt_ns: int | None = None
+    unknown_write_ns: int | None = None
     refusals: list[_Refusal] = field(default_factory=list)
     deletes: dict[int, float] = field(default_factory=dict)
 
     def may_be_deleted_since(self, before: Call | None) -> bool:
         """Return whether a delete may have taken effect after the call `before`, or at any time if that is None."""
-        since_ns, own = (before.invoke.time_ns, before.invoke.index) if before else (-math.inf, None)
-        return any(end_ns >= since_ns for index, end_ns in self.deletes.items() if index != own)
+        if before is None:
+            return bool(self.deletes)
+        invoke = before.invoke
+        return any(
+            end_ns >= invoke.time_ns for index, end_ns in self.deletes.items() if index != invoke.index
+        )
 
 
 def with_refused_cas(verdict: Verdict, history: History) -> Verdict:
@@ -86,10 +90,14 @@ def with_refused_cas(verdict: Verdict, history: History) -> Verdict:
     refusals = list(_refusals(streamed(history)))
     if not refusals:
         return verdict
-    own = table_of(history)
-    everything = table_of(whole_of(history))
-    if wrong := [it for it in refusals if _is_undisturbed(it, history, own, everything)]:
-        anomalies = list(map(_anomaly, wrong))
+
+    workload_calls = table_of(history)
+    all_calls = table_of(whole_of(history))
+    unexplained = [
+        refusal for refusal in refusals if _is_undisturbed(refusal, history, workload_calls, all_calls)
+    ]
+    if unexplained:
+        anomalies = list(map(_anomaly, unexplained))
         return conclude(
             verdict.checker, "", anomalies=anomalies, evidence=verdict.evidence, warnings=verdict.warnings
         )
@@ -105,6 +113,7 @@ def _refusals(ops: Iterable[Op]) -> Iterator[_Refusal]:
     """Yield each cas that returned False although the register held the expected value for its whole duration."""
     registers: defaultdict[str, _Register] = defaultdict(_Register)
     invoked: dict[object, Op] = {}
+    # An operation's value is (key, value). That of a cas is (key, (expected value, new value)).
     for op in ops:
         if op.f not in ("read", "write", "cas", "delete"):
             continue
@@ -113,46 +122,64 @@ def _refusals(ops: Iterable[Op]) -> Iterator[_Refusal]:
             if op.f == "delete":
                 registers[op.value[0]].deletes[op.index] = math.inf
             continue
+
         call = Call(invoked.pop(op.process), op)
         register = registers[call.invoke.value[0]]
         if op.f == "delete" and op.type == "fail":
             del register.deletes[call.invoke.index]
         elif op.type == "ok":
-            yield from _show(register, call, op)
+            yield from _record_success(register, call, op)
         elif op.type == "info" and op.f != "read":
-            register.doubt_ns = op.time_ns
+            register.unknown_write_ns = op.time_ns
         elif op.f == "cas" and op.error == NOT_REPLACED and call.invoke.value[1][0] == register.value:
             before = register.shown_by
-            if before is None or (before.completion and before.completion.time_ns < call.invoke.time_ns):
-                register.refusals.append(_Refusal(call, op, before, register.doubt_ns is not None))
+            was_shown_before = before is None or (
+                before.completion and before.completion.time_ns < call.invoke.time_ns
+            )
+            if was_shown_before:
+                register.refusals.append(_Refusal(call, op, before, register.unknown_write_ns is not None))
 
 
-def _show(register: _Register, call: Call, done: Op) -> Iterator[_Refusal]:
+def _record_success(register: _Register, call: Call, completion: Op) -> Iterator[_Refusal]:
     """Update the register's known state with a successful operation.
 
     Yield the earlier failed compare-and-sets whose expected value this operation still found in the register.
     """
     began_ns = call.invoke.time_ns
-    what = done.value[1] if done.f == "read" else call.invoke.value[1]
-    found, left = what if done.f == "cas" else (what, what)
-    if done.f == "delete":
-        register.deletes[call.invoke.index] = done.time_ns
-    if register.refusals and done.f in ("read", "cas") and found == register.value:
+    # A read has its value in the completion. A cas has the pair (expected value, new value).
+    value = completion.value[1] if completion.f == "read" else call.invoke.value[1]
+    old_value, new_value = value if completion.f == "cas" else (value, value)
+    if completion.f == "delete":
+        register.deletes[call.invoke.index] = completion.time_ns
+
+    if register.refusals and completion.f in ("read", "cas") and old_value == register.value:
         for refusal in register.refusals:
-            if refusal.done.time_ns < began_ns and not (
-                found is None and register.may_be_deleted_since(refusal.before)
-            ):
+            if refusal.completion.time_ns >= began_ns:
+                continue  # this operation did not start after the refusal
+            may_be_restored = old_value is None and register.may_be_deleted_since(refusal.before)
+            if not may_be_restored:
                 yield refusal._replace(after=call)
-        register.refusals = [it for it in register.refusals if it.done.time_ns >= began_ns]
-    if done.f != "read" and register.doubt_ns is not None and register.doubt_ns < began_ns:
-        register.doubt_ns = None
-    if left != register.value or done.f == "delete":
-        register.value = left
+        register.refusals = [
+            refusal for refusal in register.refusals if refusal.completion.time_ns >= began_ns
+        ]
+
+    # A later write that succeeds shows that the write with the unknown outcome holds no lock.
+    if (
+        completion.f != "read"
+        and register.unknown_write_ns is not None
+        and register.unknown_write_ns < began_ns
+    ):
+        register.unknown_write_ns = None
+
+    if new_value != register.value or completion.f == "delete":
+        register.value = new_value
         register.shown_by = call
         register.refusals = []
 
 
-def _is_undisturbed(refusal: _Refusal, history: History, own: CallTable, everything: CallTable) -> bool:
+def _is_undisturbed(
+    refusal: _Refusal, history: History, workload_calls: CallTable, all_calls: CallTable
+) -> bool:
     """Return whether neither a conflict nor a fault can explain why a cas returned False.
 
     This requires that no other operation was in flight, and that no earlier write may still hold a lock. If there was
@@ -160,15 +187,24 @@ def _is_undisturbed(refusal: _Refusal, history: History, own: CallTable, everyth
     A maintenance action in the background counts as a fault.
     """
     since_ns = refusal.cas.invoke.time_ns
-    until_ns = refusal.done.time_ns
-    if refusal.may_be_locked or everything.count_in_flight(since_ns, until_ns) > 1:
+    until_ns = refusal.completion.time_ns
+    if refusal.may_be_locked or all_calls.count_in_flight(since_ns, until_ns) > 1:
         return False
-    spans = [*((it.inject_ns, it.healed_ns) for it in history.faults()), *background_spans(history)]
-    ends = [end_ns or math.inf for start_ns, end_ns in spans if start_ns <= until_ns]
-    if not ends:
+
+    spans = [(fault.inject_ns, fault.healed_ns) for fault in history.faults()] + background_spans(history)
+    fault_ends = [end_ns or math.inf for start_ns, end_ns in spans if start_ns <= until_ns]
+    if not fault_ends:
         return True
-    nodes = None if refusal.done.node is None else [refusal.done.node]
-    return max(ends) < since_ns and own.served_within(int(max(ends)), since_ns, nodes, "read")[0] > 0
+    last_end_ns = max(fault_ends)
+    if last_end_ns >= since_ns:
+        return False
+
+    nodes = None if refusal.completion.node is None else [refusal.completion.node]
+    ignored_function = "read"
+    acknowledged_writes, _, _ = workload_calls.served_within(
+        int(last_end_ns), since_ns, nodes, ignored_function
+    )
+    return acknowledged_writes > 0
 
 
 def _anomaly(refusal: _Refusal) -> Anomaly:

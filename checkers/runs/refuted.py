@@ -19,15 +19,20 @@ def refuted(history: History) -> Iterator[str]:
     if "system" not in history.facts:
         return
     faults = list(history.faults())
-    on_links = next((fault.nemesis for fault in faults if "links" in fault.does.harms), None)
-    for bypass in history.facts.get("bypasses", ()) if on_links else ():
-        yield f"{on_links} is not proven: {bypass}"
+    link_nemesis = next((fault.nemesis for fault in faults if "links" in fault.does.harms), None)
+    if link_nemesis:
+        for bypass in history.facts.get("bypasses", ()):
+            yield f"{link_nemesis} is not proven: {bypass}"
     yield from _only_at_clients(faults)
-    proven = {fault.step: fault for fault in faults if fault.took_effect}
+
+    proven_by_step = {fault.step: fault for fault in faults if fault.took_effect}
     for span in history.facts.get("silences", _released_spans(faults)):
-        if span["step"] in proven and (why := _served_meanwhile(history, proven[span["step"]], span, faults)):
-            del proven[span["step"]]  # one reason for each fault is enough
-            yield why
+        fault = proven_by_step.get(span["step"])
+        if fault is None:
+            continue
+        if refutation := _served_meanwhile(history, fault, span, faults):
+            del proven_by_step[span["step"]]  # one reason for each fault is enough
+            yield refutation
 
 
 def unconfirmed(history: History, faults: Sequence[FaultWindow]) -> Iterator[str]:
@@ -35,18 +40,22 @@ def unconfirmed(history: History, faults: Sequence[FaultWindow]) -> Iterator[str
     facts = history.facts
     if "system" not in facts or "silences" not in facts:  # earlier releases have stored no spans
         return
-    words = {fault.step: fault.word for fault in faults if fault.took_effect}
-    silencing = {words[span["step"]] for span in facts["silences"] if span["step"] in words}
-    undeclared = {fault.word for fault in faults if fault.took_effect and "unknown" in fault.does.harms}
-    for word in sorted(undeclared.intersection(facts.get("own_faults", ())) - silencing):
+
+    kinds_by_step = {fault.step: fault.word for fault in faults if fault.took_effect}
+    silencing_kinds = {
+        kinds_by_step[span["step"]] for span in facts["silences"] if span["step"] in kinds_by_step
+    }
+    undeclared_kinds = {fault.word for fault in faults if fault.took_effect and "unknown" in fault.does.harms}
+    for kind in sorted(undeclared_kinds.intersection(facts.get("own_faults", ())) - silencing_kinds):
         yield (
-            f"only its own proof shows that {word} had an effect; declare its `does`, with outage=True if it"
+            f"only its own proof shows that {kind} had an effect; declare its `does`, with outage=True if it"
             " silences a node, so that the operations can confirm that"
         )
+
     silenced_all = any(set(span["nodes"]) >= set(facts["nodes"]) for span in facts["silences"])
-    if silencing and not silenced_all and not facts.get("clients_stay"):
+    if silencing_kinds and not silenced_all and not facts.get("clients_stay"):
         yield (
-            f"it was not checked that {', '.join(sorted(silencing))} hit the process that serves, since clients"
+            f"it was not checked that {', '.join(sorted(silencing_kinds))} hit the process that serves, since clients"
             " may turn to other nodes than their own; a fault of all nodes at once would show that"
         )
 
@@ -71,10 +80,10 @@ def cuts_clients(fault: FaultWindow) -> bool:
 
 def _only_at_clients(faults: Sequence[FaultWindow]) -> Iterator[str]:
     """Yield a message for each kind of fault that took effect between clients and nodes, but never between nodes."""
-    for word in sorted({fault.word for fault in faults if fault.took_effect and cuts_clients(fault)}):
-        between = [fault for fault in faults if fault.word == word and not cuts_clients(fault)]
-        if between and not any(fault.took_effect for fault in between):
-            yield f"{word} is proven only between clients and nodes; between nodes: {between[0].summary}"
+    for kind in sorted({fault.word for fault in faults if fault.took_effect and cuts_clients(fault)}):
+        between_nodes = [fault for fault in faults if fault.word == kind and not cuts_clients(fault)]
+        if between_nodes and not any(fault.took_effect for fault in between_nodes):
+            yield f"{kind} is proven only between clients and nodes; between nodes: {between_nodes[0].summary}"
 
 
 def _silent_until_ns(span: Mapping[str, Any], faults: Sequence[FaultWindow]) -> float:
@@ -106,17 +115,19 @@ def _served_meanwhile(
     from crosswind.checkers.online.stored import table_of  # with numpy
 
     hint = ""
-    nodes = None
-    if not set(span["nodes"]) >= set(history.facts["nodes"]):
+    nodes = None  # all of them
+    hit_all_nodes = set(span["nodes"]) >= set(history.facts["nodes"])
+    if not hit_all_nodes:
         nodes = span["nodes"] if history.facts.get("clients_stay") else ()
         hint = "; a client that turns to another node must keep that node in self.node"
-    # A poll of the workload `watch` returns events that may have arrived before the fault.
-    buffered = [
-        *history.facts.get("local", ()),
-        *([] if history.facts.get("own_workload") else ["poll", "watch/poll"]),
-    ]
+
+    ignored_functions = list(history.facts.get("local", ()))
+    if not history.facts.get("own_workload"):
+        # A poll of the workload `watch` returns events that may have arrived before the fault.
+        ignored_functions += ["poll", "watch/poll"]
+
     until_ns = _silent_until_ns(span, faults)
-    served, first, node = table_of(history).served_within(span["from_ns"], until_ns, nodes, buffered)
+    served, first, node = table_of(history).served_within(span["from_ns"], until_ns, nodes, ignored_functions)
     if not served:
         return ""
     return (

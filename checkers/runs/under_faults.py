@@ -26,27 +26,33 @@ def under_faults(history: History, *, failed: bool = False) -> tuple[dict[str, A
     faults = _faults(history)
     if not faults:
         return {}, []
-    times = sorted(
-        (moment, began) for _, *window in faults for moment, began in zip(window, (1, -1), strict=True)
-    )
-    active = 0
+
+    # At each start and end of a fault, note whether any fault is active from then on.
+    changes = []
+    for _, start_ns, end_ns in faults:
+        changes += [(start_ns, 1), (end_ns, -1)]
+    active_faults = 0
     edges = []
-    for moment, change in times:
-        active += change
-        edges.append((moment, active > 0))
-    inside = _inside(history.ops, edges)
-    begun: set[Any] = set()
-    invoked = succeeded = 0
-    for process, kind, faulty in zip(history.column("process"), history.column("type"), inside, strict=True):
+    for time_ns, change in sorted(changes):
+        active_faults += change
+        edges.append((time_ns, active_faults > 0))
+
+    rows = zip(history.column("process"), history.column("type"), _inside(history.ops, edges), strict=True)
+    invoked_in_fault: set[Any] = set()  # the processes whose open operation started during a fault
+    invoked = 0
+    succeeded = 0
+    for process, op_type, is_in_fault in rows:
         if process == NEMESIS:
             continue
-        if kind == "invoke":
-            if faulty:
-                begun.add(process)
+        if op_type == "invoke":
+            if is_in_fault:
+                invoked_in_fault.add(process)
                 invoked += 1
-        elif process in begun:
-            begun.discard(process)
-            succeeded += faulty and kind == "ok"
+        elif process in invoked_in_fault:
+            invoked_in_fault.discard(process)
+            if is_in_fault and op_type == "ok":
+                succeeded += 1
+
     figures = {"faults": len(faults), "invoked": invoked, "succeeded": succeeded}
     if succeeded or failed:
         return figures, []
@@ -81,12 +87,12 @@ def _faults(history: History) -> list[tuple[str, float, float]]:
     For a history imported from another tool, they come from `history.facts`. Otherwise they come from the nemesis
     operations.
     """
-    found = history.facts.get("faults")
-    if found is None:
+    imported_faults = history.facts.get("faults")
+    if imported_faults is None:
         try:
             windows = [(fault.nemesis, *exposed(fault)) for fault in history.faults()]
         except HistoryError:
             return []
     else:
-        windows = [(fault["f"], fault["from_ns"], fault["until_ns"]) for fault in found]
+        windows = [(fault["f"], fault["from_ns"], fault["until_ns"]) for fault in imported_faults]
     return [(name, since, float("inf") if until is None else until) for name, since, until in windows]

@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from crosswind.checkers.online.table import CallTable, Kind
 
 UPGRADE = "upgrade"
-# The share of operations that succeed has collapsed if it fell by this much, and by so many standard errors.
+# The success rate has collapsed if it fell by at least COLLAPSE, and by at least STANDARD_ERRORS standard errors.
 COLLAPSE = 0.25
 STANDARD_ERRORS = 4.0
 # The share of the time between two faults that is left to elections and new connections.
@@ -35,7 +35,7 @@ class Move:
 
 def moves(faults: Sequence[FaultWindow]) -> list[Move]:
     """Return the changes of versions, in order of time."""
-    found = [
+    changes = [
         Move(
             fault.heal_ns,
             fault.nodes[0],
@@ -45,7 +45,7 @@ def moves(faults: Sequence[FaultWindow]) -> list[Move]:
         for fault in faults
         if fault.nemesis == UPGRADE and "to" in fault.evidence and fault.heal_ns is not None
     ]
-    return sorted(found, key=lambda move: move.time_ns)
+    return sorted(changes, key=lambda move: move.time_ns)
 
 
 def unproven_upgrades(history: History, faults: Sequence[FaultWindow], calls: CallTable) -> Iterator[str]:
@@ -54,10 +54,12 @@ def unproven_upgrades(history: History, faults: Sequence[FaultWindow], calls: Ca
     One reason is that a node still ran its old program after an upgrade, even if other nodes were upgraded.
     The other is that no operation succeeded while the versions were mixed.
     """
-    yield from [
-        fault.summary for fault in faults if fault.nemesis == UPGRADE and fault.evidence.get("refuted")
-    ][:1]
-    mixed = list(_mixed(history, moves(faults)))
+    refuted_upgrades = [
+        fault for fault in faults if fault.nemesis == UPGRADE and fault.evidence.get("refuted")
+    ]
+    if refuted_upgrades:
+        yield refuted_upgrades[0].summary
+    mixed = list(_mixed_periods(history, moves(faults)))
     if mixed and not any(calls.served(*window) for window in mixed):
         yield "no operation succeeded while the versions were mixed; if they can work together, raise --time-limit"
 
@@ -65,14 +67,14 @@ def unproven_upgrades(history: History, faults: Sequence[FaultWindow], calls: Ca
 def unfinished_upgrades(history: History, faults: Sequence[FaultWindow]) -> list[str]:
     """Return a warning if nodes were upgraded, but some never ran their newest version."""
     reached = {(move.node, move.version) for move in moves(faults) if move.is_proven}
-    named = history.facts.get("versions") or {}
+    versions_by_node = history.facts.get("versions") or {}
     behind = [
         node
-        for node, it in named.items()
-        if it["newest"] != it["first"] and (node, it["newest"]) not in reached
+        for node, versions in versions_by_node.items()
+        if versions["newest"] != versions["first"] and (node, versions["newest"]) not in reached
     ]
-    said = f"the upgrade was not finished: {listed(behind)} never ran the newest version"
-    return [said] if reached and behind else []
+    warning = f"the upgrade was not finished: {listed(behind)} never ran the newest version"
+    return [warning] if reached and behind else []
 
 
 def failing_while_mixed(history: History, faults: Sequence[FaultWindow], calls: CallTable) -> list[str]:
@@ -82,18 +84,24 @@ def failing_while_mixed(history: History, faults: Sequence[FaultWindow], calls: 
     Only fault-free periods are measured. The first baseline is the time before the first upgrade. That time is short,
     so all periods without mixed versions serve as a second baseline.
     """
-    mixed = list(_mixed(history, moves(faults)))
+    mixed = list(_mixed_periods(history, moves(faults)))
     if not mixed:
         return []
-    calm = list(_calm(history, faults))
-    during = [span for span in calm if any(since <= span[0] < until for since, until in mixed)]
-    seen = calls.kinds_within(during, skip=RECOVERY)
+
+    # A fault-free period is classified by its start.
+    fault_free = list(_fault_free_periods(history, faults))
+    first_mixed_ns, _ = mixed[0]
+    mixed_spans = [
+        (start, end) for start, end in fault_free if any(since <= start < until for since, until in mixed)
+    ]
+    mixed_calls = calls.kinds_within(mixed_spans, skip=RECOVERY)
     baselines = {
-        "before the upgrade": [span for span in calm if span[0] < mixed[0][0]],
-        "with one version": [span for span in calm if span not in during],
+        "before the upgrade": [(start, end) for start, end in fault_free if start < first_mixed_ns],
+        "with one version": [span for span in fault_free if span not in mixed_spans],
     }
+
     for when, spans in baselines.items():
-        for what, now, usual in _collapsed(seen, calls.kinds_within(spans)):
+        for what, now, usual in _collapsed(mixed_calls, calls.kinds_within(spans)):
             warning = (
                 f"while the versions were mixed and no fault was active, only {now.ok} of {now.total} {what}"
                 f" succeeded, against {usual.ok} of {usual.total} {when}: the versions may not work together."
@@ -115,12 +123,14 @@ class _Successes(NamedTuple):
 
         Redirected calls are ignored, since a redirect is neither a success nor a failure.
         """
-        kinds = [
-            call
-            for call in calls
-            if f in (None, call[0]) and node in (None, call[2]) and call[1] != "redirected"
-        ]
-        return cls(sum(calls[kind] for kind in kinds if kind[1] == "ok"), sum(calls[it] for it in kinds))
+        ok = 0
+        total = 0
+        for (call_f, outcome, call_node), call_count in calls.items():
+            if f in (None, call_f) and node in (None, call_node) and outcome != "redirected":
+                total += call_count
+                if outcome == "ok":
+                    ok += call_count
+        return cls(ok, total)
 
     def lost(self, usual: _Successes) -> float:
         """Return how many more operations would have succeeded at the success rate of `usual`."""
@@ -131,7 +141,10 @@ class _Successes(NamedTuple):
 
         The difference must also be statistically significant in a two-proportion z-test.
         """
-        if not self.total or (fall := self.lost(usual) / self.total) < COLLAPSE:
+        if not self.total:
+            return False
+        fall = self.lost(usual) / self.total
+        if fall < COLLAPSE:
             return False
         share = (self.ok + usual.ok) / (self.total + usual.total)
         return fall >= STANDARD_ERRORS * math.sqrt(share * (1 - share) * (1 / self.total + 1 / usual.total))
@@ -152,7 +165,7 @@ def _collapsed(seen: Counter[Kind], baseline: Counter[Kind]) -> Iterator[tuple[s
             yield what, now, usual
 
 
-def _calm(history: History, faults: Iterable[FaultWindow]) -> Iterator[tuple[int, int]]:
+def _fault_free_periods(history: History, faults: Iterable[FaultWindow]) -> Iterator[tuple[int, int]]:
     """Yield the periods (start, end) of the load phase in which no fault was active."""
     phases = history.facts.get("phases") or {}
     if "load" not in phases or "heal" not in phases:
@@ -161,17 +174,20 @@ def _calm(history: History, faults: Iterable[FaultWindow]) -> Iterator[tuple[int
     end_ns = phases["heal"]
     busy = sorted((fault.inject_ns, fault.healed_ns or end_ns) for fault in faults)
     for from_ns, to_ns in [*busy, (end_ns, end_ns)]:
-        if since_ns < (until_ns := min(from_ns, end_ns)):
+        until_ns = min(from_ns, end_ns)
+        if since_ns < until_ns:
             yield since_ns, until_ns
         since_ns = max(since_ns, to_ns)
 
 
-def _mixed(history: History, changes: Sequence[Move]) -> Iterator[tuple[int, float]]:
+def _mixed_periods(history: History, changes: Sequence[Move]) -> Iterator[tuple[int, float]]:
     """Yield the periods (start, end) in which two nodes with the same role ran different versions."""
     roles = history.facts.get("roles") or {}
-    now = {node: it["first"] for node, it in (history.facts.get("versions") or {}).items()}
+    running = {node: versions["first"] for node, versions in (history.facts.get("versions") or {}).items()}
     for move, later in pairwise([*changes, None]):
         assert move is not None
-        now[move.node] = move.version
-        if len({(roles.get(node), it) for node, it in now.items()}) > len(set(map(roles.get, now))):
+        running[move.node] = move.version
+        role_versions = {(roles.get(node), version) for node, version in running.items()}
+        distinct_roles = set(map(roles.get, running))
+        if len(role_versions) > len(distinct_roles):
             yield move.time_ns, later.time_ns if later else math.inf
