@@ -9,7 +9,7 @@ import sys
 import threading
 import time
 
-# A terminal is told at once that code is being compiled, anything else only if that takes longer.
+# On a terminal, the notice about compiling appears at once. Elsewhere it appears only after this time.
 _SILENT_S = 1.0
 
 
@@ -21,7 +21,7 @@ class _Stopwatch:
         self._waiting = 0
         self._began_s = 0.0
         self._finished_s = 0.0
-        self._told = False
+        self._has_notified = False
 
     def began(self) -> None:
         with self._lock:
@@ -42,8 +42,8 @@ class _Stopwatch:
 
     def tell(self) -> None:
         """Print a one-time notice that code is being compiled, if compiling is slow or stderr is a terminal."""
-        if not self._told and (sys.stderr.isatty() or self.spent_s() > _SILENT_S):
-            self._told = True
+        if not self._has_notified and (sys.stderr.isatty() or self.spent_s() > _SILENT_S):
+            self._has_notified = True
             print(
                 "compiling the checkers for large histories; this takes up to a minute, once on a machine",
                 file=sys.stderr,

@@ -16,7 +16,7 @@ from crosswind.checkers.kernels.compile_time import COMPILING
 from crosswind.checkers.memory import MEMORY
 
 _Function = TypeVar("_Function", bound=Callable[..., Any])
-# Plain Python takes about as long for this many numbers of a stack as numba takes to compile its kernels.
+# Plain Python checks a stack with this many array elements in about the time that numba takes to compile its kernels.
 PLAIN_NUMBERS = 150_000
 # The memory that numba takes while it compiles.
 _COMPILER_BYTES = 300_000_000
@@ -34,15 +34,15 @@ class Kernel:
         self.__name__ = function.__name__
         self._source = function
         self._options = options
-        self._numbers = 0
+        self._elements_received = 0
         self._plain: Any = None
         self._compiled: Any = None
 
     def __call__(self, *arguments: Any) -> Any:
         if self._compiled is not None:
             return self._compiled(*arguments)
-        self._numbers += _numbers(arguments)
-        if self._numbers > PLAIN_NUMBERS or "nogil" in self._options:
+        self._elements_received += _count_elements(arguments)
+        if self._elements_received > PLAIN_NUMBERS or "nogil" in self._options:
             compiler = find_compiler()
             if compiler is not None:
                 return self.compiled(compiler)(*arguments)
@@ -52,12 +52,14 @@ class Kernel:
             return self.plain()(*arguments)
 
     def plain(self) -> Any:
+        """Return the function as plain Python, calling the plain versions of other kernels."""
         if self._plain is None:
             self._plain, scope = self._copy()
             scope.update({name: kernel.plain() for name, kernel in self._called()})
         return self._plain
 
     def compiled(self, compiler: Any) -> Any:
+        """Return the compiled function, calling the compiled versions of other kernels."""
         if self._compiled is None:
             function, scope = self._copy()
             scope.update({name: kernel.compiled(compiler) for name, kernel in self._called()})
@@ -73,9 +75,10 @@ class Kernel:
         return FunctionType(self._source.__code__, scope), scope
 
     def _called(self) -> list[tuple[str, Kernel]]:
+        """Return the kernels that the function calls, with their names."""
         names = self._source.__code__.co_names
-        found = ((name, self._source.__globals__.get(name)) for name in names)
-        return [(name, kernel) for name, kernel in found if isinstance(kernel, Kernel)]
+        used_globals = ((name, self._source.__globals__.get(name)) for name in names)
+        return [(name, kernel) for name, kernel in used_globals if isinstance(kernel, Kernel)]
 
 
 def njit(**options: Any) -> Callable[[_Function], _Function]:
@@ -96,10 +99,10 @@ def leaf(function: _Function) -> _Function:
     return cast("_Function", Kernel(function, {"_nrt": False}))
 
 
-def _numbers(arguments: tuple[Any, ...]) -> int:
+def _count_elements(arguments: tuple[Any, ...]) -> int:
     """Return the total number of array elements in the arguments, including arrays inside tuples."""
     return sum(
-        _numbers(argument) if isinstance(argument, tuple) else getattr(argument, "size", 1)
+        _count_elements(argument) if isinstance(argument, tuple) else getattr(argument, "size", 1)
         for argument in arguments
     )
 

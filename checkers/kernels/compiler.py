@@ -19,18 +19,18 @@ from crosswind.checkers.kernels.compile_time import COMPILING
 
 def compiled(function: Any, options: dict[str, Any]) -> Any:
     # _nrt is an internal option of numba: without it the code is slower, with the same results.
-    known = {
+    supported_options = {
         name: value for name, value in options.items() if name != "_nrt" or hasattr(DefaultOptions, name)
     }
-    return njit(**{"cache": True, **known})(function)
+    return njit(**{"cache": True, **supported_options})(function)
 
 
 def _drop_stale(root: Path) -> None:
-    sources = [path.stat().st_mtime for path in (*root.rglob("*kernels.py"), Path(__file__))]
-    for index in root.rglob("__pycache__/*kernels.*.nbi"):
+    source_times = [path.stat().st_mtime for path in (*root.rglob("*kernels.py"), Path(__file__))]
+    for cache_index in root.rglob("__pycache__/*kernels.*.nbi"):
         with suppress(OSError):  # another process was faster
-            if index.stat().st_mtime < max(sources):
-                index.unlink()
+            if cache_index.stat().st_mtime < max(source_times):
+                cache_index.unlink()
 
 
 class _Waiting(Listener):

@@ -14,7 +14,7 @@ from crosswind.checkers.models.register import ANYTHING, zones
 from crosswind.checkers.models.register import step as register_step
 from crosswind.checkers.prepare.returns import nothing_of_key, query, swapped
 
-# Stands for any text that no operation looked for, nor its beginning. What is appended to it is such a text, too.
+# The state of a key whose text no operation expects, not even as a prefix. Appending to such a text gives another.
 LOST: Any = object()
 
 
@@ -27,8 +27,8 @@ def step(state: Any, operation: Operation) -> Any:
     if state is LOST and f in ("get", "append"):
         return LOST if f == "append" or operation.crashed else IMPOSSIBLE
     if f == "get":
-        seen = operation.crashed or operation.result is ANYTHING or there(operation.result) == there(state)
-        return state if seen else IMPOSSIBLE
+        matches = operation.crashed or operation.result is ANYTHING or there(operation.result) == there(state)
+        return state if matches else IMPOSSIBLE
     if f == "put":
         return operation.argument
     if f == "append":
@@ -60,15 +60,20 @@ def _effects(operations: Sequence[Operation]) -> list[Effect]:
 
 
 def _settle(operations: Sequence[Operation]) -> Callable[[Any], Any]:
+    """Return a function that maps a text to LOST unless it is a prefix of a text that an operation read or expected."""
     values = {op.argument[0] for op in operations if op.f in ("cas", "miss")}
     values |= {op.result for op in operations if op.f in ("get", "read") and not op.crashed}
-    looked_for = sorted({str(value or "") for value in values})
+    expected_texts = sorted({str(value or "") for value in values})
 
     def settled(state: Any) -> Any:
         if not isinstance(state, str | None):
             return state
-        at = bisect_left(looked_for, state or "")
-        return state if at < len(looked_for) and looked_for[at].startswith(state or "") else LOST
+        nearest = bisect_left(expected_texts, state or "")
+        return (
+            state
+            if nearest < len(expected_texts) and expected_texts[nearest].startswith(state or "")
+            else LOST
+        )
 
     return settled
 
@@ -103,13 +108,14 @@ def _observed(operation: Operation) -> Sequence[Hashable] | None:
         return None
     if operation.f == "cas":
         return (there(operation.argument[0]),)
-    looks = operation.f in ("get", "read") and not operation.crashed and operation.result is not ANYTHING
-    return (there(operation.result),) if looks else ()
+    has_result = operation.f in ("get", "read") and not operation.crashed and operation.result is not ANYTHING
+    return (there(operation.result),) if has_result else ()
 
 
 def _contained(
     seen: Sequence[Hashable] | None, parts: Collection[Hashable], lengths: Sequence[int]
 ) -> Sequence[Hashable] | None:
+    """Return the values in `seen`, nil, and all `parts` that occur in them. `lengths` are the lengths of the parts."""
     if not seen:
         return seen
     names = {None, *seen}

@@ -78,19 +78,25 @@ def effects(operations: Sequence[Operation]) -> list[Effect]:
     such section, and the release of the next such section. Only whole sections lie between the two. If the acquire,
     the release and those sections are removed, the remaining acquires and releases still alternate.
     """
-    effects: list[Effect] = [(None, ())] * len(operations)
-    unit: list[int] | None = None
+    effects: list[Effect] = [(None, ())] * len(operations)  # by default, an operation must stay
+    # The positions of the operations that are removed together. The first is the acquire, which names the group.
+    group: list[int] | None = None
     for number, section in enumerate(_sections(operations)):
-        acquires = [at for at in section if operations[at].f == "acquire"]
+        acquires = [position for position in section if operations[position].f == "acquire"]
         if len(acquires) > 1:
-            if unit is not None:
-                unit += section
+            if group is not None:
+                group += section
             continue
-        if unit is not None:
-            unit += [at for at in section if at not in acquires]
-            for at in unit:
-                effects[at] = ((unit[0],), (unit[0],))
-        unit = list(acquires) if number or len(section) == 1 else None
+
+        # The release of this section ends the current group.
+        if group is not None:
+            group += [position for position in section if position not in acquires]
+            for position in group:
+                effects[position] = ((group[0],), (group[0],))
+
+        # Its acquire begins the next group. In the first section, it does so only if there is no release.
+        begins_group = number > 0 or len(section) == 1
+        group = list(acquires) if begins_group else None
     return effects
 
 
@@ -99,18 +105,19 @@ def _sections(operations: Sequence[Operation]) -> list[list[int]]:
 
     Operations after the last such moment are left out.
     """
+    # An acquire counts from its return, and a release from its invocation.
     moments = [
-        (op.returned if op.f == "acquire" else op.invoked, at)
-        for at, op in enumerate(operations)
+        (op.returned if op.f == "acquire" else op.invoked, position)
+        for position, op in enumerate(operations)
         if op.f == "release" or not op.crashed
     ]
     sections: list[list[int]] = []
     section: list[int] = []
-    held = 0
-    for _, at in sorted(moments):
-        section.append(at)
-        held += 1 if operations[at].f == "acquire" else -1
-        if held == 1:
+    balance = 0  # acquires minus releases
+    for _, position in sorted(moments):
+        section.append(position)
+        balance += 1 if operations[position].f == "acquire" else -1
+        if balance == 1:
             sections.append(section)
             section = []
     return sections
@@ -125,15 +132,17 @@ def needless(operations: Sequence[Operation]) -> Collection[int]:
     """
     returned = Counter(op.f for op in operations if not op.crashed)
     crashed: dict[str, list[int]] = {"acquire": [], "release": []}
-    for at in sorted(range(len(operations)), key=lambda at: operations[at].invoked):
-        if operations[at].crashed:
-            crashed[operations[at].f].append(at)
-    acquires = crashed["acquire"]
-    releases = crashed["release"]
-    useful = max(0, returned["release"] + len(releases) + 1 - returned["acquire"])
-    spare = acquires[useful:]
-    useful = max(0, returned["acquire"] + min(useful, len(acquires)) - returned["release"])
-    return {*spare, *releases[useful:]}
+    for position in sorted(range(len(operations)), key=lambda position: operations[position].invoked):
+        if operations[position].crashed:
+            crashed[operations[position].f].append(position)
+    crashed_acquires = crashed["acquire"]
+    crashed_releases = crashed["release"]
+
+    # There can be at most one more acquire than releases, and at most as many releases as acquires.
+    useful_acquires = max(0, returned["release"] + len(crashed_releases) + 1 - returned["acquire"])
+    possible_acquires = returned["acquire"] + min(useful_acquires, len(crashed_acquires))
+    useful_releases = max(0, possible_acquires - returned["release"])
+    return {*crashed_acquires[useful_acquires:], *crashed_releases[useful_releases:]}
 
 
 def holder_effects(operations: Sequence[Operation]) -> list[Effect]:
@@ -145,19 +154,22 @@ def holder_effects(operations: Sequence[Operation]) -> list[Effect]:
     """
     effects: list[Effect] = [(None, ())] * len(operations)
     by_process: defaultdict[int, list[int]] = defaultdict(list)
-    for at in sorted(range(len(operations)), key=lambda at: operations[at].invoked):
-        by_process[operations[at].process].append(at)
-    for mine in by_process.values():
-        if any(operations[one].returned > operations[two].invoked for one, two in pairwise(mine)):
+    for position in sorted(range(len(operations)), key=lambda position: operations[position].invoked):
+        by_process[operations[position].process].append(position)
+
+    for positions in by_process.values():
+        if any(
+            operations[earlier].returned > operations[later].invoked for earlier, later in pairwise(positions)
+        ):
             continue
-        acquired: list[int] = []
-        for at in mine:
-            if operations[at].f == "acquire":
-                acquired.append(at)
-                effects[at] = ((at,), (at,))
-            elif acquired:
-                acquire = acquired.pop()
-                effects[at] = ((acquire,), (acquire,))
+        unreleased: list[int] = []
+        for position in positions:
+            if operations[position].f == "acquire":
+                unreleased.append(position)
+                effects[position] = ((position,), (position,))
+            elif unreleased:
+                acquire = unreleased.pop()
+                effects[position] = ((acquire,), (acquire,))
     return effects
 
 
@@ -166,7 +178,7 @@ def semaphore_effects(operations: Sequence[Operation]) -> list[Effect]:
 
     Any acquire may be removed, since that only leaves more permits. Releases must stay.
     """
-    return [((at,), ()) if op.f == "acquire" else (None, ()) for at, op in enumerate(operations)]
+    return [((position,), ()) if op.f == "acquire" else (None, ()) for position, op in enumerate(operations)]
 
 
 MUTEX = Model(

@@ -28,13 +28,15 @@ def effects(operations: Sequence[Operation], brings: str = "enqueue") -> list[Ef
 
     A dequeue or pop that returned empty changed nothing, so it may be removed, unless nil is also an element.
     A crashed dequeue or pop must stay, since it is unknown which element it removed.
+
+    brings: the name of the operation that inserts an element
     """
     has_nil = any(op.f == brings and op.argument is None for op in operations)
     return [_effect(op, brings, has_nil) for op in operations]
 
 
-def _effect(operation: Operation, brings: str, has_nil: bool) -> Effect:
-    if operation.f == brings:
+def _effect(operation: Operation, insert: str, has_nil: bool) -> Effect:
+    if operation.f == insert:
         return (operation.argument,), (operation.argument,)
     if operation.crashed:
         return None, ()
@@ -48,14 +50,17 @@ def needless(operations: Sequence[Operation], brings: str = "enqueue") -> Collec
 
     A crashed dequeue or pop can only have removed an element that no completed operation returned. If there are n such
     elements, at most n crashed operations are needed. The earliest n are kept, since they can replace any later ones.
+
+    brings: the name of the operation that inserts an element
     """
-    brought = Counter(op.argument for op in operations if op.f == brings)
-    if None in brought:
+    inserted = Counter(op.argument for op in operations if op.f == brings)
+    if None in inserted:
         return ()
-    taken = Counter(op.result for op in operations if op.f != brings and not op.crashed)
-    crashed = [at for at, op in enumerate(operations) if op.f != brings and op.crashed]
-    crashed.sort(key=lambda at: operations[at].invoked)
-    return crashed[(brought - taken).total() :]
+    removed = Counter(op.result for op in operations if op.f != brings and not op.crashed)
+    crashed = [position for position, op in enumerate(operations) if op.f != brings and op.crashed]
+    crashed.sort(key=lambda position: operations[position].invoked)
+    unaccounted_elements = (inserted - removed).total()
+    return crashed[unaccounted_elements:]
 
 
 QUEUE = Model(

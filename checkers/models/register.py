@@ -26,14 +26,16 @@ def step(state: Any, operation: Operation) -> Any:
     f = operation.f
     argument = operation.argument
     if f == "read":
-        seen = operation.result == state or operation.crashed or operation.result is ANYTHING
-        return state if seen else IMPOSSIBLE
+        matches = operation.result == state or operation.crashed or operation.result is ANYTHING
+        return state if matches else IMPOSSIBLE
     if f == "write":
         return argument
     expected, new = argument
     if f == "miss":
         return IMPOSSIBLE if state == expected else state
-    return new if state == expected else state if operation.crashed else IMPOSSIBLE
+    if state == expected:
+        return new
+    return state if operation.crashed else IMPOSSIBLE
 
 
 @dataclass(frozen=True, slots=True)

@@ -31,73 +31,106 @@ def effects(
     invoked early enough, or else with the first such write. Otherwise the shrunk history would wrongly suggest that the
     value was never written.
     """
-    made = [produces(op) for op in operations]
-    writes = _Writes(operations, made)
+    produced_values = [produces(op) for op in operations]
+    writes = _Writes(operations, produced_values)
     return [
-        (_names(at, op, made[at]), writes.sources(op, observes(op), initial))
-        for at, op in enumerate(operations)
+        (_names(position, op, produced_values[position]), writes.sources(op, observes(op), initial))
+        for position, op in enumerate(operations)
     ]
 
 
-def _names(at: int, operation: Operation, produced: Sequence[Hashable]) -> Sequence[Hashable]:
+def _names(position: int, operation: Operation, produced: Sequence[Hashable]) -> Sequence[Hashable]:
+    """Return the names by which other operations depend on this one.
+
+    An acknowledged write is named by its position. A crashed write is named by its value, and by _CRASHED, which stands
+    for all crashed writes.
+    """
     if not produced:
         return ()
-    return ((_CRASHED, produced[0]), _CRASHED) if operation.crashed else (at,)
+    return ((_CRASHED, produced[0]), _CRASHED) if operation.crashed else (position,)
 
 
 class _Writes:
-    def __init__(self, operations: Sequence[Operation], made: Sequence[Sequence[Hashable]]) -> None:
+    """An index of a register's writes, which finds the possible sources of an operation."""
+
+    def __init__(
+        self, operations: Sequence[Operation], produced_values: Sequence[Sequence[Hashable]]
+    ) -> None:
         self._operations = operations
-        acknowledged = [at for at, names in enumerate(made) if names and not operations[at].crashed]
-        by_return = sorted(acknowledged, key=lambda at: operations[at].returned)
-        self._returns = [operations[at].returned for at in by_return]
-        self._latest = list(accumulate((operations[at].invoked for at in by_return), max))
+        acknowledged = [
+            position
+            for position, values in enumerate(produced_values)
+            if values and not operations[position].crashed
+        ]
+
+        # For each write in order of return: its return, and the latest invocation of the writes up to it.
+        by_return = sorted(acknowledged, key=lambda position: operations[position].returned)
+        self._returns = [operations[position].returned for position in by_return]
+        self._latest_invocations = list(
+            accumulate((operations[position].invoked for position in by_return), max)
+        )
+
         by_value: defaultdict[Hashable, list[int]] = defaultdict(list)
-        for at in acknowledged:
-            by_value[made[at][0]].append(at)
-        self._all = _InOrder(operations, acknowledged)
-        self._of = {value: _InOrder(operations, mine) for value, mine in by_value.items()}
-        self._crashed = {names[0] for at, names in enumerate(made) if names and operations[at].crashed}
+        for position in acknowledged:
+            by_value[produced_values[position][0]].append(position)
+        self._all = _ByInvocation(operations, acknowledged)
+        self._by_value = {
+            value: _ByInvocation(operations, positions) for value, positions in by_value.items()
+        }
+        self._crashed_values = {
+            values[0]
+            for position, values in enumerate(produced_values)
+            if values and operations[position].crashed
+        }
 
     def sources(
         self, operation: Operation, seen: Sequence[Hashable] | None, initial: Hashable
     ) -> Sequence[Hashable]:
-        since = bisect_left(self._returns, operation.invoked)
-        overwritten = self._latest[since - 1] if since else -1
+        """Return the names of the writes whose value the operation may have seen.
+
+        seen: a sequence with the value that it saw; empty if it saw none, and None if it may have seen any value
+        """
+        # A write that returned before this rank was overwritten before the operation began.
+        completed_writes = bisect_left(self._returns, operation.invoked)
+        overwritten = self._latest_invocations[completed_writes - 1] if completed_writes else -1
         if seen is None:
             return (*self._all.between(overwritten, operation.returned), _CRASHED)
         if not seen:
             return ()
-        found: list[Hashable] = []
-        mine = self._of.get(seen[0])
-        if mine is not None:
-            found += mine.between(overwritten, operation.returned)
-            if not found and seen[0] != initial:
-                found.append(mine.nearest(operation.returned))
-        if seen[0] in self._crashed:
-            found.append((_CRASHED, seen[0]))
-        return found
+
+        value = seen[0]
+        names: list[Hashable] = []
+        writes = self._by_value.get(value)
+        if writes is not None:
+            names += writes.between(overwritten, operation.returned)
+            if not names and value != initial:
+                names.append(writes.nearest(operation.returned))
+        if value in self._crashed_values:
+            names.append((_CRASHED, value))
+        return names
 
 
-class _InOrder:
+class _ByInvocation:
     """Writes that returned, in order of invocation."""
 
     def __init__(self, operations: Sequence[Operation], positions: Sequence[int]) -> None:
         self._operations = operations
-        self._positions = sorted(positions, key=lambda at: operations[at].invoked)
-        self._invoked = [operations[at].invoked for at in self._positions]
-        self._returned = list(accumulate((operations[at].returned for at in self._positions), max))
+        self._positions = sorted(positions, key=lambda position: operations[position].invoked)
+        self._invoked = [operations[position].invoked for position in self._positions]
+        self._returned = list(
+            accumulate((operations[position].returned for position in self._positions), max)
+        )
 
     def between(self, overwritten: int, until: int) -> list[int]:
         """Return the positions of the writes that returned after rank `overwritten` and were invoked before `until`."""
-        found = []
+        positions = []
         index = bisect_left(self._invoked, until) - 1
         while index >= 0 and self._returned[index] > overwritten:
-            at = self._positions[index]
-            if self._operations[at].returned > overwritten:
-                found.append(at)
+            position = self._positions[index]
+            if self._operations[position].returned > overwritten:
+                positions.append(position)
             index -= 1
-        return found
+        return positions
 
     def nearest(self, until: int) -> int:
         """Return the position of the last write invoked before rank `until`, or of the first write if there is none."""
@@ -110,19 +143,21 @@ def needless(operations: Sequence[Operation], produces: Produces, observes: Obse
     A crashed write is needed only if some operation saw its value. If n operations may have seen a value, at most n
     crashed writes of that value are needed. The earliest n are kept, since they can replace any later ones.
     """
-    seen: Counter[Hashable] = Counter()
-    misses = 0
-    for names in map(observes, operations):
-        if names is None:
+    observers: Counter[Hashable] = Counter()  # by value
+    misses = 0  # a failed cas may have seen any value
+    for seen in map(observes, operations):
+        if seen is None:
             misses += 1
-        elif names:
-            seen[names[0]] += 1
-    used: Counter[Hashable] = Counter()
-    spare = []
-    for at in sorted(range(len(operations)), key=lambda at: operations[at].invoked):
-        operation = operations[at]
-        if operation.crashed and (made := produces(operation)):
-            used[operation.f, operation.argument] += 1
-            if used[operation.f, operation.argument] > seen[made[0]] + misses:
-                spare.append(at)
-    return spare
+        elif seen:
+            observers[seen[0]] += 1
+
+    crashed_so_far: Counter[Hashable] = Counter()
+    removable = []
+    for position in sorted(range(len(operations)), key=lambda position: operations[position].invoked):
+        operation = operations[position]
+        written = produces(operation) if operation.crashed else ()
+        if written:
+            crashed_so_far[operation.f, operation.argument] += 1
+            if crashed_so_far[operation.f, operation.argument] > observers[written[0]] + misses:
+                removable.append(position)
+    return removable

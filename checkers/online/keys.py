@@ -31,29 +31,38 @@ from crosswind.checkers.online.table import OPEN
 from crosswind.checkers.verdict import Validity, Verdict
 from crosswind.checkers.words import count
 
-# A key is retired after so many calls on other keys.
+# A key is retired after this many calls on other keys.
 IDLE_CALLS = 2_000
-# After so many keys that are not linearizable, no others are judged.
+# After this many keys that are not linearizable, no others are judged.
 MOST_WRONG = 50
-# Failed calls only add a hint to a message. A key with so many calls keeps no further ones.
-_CROWDED = 2_000
-# The limits for one key on the way. A key that needs more is judged again in the end.
+# Failed calls only add a hint to a message. A key that has this many calls keeps no further failed ones.
+_MAX_CALLS_WITH_FAILED = 2_000
+# The limits for checking one key during the run. A key that needs more is judged again at the end.
 _BUDGET_S = 1.0
 _MEMORY_BYTES = 100_000_000
+
+
+class _Shape(NamedTuple):
+    """The properties of a key's operations that decide whether the verdict is vacuous."""
+
+    is_list: bool
+    has_answer: bool
+    could_show_violation: bool
 
 
 class _Proof(NamedTuple):
     """A summary of a key's verified linearization, which is kept when the key's calls are dropped from memory.
 
-    pairs:   the indices of each call's invocation and completion
-    last_ns: the invocation time of the last call
-    shape:   three flags: the key holds a list; some operation completed; some operation could have shown a violation
+    pairs:    the indices of each call's invocation and completion
+    state:    the key's value at the end of the linearization
+    last_ns:  the invocation time of the last call
+    answered: the number of operations that completed
     """
 
     pairs: list[tuple[int, int]]
     state: Hashable
     last_ns: int
-    shape: tuple[bool, bool, bool]
+    shape: _Shape
     answered: int
     algorithm: str | None
     configurations: int
@@ -63,8 +72,9 @@ class _Proof(NamedTuple):
 class _Key:
     """A key whose calls are kept in memory.
 
-    calls:  the calls that are not yet covered by a stored _Proof
-    result: the result of checking the key; None if calls have been added since
+    calls:   the calls that are not yet covered by a stored _Proof
+    used_at: how many calls, on all keys, had been added when this key was last used
+    result:  the result of checking the key; None if calls have been added since
     """
 
     calls: list[Call] = field(default_factory=list)
@@ -81,14 +91,16 @@ class Keys:
     def __init__(self, read: Callable[[Sequence[tuple[int, int]]], list[Call]]) -> None:
         self._read = read
         self._live: dict[Hashable, _Key] = {}
-        # Keys that are never retired: those without a proof, and one of each shape, which decides on vacuity.
-        self._kept: set[Hashable] = set()
-        self._shapes: set[tuple[bool, bool, bool]] = set()
-        self._wrong: set[Hashable] = set()
-        self._calls = 0
-        # Of the retired keys. A key in which nothing can have happened has no algorithm.
+        # Keys that are never retired: those without a proof, and one of each shape, so that the final check can tell
+        # whether the history is vacuous.
+        self._never_retired: set[Hashable] = set()
+        self._shapes: set[_Shape] = set()
+        self._violated: set[Hashable] = set()
+        self._call_count = 0
+        # Statistics of the retired keys. A key in which nothing can have happened has no algorithm.
         self._algorithms: Counter[str | None] = Counter()
-        self._answered = self._configurations = 0
+        self._answered = 0
+        self._configurations = 0
         self._retired = sqlite3.connect("", check_same_thread=False)  # a temporary file without a name
         self._query("CREATE TABLE proofs (key TEXT PRIMARY KEY, proof BLOB)")
         weakref.finalize(self, self._retired.close)
@@ -99,31 +111,37 @@ class Keys:
         in_flight: the invocations that have not completed yet
         """
         live = self._live
-        self._calls += len(calls)
+        self._call_count += len(calls)
         for call in calls:
             if call.invoke.f in FUNCTIONS:
-                name = _name(call.invoke)
-                key = live.get(name) or live.setdefault(name, _Key())
-                key.used_at = self._calls
-                if len(key.calls) < _CROWDED or not _is_void(call):
+                name = _key_of(call.invoke)
+                key = live.get(name)
+                if key is None:
+                    key = live[name] = _Key()
+                key.used_at = self._call_count
+                if len(key.calls) < _MAX_CALLS_WITH_FAILED or not _is_void(call):
                     key.calls.append(call)
                     key.result = None
-        busy = {_name(op) for op in in_flight if op.f in FUNCTIONS}
-        for name in [name for name, key in live.items() if key.used_at < self._calls - IDLE_CALLS]:
-            if name not in busy and name not in self._kept:
+
+        busy = {_key_of(op) for op in in_flight if op.f in FUNCTIONS}
+        idle = [name for name, key in live.items() if key.used_at < self._call_count - IDLE_CALLS]
+        for name in idle:
+            if name not in busy and name not in self._never_retired:
                 self._retire(name)
 
     def is_violated(self, in_flight: Iterable[Op]) -> bool:
         """Return whether some key is not linearizable, whatever the outcome of the operations still in flight."""
-        open_: dict[Hashable, list[Call]] = {}
+        open_calls: dict[Hashable, list[Call]] = {}
         for op in in_flight:
             if op.f in FUNCTIONS:
-                open_.setdefault(_name(op), []).append(Call(op, None))
+                open_calls.setdefault(_key_of(op), []).append(Call(op, None))
         for name, key in self._live.items():
-            if name in open_:
-                result = self._judge(self._proof(name), key.calls + open_[name])
+            if name in open_calls:
+                result = self._judge(self._stored_proof(name), key.calls + open_calls[name])
             else:
-                result = key.result = key.result or self._judge(self._proof(name), key.calls)
+                if key.result is None:
+                    key.result = self._judge(self._stored_proof(name), key.calls)
+                result = key.result
             if result is Validity.NO:
                 return True
         return False
@@ -133,27 +151,32 @@ class Keys:
 
         The verdict is None if incremental checking could not decide. The whole history must then be loaded and checked.
         """
-        for name in [name for name in self._live if name not in self._kept]:
+        for name in [name for name in self._live if name not in self._never_retired]:
             self._retire(name)
+
+        # The ordinary checker judges the keys that are still in memory.
         calls = [call for key in self._live.values() for call in key.calls]
         ops = in_order(op for call in calls for op in (call.invoke, call.completion) if op is not None)
         try:
             verdict = replace(linearizability(History(ops)), certificate=None)
         except (HistoryError, TypeError, LookupError):
             return None, []
-        named = {index for anomaly in verdict.anomalies for index in anomaly.ops}
-        blamed = {_name(call.invoke) for call in calls if call.invoke.index in named}
-        suspects = [call.invoke.index for call in calls if _name(call.invoke) in blamed]
-        if len(self._wrong) >= MOST_WRONG:
+
+        blamed_ops = {index for anomaly in verdict.anomalies for index in anomaly.ops}
+        blamed_keys = {_key_of(call.invoke) for call in calls if call.invoke.index in blamed_ops}
+        suspects = [call.invoke.index for call in calls if _key_of(call.invoke) in blamed_keys]
+
+        if len(self._violated) >= MOST_WRONG:
             if verdict.valid is not Validity.NO:
                 return None, []
-            more = f"judging ended after {MOST_WRONG} keys that are not linearizable; there may be more"
-            verdict = replace(verdict, warnings=(*verdict.warnings, more))
+            warning = f"judging ended after {MOST_WRONG} keys that are not linearizable; there may be more"
+            verdict = replace(verdict, warnings=(*verdict.warnings, warning))
         return self._with_retired(verdict), suspects
 
     def _with_retired(self, verdict: Verdict) -> Verdict:
         """Add the statistics of the keys that were already checked and moved to disk, and return the new verdict."""
         evidence = verdict.evidence
+        # A history with both lists and registers has separate evidence for each.
         parts = [evidence["lists"], evidence["registers"]] if "lists" in evidence else [evidence]
         algorithms = sum((Counter(part.get("algorithms")) for part in parts), self._algorithms)
         del algorithms[None]
@@ -169,36 +192,42 @@ class Keys:
             summary = (
                 f"an order explains {count(answered, 'operation')} on {count(algorithms.total(), 'object')}"
             )
-        return replace(verdict, summary=summary, evidence=evidence and evidence | figures)
+        if evidence:
+            evidence = evidence | figures
+        return replace(verdict, summary=summary, evidence=evidence)
 
     def _retire(self, name: Hashable) -> None:
+        """Check a key and move its proof to disk. Keep the key in memory for good if it has no proof or a new shape."""
         key = self._live.pop(name)
-        if len(self._wrong) >= MOST_WRONG:
+        if len(self._violated) >= MOST_WRONG:
             return
-        before = self._proof(name)
-        result = key.result or self._judge(before, key.calls)
-        if before is not None:
-            self._count(before, -1)
+
+        old_proof = self._stored_proof(name)
+        result = key.result or self._judge(old_proof, key.calls)
+        if old_proof is not None:
+            self._count(old_proof, -1)
             self._query("DELETE FROM proofs WHERE key = ?", (ascii(name),))
         if isinstance(result, _Proof) and result.shape in self._shapes:
             self._count(result, 1)
             self._query("INSERT INTO proofs VALUES (?, ?)", (ascii(name), pickle.dumps(result)))
             return
-        self._live[name] = _Key(self._all(before, key.calls), result=result)
-        self._kept.add(name)
+
+        self._live[name] = _Key(self._all_calls(old_proof, key.calls), result=result)
+        self._never_retired.add(name)
         if isinstance(result, _Proof):
             self._shapes.add(result.shape)
         elif result is Validity.NO:
-            self._wrong.add(name)
+            self._violated.add(name)
 
     def _count(self, proof: _Proof, times: int) -> None:
+        """Add the proof's statistics to the totals if `times` is 1, or subtract them if it is -1."""
         self._algorithms[proof.algorithm] += times
         self._answered += times * proof.answered
         self._configurations += times * proof.configurations
 
-    def _proof(self, name: Hashable) -> _Proof | None:
-        found = self._query("SELECT proof FROM proofs WHERE key = ?", (ascii(name),))
-        return None if found is None else pickle.loads(found[0])
+    def _stored_proof(self, name: Hashable) -> _Proof | None:
+        row = self._query("SELECT proof FROM proofs WHERE key = ?", (ascii(name),))
+        return None if row is None else pickle.loads(row[0])
 
     def _query(self, statement: str, values: Sequence[object] = ()) -> Any:
         try:
@@ -209,7 +238,7 @@ class Keys:
                 " set TMPDIR to a writable folder with free space"
             ) from None
 
-    def _all(self, before: _Proof | None, calls: list[Call]) -> list[Call]:
+    def _all_calls(self, before: _Proof | None, calls: list[Call]) -> list[Call]:
         return calls if before is None else self._read(before.pairs) + calls
 
     def _judge(self, before: _Proof | None, calls: list[Call]) -> _Proof | Validity:
@@ -218,29 +247,28 @@ class Keys:
         `before` is the proof for the key's earlier calls, or None. `calls` are the calls added since that proof.
         """
         try:
-            return (before and _extended(before, calls)) or _proven(self._all(before, calls))
-        except (
-            HistoryError,
-            TypeError,
-            LookupError,
-        ):  # the ordinary checker says what is wrong with the values
-            return Validity.UNKNOWN
+            extended_proof = None if before is None else _extended(before, calls)
+            return extended_proof or _prove(self._all_calls(before, calls))
+        except (HistoryError, TypeError, LookupError):
+            return Validity.UNKNOWN  # the ordinary checker will say what is wrong with the values
 
 
-def _name(op: Op) -> Hashable:
+def _key_of(op: Op) -> Hashable:
     key = op.value[0]
     return key if type(key) is str else frozen(key)
 
 
 def _is_void(call: Call) -> bool:
     """Return whether a call neither changed nor saw anything."""
-    return call.type != "ok" if call.invoke.f == "read" else call.type == "fail" and call.invoke.f != "cas"
+    if call.invoke.f == "read":
+        return call.type != "ok"
+    return call.type == "fail" and call.invoke.f != "cas"
 
 
 def _is_on_list(call: Call) -> bool:
     f = call.invoke.f
-    done = call.completion
-    return f == "append" or (f == "read" and done is not None and isinstance(done.value[1], list))
+    completion = call.completion
+    return f == "append" or (f == "read" and completion is not None and isinstance(completion.value[1], list))
 
 
 def _pairs(calls: Iterable[Call]) -> list[tuple[int, int]]:
@@ -252,28 +280,38 @@ def _extended(proof: _Proof, calls: Sequence[Call]) -> _Proof | None:
 
     Return None unless all of the calls are reads that are valid at the end of that linearization.
     """
-    if proof.algorithm is None or any(
-        call.invoke.f != "read" or call.invoke.value[1:] != [None] for call in calls
-    ):
+    if proof.algorithm is None:
         return None
+    # The invocation of a read has the value [key, None].
+    if any(call.invoke.f != "read" or call.invoke.value[1:] != [None] for call in calls):
+        return None
+
     answers = [(call, call.completion) for call in calls if call.completion and call.completion.type == "ok"]
-    for call, done in answers:
-        fits = frozen(done.value) == (_name(call.invoke), proof.state) and _is_on_list(call) == proof.shape[0]
-        if not fits or done.time_ns < proof.last_ns:
+    for call, completion in answers:
+        returns_final_state = frozen(completion.value) == (_key_of(call.invoke), proof.state)
+        if not returns_final_state or _is_on_list(call) != proof.shape.is_list:
             return None
+        if completion.time_ns < proof.last_ns:
+            return None  # it ended before the last call began, so it may not come after that call
+
+    shape = proof.shape
+    if answers:
+        shape = _Shape(shape.is_list, has_answer=True, could_show_violation=True)
     return proof._replace(
         pairs=proof.pairs + _pairs(calls),
         last_ns=max([proof.last_ns, *(call.invoke.time_ns for call in calls)]),
-        shape=(proof.shape[0], True, True) if answers else proof.shape,
+        shape=shape,
         answered=proof.answered + len(answers),
     )
 
 
-def _proven(calls: Sequence[Call]) -> _Proof | Validity:
+def _prove(calls: Sequence[Call]) -> _Proof | Validity:
     """Check all calls of one key. Return a _Proof if they are linearizable, and otherwise NO or UNKNOWN."""
     calls = sorted(calls, key=attrgetter("invoke.time_ns", "invoke.index"))
     model = APPEND if any(map(_is_on_list, calls)) else CAS_REGISTER
+    # All calls are on one key, so there is at most one object.
     operations = next(iter(objects(model, calls, keyed=True).values()), [])
+
     state = model.initial
     algorithm = None
     configurations = 0
@@ -286,12 +324,19 @@ def _proven(calls: Sequence[Call]) -> _Proof | Validity:
         configurations = decision.configurations
         if verify(model, operations, order) is not None:
             return Validity.UNKNOWN
-        for at in order:
-            state = model.step(state, operations[at])
+        for position in order:
+            state = model.step(state, operations[position])
+
     answered = [op for op in operations if op.completed is not None]
     if any(op.result != op.argument for op in answered if op.f in ("write", "cas")):
-        return Validity.UNKNOWN  # it may be an altered write
-    shape = (model is APPEND, bool(answered), any(op.f not in model.blind for op in answered))
+        return (
+            Validity.UNKNOWN
+        )  # the completion has another value than the invocation; leave that to the final check
+    shape = _Shape(
+        is_list=model is APPEND,
+        has_answer=bool(answered),
+        could_show_violation=any(op.f not in model.blind for op in answered),
+    )
     return _Proof(
         _pairs(calls), state, calls[-1].invoke.time_ns, shape, len(answered), algorithm, configurations
     )

@@ -39,13 +39,18 @@ class Scan:
         self._folder = folder
         self._columns = columns
         self._keys = Keys(partial(calls_at, file, folder)) if keyed else None
-        self.bytes = self._lines = self._calls = self._first_ns = self._last_ns = 0
-        self._open: dict[Any, Op] = {}
-        self._retired: set[Any] = set()
+        # How much of the file has been read, and the earliest and latest time in it.
+        self.bytes = 0
+        self._lines = 0
+        self._calls = 0
+        self._first_ns = 0
+        self._last_ns = 0
+        self._open: dict[Any, Op] = {}  # {process: its invocation that has not completed yet}
+        self._crashed_processes: set[Any] = set()
         self._kinds: dict[Kind, int] = {}
         self._nemesis: list[int] = []
         folder.mkdir(exist_ok=True)
-        (folder / LINES).write_bytes(bytes(8))
+        (folder / LINES).write_bytes(bytes(8))  # the offset of the first line, which is 0
         (folder / CALLS).write_bytes(b"")
 
     @collector_paused()
@@ -57,23 +62,26 @@ class Scan:
         block = block[: block.rfind(b"\n") + 1]
         if not block:
             return False
+
         ops = parse_ops(block, self._file, self._lines + 1)
-        ends = np.flatnonzero(np.frombuffer(block, np.uint8) == ord("\n")) + (self.bytes + 1)
-        if [op.index for op in ops] != list(range(self._lines, self._lines + len(ends))):
+        line_ends = np.flatnonzero(np.frombuffer(block, np.uint8) == ord("\n")) + (self.bytes + 1)
+        if [op.index for op in ops] != list(range(self._lines, self._lines + len(line_ends))):
             raise IrregularError(
                 f"{self._file}: the indices of the operations do not match their line numbers"
             )
+
         times = [op.time_ns for op in ops]
         if not self._lines:
             self._first_ns = self._last_ns = times[0]
         self._first_ns = min(self._first_ns, *times)
         self._last_ns = max(self._last_ns, *times)
-        self._append(LINES, ends.astype("<i8").tobytes())
-        self.bytes = self.bytes + len(block)
-        self._lines = self._lines + len(ops)
+        self._append(LINES, line_ends.astype("<i8").tobytes())
+        self.bytes += len(block)
+        self._lines += len(ops)
+
         if self._columns is not None:
             self._columns.add(ops)
-        self._take(self._paired(ops))
+        self._add_calls(self._paired(ops))
         return True
 
     def is_violated(self) -> bool:
@@ -83,11 +91,13 @@ class Scan:
     def finish(self) -> Digest:
         """Process the remaining lines, then write and return the Digest. Operations in flight count as crashed."""
         stamp = stamp_of(self._file)
-        while self.bytes < stamp[0] and self.advance():
+        size, _ = stamp
+        while self.bytes < size and self.advance():
             pass
         unfinished = [Call(op, None) for op in self._open.values()]
         self._open = {}
-        self._take(unfinished)
+        self._add_calls(unfinished)
+
         verdict, suspects = (None, []) if self._keys is None else self._keys.conclude()
         span_ns = (self._first_ns, self._last_ns)
         digest = Digest(
@@ -99,16 +109,16 @@ class Scan:
     def _paired(self, ops: Sequence[Op]) -> list[Call]:
         """Pair each completion in `ops` with its invocation, and return the resulting calls."""
         calls = []
-        open_ = self._open
-        retired = self._retired
+        open_invocations = self._open
+        crashed_processes = self._crashed_processes
         for op in ops:
             process = op.process
             if process == NEMESIS:
                 self._nemesis.append(op.index)
                 continue
-            invoke = open_.pop(process, None)
-            if op.type == "invoke" and invoke is None and process not in retired:
-                open_[process] = op
+            invoke = open_invocations.pop(process, None)
+            if op.type == "invoke" and invoke is None and process not in crashed_processes:
+                open_invocations[process] = op
             elif (
                 op.type != "invoke"
                 and invoke is not None
@@ -117,14 +127,14 @@ class Scan:
             ):
                 calls.append(Call(invoke, op))
                 if op.type == "info":
-                    retired.add(process)
+                    crashed_processes.add(process)
             else:
                 raise IrregularError(
                     f"op {op.index} does not match the previous operation of process {process}"
                 )
         return calls
 
-    def _take(self, calls: Sequence[Call]) -> None:
+    def _add_calls(self, calls: Sequence[Call]) -> None:
         self._append(CALLS, rows_of(calls, self._kinds).tobytes())
         self._calls += len(calls)
         if self._keys is not None:

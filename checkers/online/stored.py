@@ -24,6 +24,8 @@ from crosswind.checkers.verdict import Verdict
 DIGEST = "digest.json"
 CALLS = "calls.bin"
 LINES = "lines.bin"
+_OFFSET_BYTES = 8
+# Two neighbouring offsets in the file LINES: the start and the end of one line.
 _LINE = struct.Struct("<2q")
 _LOADED_AT_ONCE = 10_000
 
@@ -60,16 +62,19 @@ def read_digest(file: Path, folder: Path) -> Digest | None:
     """Return the digest in a folder; None if it is missing, damaged, or older than the history's file."""
     try:
         digest = msgspec.convert(loads(content(folder / DIGEST)), Digest)
-        found = (stamp_of(file), (folder / CALLS).stat().st_size, (folder / LINES).stat().st_size)
+        actual = (stamp_of(file), (folder / CALLS).stat().st_size, (folder / LINES).stat().st_size)
     except (OSError, ValueError, msgspec.ValidationError):
         return None
-    return digest if found == (digest.stamp, digest.calls * ROW.itemsize, 8 * digest.lines + 8) else None
+    expected = (digest.stamp, digest.calls * ROW.itemsize, _OFFSET_BYTES * (digest.lines + 1))
+    return digest if actual == expected else None
 
 
 def ops_at(file: Path, folder: Path, indices: Iterable[int]) -> list[Op]:
     """Read the operations with the given indices from a history file, using the line offsets stored in `folder`."""
     with file.open("rb", buffering=0) as history, (folder / LINES).open("rb", buffering=0) as lines:
-        spans = [_LINE.unpack(os.pread(lines.fileno(), _LINE.size, 8 * index)) for index in indices]
+        spans = [
+            _LINE.unpack(os.pread(lines.fileno(), _LINE.size, _OFFSET_BYTES * index)) for index in indices
+        ]
         return parse_ops(
             b"".join(os.pread(history.fileno(), end - start, start) for start, end in spans), file
         )
@@ -127,10 +132,11 @@ def table_of(history: History) -> CallTable:
     """Return the history's calls as a CallTable. Raises HistoryError in the same cases as History.calls."""
     if isinstance(history.ops, StoredOps):
         return history.ops.table
-    kept: dict[str, CallTable] = vars(history)
-    if "_table" not in kept:
-        kept["_table"] = CallTable.of(list(history.calls()))
-    return kept["_table"]
+    # The table is built once, and cached among the history's attributes.
+    cache: dict[str, CallTable] = vars(history)
+    if "_table" not in cache:
+        cache["_table"] = CallTable.of(list(history.calls()))
+    return cache["_table"]
 
 
 def in_memory(history: History) -> History:

@@ -34,15 +34,16 @@ def rows_of(calls: Sequence[Call], kinds: dict[Kind, int]) -> Rows:
     """Return a table row for each call, and add each new combination of function, outcome and node to `kinds`."""
     rows = []
     for call in calls:
-        op = call.invoke
-        done = call.completion
-        if done is None:
-            rows.append(
-                (op.index, OPEN, op.time_ns, OPEN, kinds.setdefault((op.f, "info", None), len(kinds)))
-            )
+        invoke = call.invoke
+        completion = call.completion
+        # A kind that is new gets the next free number.
+        if completion is None:
+            kind = kinds.setdefault((invoke.f, "info", None), len(kinds))
+            rows.append((invoke.index, OPEN, invoke.time_ns, OPEN, kind))
         else:
-            kind = kinds.setdefault((op.f, outcome_of(done.type, done.error), done.node), len(kinds))
-            rows.append((op.index, done.index, op.time_ns, done.time_ns, kind))
+            outcome = outcome_of(completion.type, completion.error)
+            kind = kinds.setdefault((invoke.f, outcome, completion.node), len(kinds))
+            rows.append((invoke.index, completion.index, invoke.time_ns, completion.time_ns, kind))
     return np.array(rows, ROW)
 
 
@@ -79,8 +80,10 @@ class CallTable:
 
     def positions(self, chosen: Callable[[Rows], Rows]) -> list[int]:
         """Return the positions of the rows for which `chosen` is true."""
-        found = (np.flatnonzero(chosen(rows)) + at * CHUNK_ROWS for at, rows in enumerate(self.chunks()))
-        return [position for some in found for position in some.tolist()]
+        positions: list[int] = []
+        for chunk, rows in enumerate(self.chunks()):
+            positions += (np.flatnonzero(chosen(rows)) + chunk * CHUNK_ROWS).tolist()
+        return positions
 
     def outcomes(self, rows: Rows) -> NDArray[np.int64]:
         """Return each row's outcome, as a position in OUTCOMES."""
@@ -88,24 +91,24 @@ class CallTable:
 
     def functions(self, outcome: str | None = None) -> Counter[str]:
         """Return the number of calls of each function. If `outcome` is given, count only calls with that outcome."""
-        found: Counter[str] = Counter()
-        for (f, ended, _), number in zip(self.kinds, self._counts, strict=True):
-            if outcome in (None, ended):
-                found[f] += number
-        return found
+        counts: Counter[str] = Counter()
+        for (f, kind_outcome, _), number in zip(self.kinds, self._counts, strict=True):
+            if outcome in (None, kind_outcome):
+                counts[f] += number
+        return counts
 
     def in_flight(self, since_ns: int, until_ns: float) -> bool:
         """Return whether any call was in flight between the two times. An `info` completion also ends a call."""
         return any(
             np.any((rows["start_ns"] <= until_ns) & (rows["end_ns"] >= since_ns))
-            for rows in self._near(since_ns, until_ns)
+            for rows in self._chunks_between(since_ns, until_ns)
         )
 
     def count_in_flight(self, since_ns: int, until_ns: float) -> int:
         """Count the calls that a client was waiting for at some time in a span."""
         return sum(
             int(np.count_nonzero((rows["start_ns"] <= until_ns) & (rows["end_ns"] >= since_ns)))
-            for rows in self._near(since_ns, until_ns)
+            for rows in self._chunks_between(since_ns, until_ns)
         )
 
     def kinds_within(self, spans: Iterable[tuple[int, int]], skip: float = 0.0) -> Counter[Kind]:
@@ -115,7 +118,7 @@ class CallTable:
         """
         counts = np.zeros(len(self.kinds), np.int64)
         for since_ns, until_ns in spans:
-            for rows in self._near(since_ns, until_ns):
+            for rows in self._chunks_between(since_ns, until_ns):
                 within = (rows["start_ns"] >= since_ns) & (rows["end_ns"] <= until_ns)
                 within &= rows["end_ns"] >= since_ns + int(skip * (until_ns - since_ns))
                 counts += np.bincount(rows["kind"][within], minlength=len(self.kinds))
@@ -123,10 +126,14 @@ class CallTable:
 
     def served(self, since_ns: int, until_ns: float, without: Collection[str] = ()) -> bool:
         """Return whether any call succeeded between the two times. Ignore calls of the functions in `without`."""
-        fits = np.array([ended == "ok" and f not in without for f, ended, _ in self.kinds], bool)
+        is_counted_kind = np.array(
+            [kind_outcome == "ok" and f not in without for f, kind_outcome, _ in self.kinds], bool
+        )
         return any(
-            np.any(fits[rows["kind"]] & (rows["end_ns"] >= since_ns) & (rows["end_ns"] <= until_ns))
-            for rows in self._near(since_ns, until_ns)
+            np.any(
+                is_counted_kind[rows["kind"]] & (rows["end_ns"] >= since_ns) & (rows["end_ns"] <= until_ns)
+            )
+            for rows in self._chunks_between(since_ns, until_ns)
         )
 
     def served_within(
@@ -143,28 +150,39 @@ class CallTable:
         nodes:   count only calls at these nodes; None: at any node
         without: the functions to leave out
         """
-        without = [without] if isinstance(without, str) else without or ()
-        fits = np.array(
+        if isinstance(without, str):
+            without = [without]
+        without = without or ()
+        is_counted_kind = np.array(
             [
-                ended == "ok" and f not in without and (nodes is None or node in nodes)
-                for f, ended, node in self.kinds
+                kind_outcome == "ok" and f not in without and (nodes is None or node in nodes)
+                for f, kind_outcome, node in self.kinds
             ]
         )
-        number = 0
-        first = (math.inf, -1, -1)
-        for rows in self._near(since_ns, until_ns):
-            found = rows[fits[rows["kind"]] & (rows["start_ns"] > since_ns) & (rows["end_ns"] < until_ns)]
-            number += len(found)
-            first = min([first, *found[["start_ns", "invoke", "kind"]].tolist()])
-        return number, first[1], self.kinds[first[2]][2] if number else None
 
-    def _near(self, since_ns: int, until_ns: float) -> Iterator[Rows]:
-        for at, (start_ns, end_ns) in enumerate(self._spans):
+        total = 0
+        first = (math.inf, -1, -1)  # the start, the index and the kind of the earliest call so far
+        for rows in self._chunks_between(since_ns, until_ns):
+            matching = rows[
+                is_counted_kind[rows["kind"]] & (rows["start_ns"] > since_ns) & (rows["end_ns"] < until_ns)
+            ]
+            total += len(matching)
+            first = min([first, *matching[["start_ns", "invoke", "kind"]].tolist()])
+        if not total:
+            return 0, -1, None
+
+        _, first_index, first_kind = first
+        _, _, first_node = self.kinds[first_kind]
+        return total, first_index, first_node
+
+    def _chunks_between(self, since_ns: int, until_ns: float) -> Iterator[Rows]:
+        """Yield the chunks that may have calls between the two times."""
+        for chunk, (start_ns, end_ns) in enumerate(self._chunk_spans):
             if start_ns <= until_ns and end_ns >= since_ns:
-                yield self.part(at * CHUNK_ROWS, CHUNK_ROWS)
+                yield self.part(chunk * CHUNK_ROWS, CHUNK_ROWS)
 
     @cached_property
-    def _spans(self) -> list[tuple[int, int]]:
+    def _chunk_spans(self) -> list[tuple[int, int]]:
         return [(int(rows["start_ns"].min()), int(rows["end_ns"].max())) for rows in self.chunks()]
 
     @cached_property
