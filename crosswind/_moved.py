@@ -174,6 +174,38 @@ MOVED = {
     "workloads.watch:MOST_WATCHERS": "workloads.watch:MAX_WATCHERS",
     "system.orchestrator.attempt:Course": "system.orchestrator.attempt:NodeRotation",
     "system.updates:carried_out": "system.updates:apply_operations",
+    **{
+        f"checkers.linear.{module}:{old}": f"checkers.linear.{module}:{new}"
+        for module, names in {
+            "contradictions.impasse": {"told": "explain_impasse"},
+            "contradictions.telling": {
+                "Told": "Explanation",
+                "before": "precedes",
+                "by": "with_process",
+                "did": "outcome",
+                "said": "value_text",
+            },
+            "depth_first_layout": {
+                "A": "VALUE",
+                "B": "NEW_VALUE",
+                "BEFORE": "NEXT_IN_BUCKET",
+                "COUNT": "ROW_COUNT",
+                "EFFECTS": "LINEARIZED",
+                "FIELD": "FIELD_MASK",
+                "INVOKED": "CRASHED_INVOKED",
+                "LEFT": "REMAINING",
+                "LISTED": "CRASHED_CLASS",
+                "LISTED_COUNT": "CRASHED_CLASS_COUNT",
+                "MARKS": "OVERWRITABLE",
+                "SWAPPERS": "CRASHED_CAS",
+                "UNTRIED_LISTED": "NEXT_CRASHED",
+            },
+            "turns": {"STEPS_A_LOOK": "STEPS_PER_CHECK", "Search": "ResumableSearch"},
+        }.items()
+        for old, new in names.items()
+    },
+    "checkers.transactions.search:Decision": "checkers.transactions.search:Choice",
+    "checkers.transactions.search:Search": "checkers.transactions.search:OrderSearch",
     "checkers.kernels.compiled:same": "checkers.linear.witness_kernels:same",
     "clusters.container.leftovers:Filters": "clusters.container.projects:Filters",
     "clusters.container.leftovers:GONE_WITHIN_S": "clusters.container.projects:GONE_WITHIN_S",

@@ -22,17 +22,17 @@ def brute_force(model: Model, operations: Sequence[Operation]) -> bool:
             f"{len(operations)} operations have too many orders to try them all;"
             f" brute force takes at most {MOST_OPERATIONS}"
         )
-    return _explained(model, model.initial, tuple(operations))
+    return _can_linearize(model, model.initial, tuple(operations))
 
 
-def _explained(model: Model, state: Any, left: tuple[Operation, ...]) -> bool:
-    if all(operation.crashed for operation in left):
+def _can_linearize(model: Model, state: Any, remaining: tuple[Operation, ...]) -> bool:
+    if all(operation.crashed for operation in remaining):
         return True
-    for position, operation in enumerate(left):
-        others = left[:position] + left[position + 1 :]
+    for position, operation in enumerate(remaining):
+        others = remaining[:position] + remaining[position + 1 :]
         if any(other.returned < operation.invoked for other in others):
             continue
-        after = model.step(state, operation)
-        if after is not IMPOSSIBLE and _explained(model, after, others):
+        next_state = model.step(state, operation)
+        if next_state is not IMPOSSIBLE and _can_linearize(model, next_state, others):
             return True
     return False

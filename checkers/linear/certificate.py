@@ -14,7 +14,7 @@ def verify(model: Model, operations: Sequence[Operation], order: Sequence[int]) 
     It respects the real-time order, and the model allows each of its steps, starting from the initial state.
     """
     taken = [False] * len(operations)
-    latest: Operation | None = None
+    latest: Operation | None = None  # of the operations so far, the one that was invoked last
     state = model.initial
     step = model.step
     count = len(operations)
@@ -32,6 +32,7 @@ def verify(model: Model, operations: Sequence[Operation], order: Sequence[int]) 
         state = step(state, operation)
         if state is IMPOSSIBLE:
             return f"{_name(operation)} cannot have had its result where it stands in the order"
+
     for position, operation in enumerate(operations):
         if not taken[position] and not operation.crashed:
             return f"{_name(operation)} returned, yet never takes effect"

@@ -55,9 +55,9 @@ class Contents(NamedTuple):
     spares: list[int]
 
 
-# judge(operations, held, empties): exact where every take is known.
+# judge(operations, held, empties) decides exactly, if it is known which operation removed each value.
 Judge = Callable[[Sequence[Operation], Sequence[Held], Sequence[int]], Decision]
-# deadlines(operations, taken, left, empties): of each value left, a rank by which it must be gone, or NEVER.
+# deadlines(operations, taken, left, empties) gives, for each value left, a rank by which it must be gone, or NEVER.
 Deadlines = Callable[[Sequence[Operation], Sequence[Held], Sequence[Held], Sequence[int]], list[int]]
 
 
@@ -68,45 +68,53 @@ def contents(
 
     Return a NO decision if a value was removed twice, before its insertion, or without an insertion.
     Return None if the algorithm does not apply, for example because a value was inserted twice.
+
+    put, take: the names of the operations that insert and remove a value
     """
-    puts: dict[Any, int] = {}
-    for at, operation in enumerate(operations):
+    puts: dict[Any, int] = {}  # {value: the position of its put}
+    for position, operation in enumerate(operations):
         if operation.f == put:
-            if operation.argument is None or puts.setdefault(operation.argument, at) != at:
+            if operation.argument is None or operation.argument in puts:
                 return None
+            puts[operation.argument] = position
         elif operation.f != take:
             return None
+
     takes: dict[Any, int] = {}
     empties: list[int] = []
     spares: list[int] = []
-    for at, operation in enumerate(operations):
+    for position, operation in enumerate(operations):
         value = operation.result
         if operation.f == put:
             continue
         if operation.crashed:
-            spares.append(at)
+            spares.append(position)
         elif value is None:
-            empties.append(at)
+            empties.append(position)
         elif value not in puts:
-            return no(algorithm, "never-put", [at])
-        elif takes.setdefault(value, at) != at:
-            return no(algorithm, "taken-twice", [puts[value], takes[value], at])
+            return no(algorithm, "never-put", [position])
+        elif value in takes:
+            return no(algorithm, "taken-twice", [puts[value], takes[value], position])
         elif operation.returned < operations[puts[value]].invoked:
-            return no(algorithm, "taken-before-put", [puts[value], at])
-    taken = [stay(operations, puts[value], at) for value, at in takes.items()]
+            return no(algorithm, "taken-before-put", [puts[value], position])
+        else:
+            takes[value] = position
+
+    taken = [stay(operations, puts[value], position) for value, position in takes.items()]
     left = [
-        stay(operations, at, None)
-        for value, at in puts.items()
-        if value not in takes and not operations[at].crashed
+        stay(operations, position, None)
+        for value, position in puts.items()
+        if value not in takes and not operations[position].crashed
     ]
     return Contents(taken, left, empties, spares)
 
 
 def stay(operations: Sequence[Operation], put: int, take: int | None) -> Held:
-    inside = operations[put].invoked, operations[put].returned
+    """Return the Held record of a value, given the positions of its put and of its take, if it has one."""
+    put_ranks = operations[put].invoked, operations[put].returned
     if take is None:
-        return Held(put, None, *inside, AFTER_ALL, AFTER_ALL + 1)
-    return Held(put, take, *inside, operations[take].invoked, operations[take].returned)
+        return Held(put, None, *put_ranks, AFTER_ALL, AFTER_ALL + 1)
+    return Held(put, take, *put_ranks, operations[take].invoked, operations[take].returned)
 
 
 def empty_moments(
@@ -117,7 +125,10 @@ def empty_moments(
     The moment is the earliest time during that operation at which the container may have been empty. It is given
     as the rank of the event just before it. Return a NO decision if an operation has no such moment.
     """
-    spans = sorted((one.put_returned, one.take_invoked, i) for i, one in enumerate(held) if lasts(one))
+    # The spans in which a value was certainly stored, and their union as disjoint intervals.
+    spans = sorted(
+        (value.put_returned, value.take_invoked, i) for i, value in enumerate(held) if lasts(value)
+    )
     starts: list[int] = []
     ends: list[int] = []
     for start, end, _ in spans:
@@ -126,18 +137,20 @@ def empty_moments(
         else:
             starts.append(start)
             ends.append(end)
+
     moments = []
-    for at in empties:
-        operation = operations[at]
-        nearest = bisect_right(starts, operation.invoked) - 1
-        moment = max(operation.invoked, ends[nearest]) if nearest >= 0 else operation.invoked
+    for position in empties:
+        operation = operations[position]
+        # If the operation was invoked within an interval, the container is empty only at the end of that interval.
+        interval = bisect_right(starts, operation.invoked) - 1
+        moment = max(operation.invoked, ends[interval]) if interval >= 0 else operation.invoked
         if moment > operation.returned:
-            culprits = [at]
+            culprits = [position]
             for i in _cover(spans, operation):
                 culprits += held[i].positions
             return no(algorithm, "empty-while-held", culprits)
-        moments.append((moment, at))
-    return sorted(moments, key=lambda one: (one[0], operations[one[1]].invoked))
+        moments.append((moment, operation.invoked, position))
+    return [(moment, position) for moment, _, position in sorted(moments)]
 
 
 def stages(held: Sequence[Held], moments: Sequence[tuple[int, int]]) -> tuple[list[int], list[list[int]]]:
@@ -147,32 +160,37 @@ def stages(held: Sequence[Held], moments: Sequence[tuple[int, int]]) -> tuple[li
     No value is stored across two stages, so linearizations of the stages can be concatenated.
     """
     cuts = sorted({moment for moment, _ in moments})
-    found_nothing: list[list[int]] = [[] for _ in range(len(cuts) + 1)]
-    for moment, at in moments:
-        found_nothing[bisect_left(cuts, moment)].append(at)
-    return [bisect_left(cuts, max(one.put_invoked, one.take_invoked)) for one in held], found_nothing
+    empties_by_stage: list[list[int]] = [[] for _ in range(len(cuts) + 1)]
+    for moment, position in moments:
+        empties_by_stage[bisect_left(cuts, moment)].append(position)
+    return [bisect_left(cuts, max(value.put_invoked, value.take_invoked)) for value in held], empties_by_stage
 
 
 def lasts(one: Held) -> bool:
+    """Return whether the value was certainly stored for a while: its put returned before its take was invoked."""
     return one.put_returned < one.take_invoked
 
 
 def _cover(spans: Sequence[tuple[int, int, int]], operation: Operation) -> list[int]:
-    """Return a smallest set of spans that together cover the operation's duration. `spans` is sorted by start."""
+    """Return the values of a smallest set of spans that together cover the operation's duration.
+
+    spans: (start, end, the number of the value), sorted by start
+    """
+    # Greedily take the span that reaches furthest among those that start in the part that is covered so far.
     chosen: list[int] = []
-    reached = operation.invoked
-    furthest = operation.invoked
-    best = -1
-    for start, end, i in spans:
-        if start > reached:
-            chosen.append(best)
-            reached = furthest
-            if reached > operation.returned:
+    covered_until = operation.invoked
+    best_value = -1
+    best_end = operation.invoked
+    for start, end, value in spans:
+        if start > covered_until:
+            chosen.append(best_value)
+            covered_until = best_end
+            if covered_until > operation.returned:
                 return chosen
-        if end > furthest:
-            furthest = end
-            best = i
-    return [*chosen, best]
+        if end > best_end:
+            best_end = end
+            best_value = value
+    return [*chosen, best_value]
 
 
 def decide(
@@ -186,38 +204,46 @@ def decide(
     Return YES if one of these cases is linearizable. Return NO if the history is invalid no matter which values the
     crashed operations removed. Otherwise return None.
     """
-    taken, left, empties, spares = found
+    taken, left, empties, crashed_takes = found
     none_happened = judge(operations, [*taken, *left], empties)
-    if none_happened.validity is Validity.YES or not spares or not left:
+    if none_happened.validity is Validity.YES or not crashed_takes or not left:
         return none_happened
+
+    # Removing values keeps a valid history valid. So if it is invalid without them, no crashed take can help.
     without_left = judge(operations, taken, empties)
     if without_left.validity is Validity.NO:
         return without_left
+
+    # Give the earliest crashed takes to the values with the earliest deadlines. If that fails, more values must be
+    # gone by some time than crashed takes can have removed. Below, `i` is an index into `left`.
     due = deadlines(operations, taken, left, empties)
-    spares = sorted(spares, key=lambda at: operations[at].invoked)
-    needed = sorted((at for at, rank in enumerate(due) if rank < NEVER), key=lambda at: due[at])
-    for nth, at in enumerate(needed):
-        # Earliest deadlines first: where that fails, more values have to be gone by then than could be.
-        if nth >= len(spares) or operations[spares[nth]].invoked > due[at]:
-            culprits = _until(operations, found, due[at])
+    crashed_takes = sorted(crashed_takes, key=lambda take: operations[take].invoked)
+    must_go = sorted((i for i, rank in enumerate(due) if rank < NEVER), key=lambda i: due[i])
+    for nth, i in enumerate(must_go):
+        if nth >= len(crashed_takes) or operations[crashed_takes[nth]].invoked > due[i]:
+            culprits = _invoked_before(operations, found, due[i])
             return no(algorithm, "left-too-long", culprits)
-    idle = sorted(set(range(len(left))) - set(needed), key=lambda at: left[at].put_returned)
-    for order in (needed, [*needed, *idle]):
-        guess = [stay(operations, left[at].put, spare) for at, spare in zip(order, spares, strict=False)]
-        kept = [left[at] for at in sorted(set(range(len(left))) - set(order[: len(spares)]))]
-        decision = judge(operations, [*taken, *guess, *kept], empties)
+
+    all_left = set(range(len(left)))
+    may_stay = sorted(all_left - set(must_go), key=lambda i: left[i].put_returned)
+    for candidates in (must_go, [*must_go, *may_stay]):
+        removed = [
+            stay(operations, left[i].put, take) for i, take in zip(candidates, crashed_takes, strict=False)
+        ]
+        remaining = [left[i] for i in sorted(all_left - set(candidates[: len(crashed_takes)]))]
+        decision = judge(operations, [*taken, *removed, *remaining], empties)
         if decision.validity is Validity.YES:
             return decision
     return None
 
 
-def _until(operations: Sequence[Operation], found: Contents, rank: int) -> list[int]:
+def _invoked_before(operations: Sequence[Operation], values: Contents, rank: int) -> list[int]:
     """Return the positions of the operations invoked before `rank`.
 
     If the insertion or the removal of a value was invoked before `rank`, both operations are included.
     """
-    culprits = [at for at, operation in enumerate(operations) if operation.invoked < rank]
-    for one in found.taken:
-        if one.put_invoked < rank or one.take_invoked < rank:
-            culprits += one.positions
+    culprits = [position for position, operation in enumerate(operations) if operation.invoked < rank]
+    for value in values.taken:
+        if value.put_invoked < rank or value.take_invoked < rank:
+            culprits += value.positions
     return culprits

@@ -10,17 +10,17 @@ from crosswind.checkers.linear.contradictions.elements import queue, stack
 from crosswind.checkers.linear.contradictions.locks import fenced_mutex, mutex, reentrant_mutex
 from crosswind.checkers.linear.contradictions.numbers import numbers
 from crosswind.checkers.linear.contradictions.registers import registers
-from crosswind.checkers.linear.contradictions.telling import FEW, Scene, Told, sentence
+from crosswind.checkers.linear.contradictions.telling import FEW, Explanation, Scene, sentence
 from crosswind.checkers.linear.operations import Model, Operation
 from crosswind.checkers.models.register import Unwritten
 
 
-def _keys(scene: Scene) -> Iterator[Told]:
+def _keys(scene: Scene) -> Iterator[Explanation]:
     yield from registers(scene)
     yield from texts(scene)
 
 
-_PATTERNS: dict[str, Callable[[Scene], Iterator[Told]]] = {
+_PATTERNS: dict[str, Callable[[Scene], Iterator[Explanation]]] = {
     "register": registers,
     "cas-register": registers,
     "kv": _keys,
@@ -38,19 +38,20 @@ _PATTERNS: dict[str, Callable[[Scene], Iterator[Told]]] = {
 
 def explain(
     model: Model, operations: Sequence[Operation], positions: Sequence[int], hint: Sequence[int] = ()
-) -> Told:
+) -> Explanation:
     """Return the kind of a contradiction (a short, stable name) and a message that explains it.
 
     operations: all operations of one object
     positions:  the indices in `operations` of the operations that contradict each other, such as a counterexample
     hint:       the indices to examine instead if `positions` is too long
     """
-    found = None
+    explanation = None
     patterns = _PATTERNS.get(model.name)
     if patterns is not None and not isinstance(model.initial, Unwritten):
-        of = hint if hint and len(positions) > FEW else positions
-        found = next(patterns(Scene.of(model, operations, of)), None)
-    if found is None:
-        core = sorted((operations[at] for at in positions), key=lambda op: op.invoked)
-        found = impasse.told(Scene.of(model, operations, positions), core)
-    return Told(found.kind, sentence(found.message))
+        examined = hint if hint and len(positions) > FEW else positions
+        explanation = next(patterns(Scene.of(model, operations, examined)), None)
+
+    if explanation is None:  # no known pattern applies
+        core = sorted((operations[position] for position in positions), key=lambda op: op.invoked)
+        explanation = impasse.explain_impasse(Scene.of(model, operations, positions), core)
+    return Explanation(explanation.kind, sentence(explanation.message))

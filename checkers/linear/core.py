@@ -26,15 +26,15 @@ Decide = Callable[[Sequence[Operation]], Decision]
 BRUTE_FORCE = "brute force"
 BREADTH = "search in breadth"
 SEARCH = "search of Wing, Gong and Lowe"
-# Up to so many operations are judged again by trying every order.
+# A counterexample with at most this many operations is checked again by trying every order.
 SMALL = 9
-# In a longer history a good hint is taken as it is, since it takes long to find the first contradiction.
-_LONG = 2000
-# A hint that takes in more than this tells little more than where to look.
+# In a longer history, a small hint is shrunk directly, since it would take long to find the first contradiction.
+_LONG_HISTORY = 2000
+# A hint that has more operations than this, with their dependencies, says little more than where to look.
 _SMALL_HINT = 256
-# How many operations to look at with hindsight for each that is looked at without.
-_MOST_HINDSIGHT = 16
-# The most that is spent on making a core smaller, and on judging it again.
+# Recent operations are tried in the whole history only if their dependencies there multiply them by at most this.
+_MAX_WHOLE_HISTORY_FACTOR = 16
+# The limits for shrinking a counterexample, and for checking it again.
 _SHRINK_S = 10.0
 _JUDGE_S = 1.0
 _JUDGE_CONFIGURATIONS = 300_000
@@ -72,9 +72,9 @@ def core(
     hint:   the positions to try first. They may be wrong, too many, or empty
     limits: when time runs out, the smallest counterexample found so far is returned
     """
-    allowed = Limits.of(min(_SHRINK_S, limits.left_s() / 2), limits.memory_bytes)
-    positions = _Shrinking(model, operations, decide, allowed).run(hint)
-    checked_by, refuted = _judged_again(model, [operations[at] for at in positions], limits)
+    shrink_limits = Limits.of(min(_SHRINK_S, limits.left_s() / 2), limits.memory_bytes)
+    positions = _Shrinker(model, operations, decide, shrink_limits).run(hint)
+    checked_by, refuted = _cross_check(model, [operations[position] for position in positions], limits)
     kind, message = explain(model, operations, positions, hint)
     widened = not set(positions) <= set(hint)
     return Core(tuple(positions), widened, checked_by, message, kind, refuted)
@@ -84,11 +84,11 @@ def showed_at(
     model: Model, operations: Sequence[Operation], decide: Decide, hint: Sequence[int], limits: Limits
 ) -> int:
     """Return the rank of the event at which the history became invalid. The rank may be later if time runs out."""
-    ended = _Shrinking(model, operations, decide, limits).ended(hint)
-    return NEVER if ended is None else ended
+    end_rank = _Shrinker(model, operations, decide, limits).invalid_prefix_end(hint)
+    return NEVER if end_rank is None else end_rank
 
 
-def _judged_again(model: Model, operations: Sequence[Operation], limits: Limits) -> tuple[str, bool]:
+def _cross_check(model: Model, operations: Sequence[Operation], limits: Limits) -> tuple[str, bool]:
     """Check a counterexample with a second algorithm. Return (algorithm name, whether it found a linearization)."""
     if len(operations) <= SMALL:
         return BRUTE_FORCE, brute_force(model, operations)
@@ -96,54 +96,65 @@ def _judged_again(model: Model, operations: Sequence[Operation], limits: Limits)
     if budget.left_s() > 0 and impasse.find(model, operations) is not None:
         return BREADTH, False
     validity = wing_gong(model, operations, budget, _JUDGE_CONFIGURATIONS).validity
-    return "" if validity is Validity.UNKNOWN else SEARCH, validity is Validity.YES
+    algorithm = "" if validity is Validity.UNKNOWN else SEARCH
+    return algorithm, validity is Validity.YES
 
 
-def _latest(operation: Operation) -> int:
+def _last_event(operation: Operation) -> int:
     return operation.invoked if operation.crashed else operation.returned
 
 
-class _Known:
-    """The operations of a history or of one of its prefixes.
+class _Part:
+    """The operations of a history, or of a part of it such as a prefix.
 
-    It also stores their positions in the whole history, and which operations may be removed.
+    positions: the position of each of these operations in the whole history
+    removals:  says which of them may be removed together
     """
 
-    def __init__(self, at: Sequence[int], operations: Sequence[Operation], model: Model) -> None:
-        self.at = at
+    def __init__(self, positions: Sequence[int], operations: Sequence[Operation], model: Model) -> None:
+        self.positions = positions
         self.operations = operations
         self.removals = Removals(model, operations)
 
 
-class _Shrinking:
+class _Shrinker:
+    """Shrinks an invalid history: it finds the shortest invalid prefix, and then removes operations from that."""
+
     def __init__(self, model: Model, operations: Sequence[Operation], decide: Decide, limits: Limits) -> None:
         self._model = model
         self._operations = operations
         self._decide = decide
         self._limits = limits
-        # What the search for the end of a contradiction leaves for making it smaller.
-        self._rest_s = limits.left_s() / 2
+        # The search for the shortest invalid prefix leaves this much time for removing operations.
+        self._reserved_s = limits.left_s() / 2
 
     def run(self, hint: Sequence[int]) -> list[int]:
         """Return the positions of a small invalid part, or of all operations if none was found in time."""
-        if len(self._operations) > _LONG and self._is_self_contained(hint):
-            part = _Known(sorted(hint), [self._operations[at] for at in sorted(hint)], self._model)
-            if self._fails(part, range(len(hint))):
-                return self._minimal(part, set(range(len(hint))), None)
-        whole = _Known(range(len(self._operations)), self._operations, self._model)
-        if hint and len(self._operations) > _LONG:
+        is_long = len(self._operations) > _LONG_HISTORY
+        if is_long and self._is_self_contained(hint):
+            positions = sorted(hint)
+            part = _Part(positions, [self._operations[position] for position in positions], self._model)
+            if self._is_invalid(part, range(len(hint))):
+                return self._minimal(part, set(range(len(hint))), last=None)
+
+        whole = _Part(range(len(self._operations)), self._operations, self._model)
+        if is_long and hint:
             hinted = whole.removals.closure(hint)
-            if len(hinted) <= _SMALL_HINT and self._fails(whole, hinted):
-                return self._minimal(whole, hinted, None)
-        ended = self.ended(hint)
-        if ended is None:
-            return list(whole.at)
-        cut_off = _Known(*cut(self._model, self._operations, ended), self._model)
-        last = next(i for i, operation in enumerate(cut_off.operations) if operation.returned == ended)
-        known, near = self._near(whole, cut_off, last)
-        return self._widened(
-            whole, self._minimal(known, near, last if known is cut_off else cut_off.at[last])
-        )
+            if len(hinted) <= _SMALL_HINT and self._is_invalid(whole, hinted):
+                return self._minimal(whole, hinted, last=None)
+
+        end_rank = self.invalid_prefix_end(hint)
+        if end_rank is None:
+            return list(whole.positions)
+        prefix_positions, prefix_operations = cut(self._model, self._operations, end_rank)
+        prefix = _Part(prefix_positions, prefix_operations, self._model)
+        # The return of this operation makes the prefix invalid.
+        last = next(i for i, operation in enumerate(prefix.operations) if operation.returned == end_rank)
+
+        history, recent = self._recent_operations(whole, prefix, last)
+        if history is whole:
+            last = prefix.positions[last]
+        return self._widened(whole, self._minimal(history, recent, last))
 
     def _is_self_contained(self, hint: Sequence[int]) -> bool:
         """Return whether `hint` is a small set of register operations that includes all of its own dependencies.
@@ -153,41 +164,47 @@ class _Shrinking:
         """
         if self._model.step is not register.step or not 0 < len(hint) <= _SMALL_HINT:
             return False
-        observed = [register.observes(self._operations[at]) for at in hint]
+        observed = [register.observes(self._operations[position]) for position in hint]
         seen = {value for values in observed for value in values or ()}
-        writes = (at for at, op in enumerate(self._operations) if not seen.isdisjoint(register.produces(op)))
+        writes = (
+            position
+            for position, op in enumerate(self._operations)
+            if not seen.isdisjoint(register.produces(op))
+        )
         return None not in observed and set(hint).issuperset(writes)
 
-    def _fails(self, known: _Known, kept: Collection[int]) -> bool:
-        part = known.removals.part(kept)
-        return self._decide([known.operations[at] for at in part]).validity is Validity.NO
+    def _is_invalid(self, history: _Part, kept: Collection[int]) -> bool:
+        part = history.removals.part(kept)
+        return self._decide([history.operations[position] for position in part]).validity is Validity.NO
 
-    def _late(self) -> bool:
+    def _is_out_of_time(self) -> bool:
         return self._limits.left_s() <= 0
 
-    def ended(self, hint: Sequence[int]) -> int | None:
+    def invalid_prefix_end(self, hint: Sequence[int]) -> int | None:
         """Return the rank of the return that ends the shortest invalid prefix of the history.
 
         The result may be a later rank if time runs out or a prefix cannot be decided.
         Return None if no prefix is known to be invalid.
         """
         returns = sorted(operation.returned for operation in self._operations if not operation.crashed)
+        # Bisect the indices into `returns`. The shortest invalid prefix ends after `valid`, and by `invalid`.
         valid = -1
         invalid = len(returns) - 1
         guesses = self._guesses(hint, returns)
-        if invalid < 0 or not self._fails_by(returns[invalid]):
+        if invalid < 0 or not self._is_invalid_by(returns[invalid]):
             return None
-        while invalid - valid > 1 and self._limits.left_s() > self._rest_s:
+        while invalid - valid > 1 and self._limits.left_s() > self._reserved_s:
             guess = next(guesses, -1)
             middle = guess if valid < guess < invalid else (valid + invalid) // 2
-            if self._fails_by(returns[middle]):
+            if self._is_invalid_by(returns[middle]):
                 invalid = middle
             else:
                 valid = middle
         return returns[invalid]
 
-    def _fails_by(self, rank: int) -> bool:
-        return self._decide(cut(self._model, self._operations, rank)[1]).validity is Validity.NO
+    def _is_invalid_by(self, rank: int) -> bool:
+        _, prefix = cut(self._model, self._operations, rank)
+        return self._decide(prefix).validity is Validity.NO
 
     def _guesses(self, hint: Sequence[int], returns: Sequence[int]) -> Iterator[int]:
         """Yield indices into `returns` at which the operations in `hint` probably became invalid.
@@ -197,74 +214,86 @@ class _Shrinking:
         """
         if not hint:
             return
-        hinted = [self._operations[at] for at in hint]
+        hinted = [self._operations[position] for position in hint]
         first = bisect_left(returns, max(operation.invoked for operation in hinted))
         last = bisect_left(returns, max((op.returned for op in hinted if not op.crashed), default=0))
         yield from (first, first - 1, last, last - 1)
 
-    def _near(self, whole: _Known, cut_off: _Known, last: int) -> tuple[_Known, set[int]]:
-        """Return an invalid set of operations from the end of the invalid prefix `cut_off`, with their dependencies.
+    def _recent_operations(self, whole: _Part, prefix: _Part, last: int) -> tuple[_Part, set[int]]:
+        """Return an invalid set of operations from the end of the invalid `prefix`, with their dependencies.
 
         The number of operations is doubled until the set is invalid. At each size, the same operations are also tried
         in the `whole` history, if they have few dependencies there. That history includes the results that arrived
         after the end of the prefix.
 
-        The result is a pair: the history that was used (`cut_off` or `whole`), and the positions in that history.
+        The result is a pair: the history that was used (`prefix` or `whole`), and the positions in that history.
+
+        last: the position in `prefix` of the operation whose return ends it
         """
-        recent = sorted(range(len(cut_off.at)), key=lambda at: _latest(cut_off.operations[at]), reverse=True)
+        everything = range(len(prefix.operations))
+        latest_first = sorted(
+            everything, key=lambda position: _last_event(prefix.operations[position]), reverse=True
+        )
         size = 1
-        while size < len(recent) and not self._late():
-            seeds = [last, *recent[:size]]
-            kept = cut_off.removals.closure(seeds)
-            if len(kept) < len(recent) and self._fails(cut_off, kept):
-                return cut_off, kept
-            later = whole.removals.closure(cut_off.at[at] for at in seeds)
-            if len(later) <= _MOST_HINDSIGHT * size and self._fails(whole, later):
-                return whole, later
-            if len(kept) == len(recent):
+        while size < len(everything) and not self._is_out_of_time():
+            recent = [last, *latest_first[:size]]
+            in_prefix = prefix.removals.closure(recent)
+            if len(in_prefix) < len(everything) and self._is_invalid(prefix, in_prefix):
+                return prefix, in_prefix
+
+            in_whole = whole.removals.closure(prefix.positions[position] for position in recent)
+            if len(in_whole) <= _MAX_WHOLE_HISTORY_FACTOR * size and self._is_invalid(whole, in_whole):
+                return whole, in_whole
+            if len(in_prefix) == len(everything):
                 break
             size *= 2
-        return cut_off, set(range(len(recent)))
+        return prefix, set(everything)
 
-    def _minimal(self, known: _Known, kept: set[int], last: int | None) -> list[int]:
+    def _minimal(self, history: _Part, kept: set[int], last: int | None) -> list[int]:
         """Remove operations from an invalid part while it stays invalid, and return the remaining positions.
 
         Stop early when time runs out. The operation `last` is never removed, since the part is usually valid
         without it.
         """
-        movable = [at for at in sorted(kept) if at not in known.removals.fixed and at != last]
-        size = math.ceil(len(movable) / 2)
-        while size and not self._late():
-            smaller = self._without_chunks(known, kept, last, movable, size)
-            progress = len(smaller) < len(kept)
+        removable = [
+            position
+            for position in sorted(kept)
+            if position not in history.removals.fixed and position != last
+        ]
+        chunk_size = math.ceil(len(removable) / 2)
+        while chunk_size and not self._is_out_of_time():
+            smaller = self._without_chunks(history, kept, last, removable, chunk_size)
+            has_shrunk = len(smaller) < len(kept)
             kept = smaller
-            movable = [at for at in movable if at in kept]
-            if size > 1 or not progress:
-                size = min(size, len(movable)) // 2
-        return [known.at[at] for at in known.removals.part(kept)]
+            removable = [position for position in removable if position in kept]
+            # Single operations are tried again for as long as that removes any.
+            if chunk_size > 1 or not has_shrunk:
+                chunk_size = min(chunk_size, len(removable)) // 2
+        return [history.positions[position] for position in history.removals.part(kept)]
 
     def _without_chunks(
-        self, known: _Known, kept: set[int], last: int | None, movable: Sequence[int], size: int
+        self, history: _Part, kept: set[int], last: int | None, removable: Sequence[int], size: int
     ) -> set[int]:
-        for start in range(0, len(movable), size):
-            chunk = [at for at in movable[start : start + size] if at in kept]
-            if not chunk or self._late():
+        """Try to remove each chunk of `size` removable operations in turn, and return the positions that remain."""
+        for start in range(0, len(removable), size):
+            chunk = [position for position in removable[start : start + size] if position in kept]
+            if not chunk or self._is_out_of_time():
                 continue
-            smaller = known.removals.without(kept, chunk)
+            smaller = history.removals.without(kept, chunk)
             if smaller is None or (last is not None and last not in smaller):
                 continue
-            if self._fails(known, smaller):
+            if self._is_invalid(history, smaller):
                 kept = smaller
         return kept
 
-    def _widened(self, whole: _Known, positions: Sequence[int]) -> list[int]:
+    def _widened(self, whole: _Part, positions: Sequence[int]) -> list[int]:
         """Extend the counterexample with the writes of the values that it saw. Truncation may have dropped them.
 
         Return the original counterexample unless the extended one is also invalid.
         """
-        closed = sorted(whole.removals.with_values(positions))
-        if len(closed) > len(positions):
-            decision = self._decide([self._operations[at] for at in closed])
+        extended = sorted(whole.removals.with_values(positions))
+        if len(extended) > len(positions):
+            decision = self._decide([self._operations[position] for position in extended])
             if decision.validity is Validity.NO:
-                return closed
+                return extended
         return sorted(positions)

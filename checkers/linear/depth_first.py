@@ -26,8 +26,8 @@ from crosswind.checkers.memory import MEMORY
 from crosswind.checkers.verdict import Validity
 
 ALGORITHM = "depth-first"
-# So many configurations are visited without a look at the time.
-_SOON = 20_000
+# The search visits this many configurations in the calling thread, without checking the time.
+_FIRST_CONFIGURATIONS = 20_000
 _NO_LIMIT = 1 << 60
 
 
@@ -55,6 +55,12 @@ def depth_first(model: Model, operations: Sequence[Operation], limits: Limits) -
 
 
 class DepthFirst:
+    """Drives the compiled search: it builds the arrays, enlarges them when they are full, and decodes the result.
+
+    depth_first_layout.py describes the arrays. An event is 2 * i for the invocation of operation i, and 2 * i + 1 for
+    its return.
+    """
+
     def __init__(self, problem: Registers, limits: Limits) -> None:
         from crosswind.checkers.linear.depth_first_layout import LIMIT
         from crosswind.checkers.linear.depth_first_tables_kernels import tables
@@ -62,27 +68,25 @@ class DepthFirst:
         self._problem = problem
         self.returns = problem.returns
         self._limits = limits
-        class_of, kinds, a, b = problem.classes
-        *self._tables, self._is_possible = tables(
-            class_of, kinds, a, b, problem.invoked, problem.returned, problem.values
+        class_of, kinds, values, new_values = problem.classes
+        *self._tables, self._has_enough_slots = tables(
+            class_of, kinds, values, new_values, problem.invoked, problem.returned, problem.values
         )
-        self._events = self._tables[0]
-        self._now = self._tables[4]
-        self._spare = self._tables[5]
-        self._now[LIMIT] = _SOON
+        self._events, _, _, _, self._search_state, self._guard_bits, _ = self._tables
+        self._search_state[LIMIT] = _FIRST_CONFIGURATIONS
         self._room_bytes = min(limits.memory_bytes, MEMORY.room_bytes())
 
     @property
     def visited(self) -> int:
         from crosswind.checkers.linear.depth_first_layout import VISITED
 
-        return int(self._now[VISITED])
+        return int(self._search_state[VISITED])
 
     @property
     def returns_passed(self) -> int:
         from crosswind.checkers.linear.depth_first_layout import FURTHEST
 
-        return int(np.count_nonzero(self._events[: self._now[FURTHEST]] & 1))
+        return int(np.count_nonzero(self._events[: self._search_state[FURTHEST]] & 1))
 
     def decide(self) -> Decision | None:
         """Run the search and return its decision; None if too many operations are open at once.
@@ -92,19 +96,20 @@ class DepthFirst:
         from crosswind.checkers.linear import depth_first_layout as layout
         from crosswind.checkers.linear.depth_first_tables_kernels import more_room, room
 
-        if not self._is_possible:
+        if not self._has_enough_slots:
             return None
-        rows, heads = room(64 + len(self._problem.operations), self._spare.size)
+        rows, heads = room(64 + len(self._problem.operations), self._guard_bits.size)
         while True:
             status = self._run(rows, heads)
             if status == layout.STOPPED:
                 raise TimeIsUp
             if status == layout.BUDGET:
-                self._now[layout.LIMIT] = _NO_LIMIT
+                self._search_state[layout.LIMIT] = _NO_LIMIT
             elif status == layout.FULL:
+                # The new arrays are four times as large, and the old ones are needed until they have been copied.
                 if 5 * (rows.nbytes + heads.nbytes) > self._room_bytes:
                     raise MemoryIsUp
-                rows, heads = more_room(rows, self._now[layout.COUNT])
+                rows, heads = more_room(rows, self._search_state[layout.ROW_COUNT])
             else:
                 return self._yes(rows) if status == layout.DONE else self._no()
 
@@ -117,27 +122,30 @@ class DepthFirst:
         from crosswind.checkers.linear.depth_first_layout import LIMIT, STOP
 
         arrays = (*self._tables, rows, heads)
-        if self._now[LIMIT] == _SOON:
+        if self._search_state[LIMIT] == _FIRST_CONFIGURATIONS:
             return int(run(*arrays))
-        return stoppable(run, arrays, self._now, STOP, self._limits)
+        return stoppable(run, arrays, self._search_state, STOP, self._limits)
 
     def _yes(self, rows: Any) -> Decision:
+        """Return a YES decision. Its order is made from the choices on the path from the last row to the first."""
         from crosswind.checkers.linear.depth_first_layout import NONE, PARENT, POSITION, TOP, TRIED
 
-        found = []
-        row = self._now[TOP]
+        choices = []
+        row = self._search_state[TOP]
         while row != NONE:
             if rows[row, TRIED] != NONE:
                 returning = int(self._events[rows[row, POSITION]]) >> 1
-                found.append((int(rows[row, TRIED]), int(self._problem.returned[returning])))
+                choices.append((int(rows[row, TRIED]), int(self._problem.returned[returning])))
             row = rows[row, PARENT]
-        order = explained(self._problem, found[::-1])
+        order = explained(self._problem, choices[::-1])
         return Decision(Validity.YES, ALGORITHM, order=order, configurations=self.visited)
 
     def _no(self) -> Decision:
         """Return a NO decision that blames all operations invoked before the last return that the search reached."""
         from crosswind.checkers.linear.depth_first_layout import FURTHEST
 
-        blocked = int(self._events[self._now[FURTHEST]]) >> 1
-        before = np.nonzero(self._problem.invoked < self._problem.returned[blocked])[0]
-        return Decision(Validity.NO, ALGORITHM, culprits=tuple(before.tolist()), configurations=self.visited)
+        blocked = int(self._events[self._search_state[FURTHEST]]) >> 1
+        culprits = np.nonzero(self._problem.invoked < self._problem.returned[blocked])[0]
+        return Decision(
+            Validity.NO, ALGORITHM, culprits=tuple(culprits.tolist()), configurations=self.visited
+        )

@@ -1,4 +1,14 @@
-"""The compiled linearizability search for a register. `depth_first.py` explains the algorithm and why it is correct."""
+"""The compiled linearizability search for a register. `depth_first.py` explains the algorithm and why it is correct.
+
+`depth_first_layout.py` describes the arrays and their columns. In short:
+
+- `events` lists the invocation of operation i as 2 * i, and its return as 2 * i + 1, in order of time.
+- `operations`, `classes` (groups of equal operations) and `values` have a row for each of these.
+- `search` is the state of the whole search, and `current` is the current configuration.
+- `rows` stores the configurations that were entered, and `heads` is a hash table of them.
+
+A set of pending operations is a bit mask, in which each operation has the bit of its SLOT.
+"""
 
 from __future__ import annotations
 
@@ -6,143 +16,161 @@ from typing import Any
 
 from crosswind.checkers.kernels.compiled import leaf, njit
 from crosswind.checkers.linear.depth_first_layout import (
-    BEFORE,
     BLOCKED,
     BUDGET,
     CAS,
     CLASS,
-    COUNT,
     COUNTS,
+    CRASHED_CAS,
+    CRASHED_CLASS,
+    CRASHED_CLASS_COUNT,
+    CRASHED_INVOKED,
     DONE,
-    EFFECTS,
-    FIELD,
+    FIELD_MASK,
     FULL,
     FURTHEST,
-    INVOKED,
     KIND,
-    LEFT,
     LIMIT,
-    LISTED,
-    LISTED_COUNT,
-    MARKS,
+    LINEARIZED,
     MISS,
+    NEW_VALUE,
+    NEXT_CRASHED,
+    NEXT_IN_BUCKET,
     NONE,
     OPERATION,
+    OVERWRITABLE,
     PARENT,
     POSITION,
     READ,
+    REMAINING,
     RETURNED,
+    ROW_COUNT,
     SHIFT,
     SLOT,
     STATE,
     STOP,
     STOPPED,
-    SWAPPERS,
     TOP,
     TRIED,
     UNTRIED,
-    UNTRIED_LISTED,
+    VALUE,
     VISITED,
     WORD,
     WRITE,
-    A,
-    B,
 )
 from crosswind.checkers.linear.depth_first_tables_kernels import find, go_past, lowest
 
 
 @leaf
-def _absorb(values: Any, now: Any, here: Any) -> None:
+def _linearize_reads(values: Any, search: Any, current: Any) -> None:
     """Linearize the pending reads and failed compare-and-sets that agree with the register's current value.
 
     Also mark the pending writes of that value, since they can take effect without changing it.
     """
-    state = here[STATE]
-    here[EFFECTS] |= values[state, READ] | (now[MISS] & ~values[state, MISS])
-    here[MARKS] |= values[state, WRITE] & ~here[EFFECTS]
+    state = current[STATE]
+    current[LINEARIZED] |= values[state, READ] | (search[MISS] & ~values[state, MISS])
+    current[OVERWRITABLE] |= values[state, WRITE] & ~current[LINEARIZED]
 
 
 @leaf
-def _go_on(events: Any, operations: Any, classes: Any, values: Any, now: Any, here: Any) -> bool:
+def _advance(events: Any, operations: Any, classes: Any, values: Any, search: Any, current: Any) -> bool:
     """Advance through the events until the search must make a choice. Return False at the end of the history.
 
     A choice is needed at the return of an operation that has not taken effect yet. The exception is a write that is
     marked as possibly overwritten, if no remaining operation depends on its value.
     """
-    for at in range(here[POSITION], events.size):
-        event = events[at]
-        if event & 1:
-            _absorb(values, now, here)
+    for position in range(current[POSITION], events.size):
+        event = events[position]
+        if event & 1:  # a return
+            _linearize_reads(values, search, current)
             op = event >> 1
-            cls = operations[op, CLASS]
+            op_class = operations[op, CLASS]
             bit = 1 << operations[op, SLOT]
-            if not here[EFFECTS] & bit:
-                a = classes[cls, A]
-                looked_for = values[a, LEFT + READ] + values[a, LEFT + CAS] + now[LEFT + MISS] > 0
-                if looked_for or not here[MARKS] & bit:
-                    here[POSITION] = at
+            if not current[LINEARIZED] & bit:
+                value = classes[op_class, VALUE]
+                is_still_expected = (
+                    values[value, REMAINING + READ]
+                    + values[value, REMAINING + CAS]
+                    + search[REMAINING + MISS]
+                    > 0
+                )
+                if is_still_expected or not current[OVERWRITABLE] & bit:
+                    current[POSITION] = position
                     return True
-            here[EFFECTS] &= ~bit
-            here[MARKS] &= ~bit
-        go_past(operations, classes, values, now, event, 1)
-    here[POSITION] = events.size
+            current[LINEARIZED] &= ~bit
+            current[OVERWRITABLE] &= ~bit
+        go_past(operations, classes, values, search, event, 1)
+    current[POSITION] = events.size
     return False
 
 
 @leaf
-def _go_back(
-    events: Any, operations: Any, classes: Any, values: Any, now: Any, here: Any, rows: Any, row: int
+def _restore(
+    events: Any, operations: Any, classes: Any, values: Any, search: Any, current: Any, rows: Any, row: int
 ) -> None:
-    for at in range(here[POSITION] - 1, rows[row, POSITION] - 1, -1):
-        go_past(operations, classes, values, now, events[at], -1)
-    for i in range(here.size):
-        here[i] = rows[row, i]
+    """Make the stored configuration `row` the current one, and undo the events since its position."""
+    for position in range(current[POSITION] - 1, rows[row, POSITION] - 1, -1):
+        go_past(operations, classes, values, search, events[position], -1)
+    for i in range(current.size):
+        current[i] = rows[row, i]
 
 
 @leaf
-def _needless(here: Any, spare: Any, rows: Any, row: int) -> bool:
-    """Return whether the stored configuration `row` makes it unnecessary to explore the configuration `here`.
+def _is_dominated(current: Any, guard_bits: Any, rows: Any, row: int) -> bool:
+    """Return whether the stored configuration `row` makes it unnecessary to explore the configuration `current`.
 
     Both must be at the same event, with the same state and the same linearized operations. The result is True if
-    two more conditions hold. Every write that is marked as possibly overwritten in `here` is also marked in `row`.
-    And for each class of equal operations, `row` has used no more crashed operations than `here`.
+    two more conditions hold. Every write that is marked as possibly overwritten in `current` is also marked in `row`.
+    And for each class of equal operations, `row` has used no more crashed operations than `current`.
     """
-    needless = here[MARKS] & ~rows[row, MARKS] == 0
-    for w in range(COUNTS, spare.size):
-        needless &= ((here[w] | spare[w]) - rows[row, w]) & spare[w] == spare[w]
-    return bool(needless)
+    is_dominated = (current[OVERWRITABLE] & ~rows[row, OVERWRITABLE]) == 0
+    for word in range(COUNTS, guard_bits.size):
+        # One subtraction compares all counts in a word. A count that is higher in `row` borrows its guard bit.
+        differences = (current[word] | guard_bits[word]) - rows[row, word]
+        is_dominated &= (differences & guard_bits[word]) == guard_bits[word]
+    return bool(is_dominated)
 
 
 @leaf
-def _remember(values: Any, now: Any, here: Any, spare: Any, rows: Any, heads: Any) -> bool:
+def _remember(values: Any, search: Any, current: Any, guard_bits: Any, rows: Any, heads: Any) -> bool:
     """Store the current configuration in `rows`, which must have a free row, and return True.
 
     Return False instead if a stored configuration can be continued in every way that the current one can.
     All values that no remaining operation expects count as the same state.
     """
-    state = here[STATE]
-    if values[state, LEFT + READ] + values[state, LEFT + CAS] + values[state, LEFT + MISS] == 0:
-        here[STATE] = values.shape[0] - 1
-    at = find(rows, heads, here)
-    other = heads[at]
+    state = current[STATE]
+    if (
+        values[state, REMAINING + READ] + values[state, REMAINING + CAS] + values[state, REMAINING + MISS]
+        == 0
+    ):
+        current[STATE] = values.shape[0] - 1
+
+    bucket = find(rows, heads, current)
+    other = heads[bucket]
     while other != NONE:
-        if _needless(here, spare, rows, other):
+        if _is_dominated(current, guard_bits, rows, other):
             return False
-        other = rows[other, BEFORE]
-    row = now[COUNT]
-    here[BEFORE], here[PARENT] = heads[at], now[TOP]
-    for i in range(here.size):
-        rows[row, i] = here[i]
-    heads[at] = now[TOP] = row
-    now[COUNT] = row + 1
+        other = rows[other, NEXT_IN_BUCKET]
+
+    row = search[ROW_COUNT]
+    current[NEXT_IN_BUCKET] = heads[bucket]
+    current[PARENT] = search[TOP]
+    for i in range(current.size):
+        rows[row, i] = current[i]
+    heads[bucket] = row
+    search[TOP] = row
+    search[ROW_COUNT] = row + 1
     return True
 
 
 @leaf
-def _worth(classes: Any, values: Any, now: Any, here: Any, last: int, value: int, bit: int) -> bool:
+def _is_useful_write(
+    classes: Any, values: Any, search: Any, current: Any, returning_class: int, value: int, bit: int
+) -> bool:
     """Return whether writing `value` is useful before the next operation returns.
 
-    last: the class (group of equal operations) of the operation that returns next
+    returning_class: the class (group of equal operations) of the operation that returns next
+    bit: the write's own bit in the masks of pending operations, or 0 if it crashed
 
     The write is useful if a pending operation expects `value`. It may also be useful if the register already holds
     `value`, because other pending writes can then be placed just before it without being read.
@@ -150,26 +178,26 @@ def _worth(classes: Any, values: Any, now: Any, here: Any, last: int, value: int
     A pending compare-and-set that failed is consistent with every value except one. It makes the write useful only in
     two cases: the next operation to return is a failed compare-and-set, or it is a write of the current value.
     """
-    state = here[STATE]
-    effects = here[EFFECTS]
+    state = current[STATE]
+    linearized = current[LINEARIZED]
     if value == state:
-        return bool(now[WRITE] & ~effects & ~here[MARKS] & ~bit)
-    if values[value, SWAPPERS] > 0 or (values[value, READ] | values[value, CAS]) & ~effects:
+        return bool(search[WRITE] & ~linearized & ~current[OVERWRITABLE] & ~bit)
+    if values[value, CRASHED_CAS] > 0 or (values[value, READ] | values[value, CAS]) & ~linearized:
         return True
-    kind = classes[last, KIND]
-    urgent = kind == MISS or (kind == WRITE and classes[last, A] == state)
-    return urgent and bool(now[MISS] & ~values[value, MISS] & ~effects)
+    kind = classes[returning_class, KIND]
+    is_urgent = kind == MISS or (kind == WRITE and classes[returning_class, VALUE] == state)
+    return is_urgent and bool(search[MISS] & ~values[value, MISS] & ~linearized)
 
 
 @leaf
-def _is_first(operations: Any, now: Any, op: int, equal: int) -> bool:
+def _is_first(operations: Any, search: Any, op: int, equal: int) -> bool:
     """Return whether `op` returns first among the pending operations of its class in the bit mask `equal`.
 
     If not, the search can skip `op`, since it is interchangeable with an operation that returns earlier.
     """
     while equal:
-        other = now[OPERATION + lowest(equal)]
-        equal &= equal - 1
+        other = search[OPERATION + lowest(equal)]
+        equal &= equal - 1  # clears the lowest bit
         if (
             operations[other, CLASS] == operations[op, CLASS]
             and operations[other, RETURNED] < operations[op, RETURNED]
@@ -179,125 +207,143 @@ def _is_first(operations: Any, now: Any, op: int, equal: int) -> bool:
 
 
 @leaf
-def _untried(operations: Any, classes: Any, values: Any, now: Any, here: Any, returning: int) -> int:
+def _choices(operations: Any, classes: Any, values: Any, search: Any, current: Any, returning: int) -> int:
     """Return a bit mask of the pending operations that are worth linearizing next."""
-    state = here[STATE]
-    last = operations[returning, CLASS]
-    found = 0
-    left = (now[WRITE] | values[state, CAS]) & ~here[EFFECTS]
-    while left:
-        bit = left & -left
-        left ^= bit
-        op = now[OPERATION + lowest(bit)]
-        cls = operations[op, CLASS]
-        kind = classes[cls, KIND]
-        a = classes[cls, A]
-        must = kind == CAS or (op == returning and a != state)
-        if (must or _worth(classes, values, now, here, last, a, bit)) and _is_first(
-            operations, now, op, values[a, kind] & ~here[EFFECTS]
-        ):
-            found |= bit
-    return found
+    state = current[STATE]
+    returning_class = operations[returning, CLASS]
+    choices = 0
+    candidates = (search[WRITE] | values[state, CAS]) & ~current[LINEARIZED]
+    while candidates:
+        bit = candidates & -candidates  # the lowest bit
+        candidates ^= bit
+        op = search[OPERATION + lowest(bit)]
+        op_class = operations[op, CLASS]
+        kind = classes[op_class, KIND]
+        value = classes[op_class, VALUE]
+        is_required = kind == CAS or (op == returning and value != state)
+        if is_required or _is_useful_write(classes, values, search, current, returning_class, value, bit):
+            equal = values[value, kind] & ~current[LINEARIZED]
+            if _is_first(operations, search, op, equal):
+                choices |= bit
+    return choices
 
 
 @leaf
-def _best(operations: Any, classes: Any, now: Any, untried: int, returning: int) -> int:
+def _best_choice(operations: Any, classes: Any, search: Any, untried: int, returning: int) -> int:
     """Return the pending operation in the mask `untried` that the search should try first.
 
     The best choice is the operation that returns next, then one that writes the value which that operation expects.
     A compare-and-set is preferred to a write, since the write may still be overwritten without being read.
     """
-    last = operations[returning, CLASS]
-    wanted = classes[last, A] if classes[last, KIND] in (READ, CAS) else NONE
+    returning_class = operations[returning, CLASS]
+    expected = classes[returning_class, VALUE] if classes[returning_class, KIND] in (READ, CAS) else NONE
     best = NONE
-    most = NONE
+    best_score = NONE
     while untried:
-        op = now[OPERATION + lowest(untried)]
-        untried &= untried - 1
-        cls = operations[op, CLASS]
-        swaps = classes[cls, KIND] == CAS
-        left = classes[cls, B if swaps else A]
-        points = 4 * (op == returning) + 2 * (left == wanted) + swaps
-        if points > most:
+        op = search[OPERATION + lowest(untried)]
+        untried &= untried - 1  # clears the lowest bit
+        op_class = operations[op, CLASS]
+        is_cas = classes[op_class, KIND] == CAS
+        written = classes[op_class, NEW_VALUE if is_cas else VALUE]
+
+        # Each preference outweighs all those after it.
+        score = 0
+        if op == returning:
+            score += 4
+        if written == expected:
+            score += 2
+        if is_cas:
+            score += 1
+        if score > best_score:
             best = op
-            most = points
+            best_score = score
     return int(best)
 
 
 @leaf
 def _next_crashed(
-    operations: Any, classes: Any, values: Any, now: Any, here: Any, last: int, begin: int
+    operations: Any, classes: Any, values: Any, search: Any, current: Any, returning_class: int, begin: int
 ) -> int:
     """Find the next class (group of equal operations) with a crashed operation that may take effect now.
 
-    Return its index in the LISTED column, which is at least `begin`. Return NONE if there is no such class.
+    Return its index in the CRASHED_CLASS column, which is at least `begin`. Return NONE if there is no such class.
     A class is skipped if it has a pending operation that did not crash, because the search uses that operation first.
     """
-    for i in range(begin, now[LISTED_COUNT]):
-        cls = classes[i, LISTED]
-        kind = classes[cls, KIND]
-        a = classes[cls, A]
-        left = a if kind == WRITE else classes[cls, B]
-        if here[classes[cls, WORD]] >> classes[cls, SHIFT] & classes[cls, FIELD] >= classes[cls, INVOKED]:
-            continue
-        if kind == CAS and (a != here[STATE] or left == a):
-            continue
-        equal = values[a, kind] & ~here[EFFECTS]
-        found = False
-        while equal and not found:
-            found = operations[now[OPERATION + lowest(equal)], CLASS] == cls
-            equal &= equal - 1
-        if not found and _worth(classes, values, now, here, last, left, 0):
+    for i in range(begin, search[CRASHED_CLASS_COUNT]):
+        op_class = classes[i, CRASHED_CLASS]
+        kind = classes[op_class, KIND]
+        value = classes[op_class, VALUE]
+        written = value if kind == WRITE else classes[op_class, NEW_VALUE]
+        used = (current[classes[op_class, WORD]] >> classes[op_class, SHIFT]) & classes[op_class, FIELD_MASK]
+        if used >= classes[op_class, CRASHED_INVOKED]:
+            continue  # all that have been invoked so far have taken effect
+        if kind == CAS and (value != current[STATE] or written == value):
+            continue  # it would fail, or change nothing
+
+        pending = values[value, kind] & ~current[LINEARIZED]
+        has_pending_twin = False
+        while pending and not has_pending_twin:
+            has_pending_twin = operations[search[OPERATION + lowest(pending)], CLASS] == op_class
+            pending &= pending - 1  # clears the lowest bit
+        if not has_pending_twin and _is_useful_write(
+            classes, values, search, current, returning_class, written, 0
+        ):
             return i
     return NONE
 
 
 @leaf
-def _take(classes: Any, now: Any, here: Any, cls: int, bit: int) -> None:
-    """Apply an operation of class `cls` to the current configuration. `bit` is its slot's bit, or 0 if it crashed.
+def _linearize(classes: Any, search: Any, current: Any, op_class: int, bit: int) -> None:
+    """Apply an operation of class `op_class` to the current configuration. `bit` is its slot's bit, or 0 if it crashed.
 
     If the operation is a write, mark all pending writes, since they may have taken effect just before it.
     """
-    if classes[cls, KIND] == WRITE:
-        here[MARKS] |= now[WRITE] & ~here[EFFECTS]
-        here[STATE] = classes[cls, A]
+    if classes[op_class, KIND] == WRITE:
+        current[OVERWRITABLE] |= search[WRITE] & ~current[LINEARIZED]
+        current[STATE] = classes[op_class, VALUE]
     else:
-        here[STATE] = classes[cls, B]
+        current[STATE] = classes[op_class, NEW_VALUE]
     if bit == 0:
-        here[classes[cls, WORD]] += 1 << classes[cls, SHIFT]
-    here[EFFECTS] |= bit
-    here[MARKS] &= ~bit
+        current[classes[op_class, WORD]] += 1 << classes[op_class, SHIFT]
+    current[LINEARIZED] |= bit
+    current[OVERWRITABLE] &= ~bit
 
 
 @leaf
-def _try(
-    events: Any, operations: Any, classes: Any, values: Any, now: Any, here: Any, rows: Any, row: int
+def _try_next_choice(
+    events: Any, operations: Any, classes: Any, values: Any, search: Any, current: Any, rows: Any, row: int
 ) -> bool:
     """Apply the next untried choice of the stored configuration `row`. Return False if no choice is left.
 
-    The current configuration `here` must equal that row.
+    The configuration `current` must equal that row.
     """
-    event = events[here[POSITION]]
+    event = events[current[POSITION]]
     returning = event >> 1
-    if here[UNTRIED_LISTED] == NONE:
-        rows[row, UNTRIED_LISTED] = 0
+    if current[NEXT_CRASHED] == NONE:
+        # First choice: the returning write was overwritten unseen, so its return is simply passed.
+        rows[row, NEXT_CRASHED] = 0
         rows[row, TRIED] = NONE
-        here[MARKS] &= ~(1 << operations[returning, SLOT])
-        go_past(operations, classes, values, now, event, 1)
-        here[POSITION] += 1
-    elif here[UNTRIED]:
-        op = _best(operations, classes, now, here[UNTRIED], returning)
+        current[OVERWRITABLE] &= ~(1 << operations[returning, SLOT])
+        go_past(operations, classes, values, search, event, 1)
+        current[POSITION] += 1
+    elif current[UNTRIED]:
+        # Then the pending operations, the most promising first.
+        op = _best_choice(operations, classes, search, current[UNTRIED], returning)
         bit = 1 << operations[op, SLOT]
         rows[row, UNTRIED] ^= bit
         rows[row, TRIED] = op
-        _take(classes, now, here, operations[op, CLASS], bit)
+        _linearize(classes, search, current, operations[op, CLASS], bit)
     else:
-        last = operations[returning, CLASS]
-        i = _next_crashed(operations, classes, values, now, here, last, here[UNTRIED_LISTED])
+        # Crashed operations come last.
+        returning_class = operations[returning, CLASS]
+        i = _next_crashed(
+            operations, classes, values, search, current, returning_class, current[NEXT_CRASHED]
+        )
         if i == NONE:
             return False
-        rows[row, UNTRIED_LISTED], rows[row, TRIED] = i + 1, -2 - classes[i, LISTED]
-        _take(classes, now, here, classes[i, LISTED], 0)
+        rows[row, NEXT_CRASHED] = i + 1
+        rows[row, TRIED] = -2 - classes[i, CRASHED_CLASS]
+        _linearize(classes, search, current, classes[i, CRASHED_CLASS], 0)
     return True
 
 
@@ -322,27 +368,34 @@ def run(
 
     After FULL, BUDGET or STOPPED, another call continues the search.
     """
-    while _go_on(events, operations, classes, values, now, here):
-        if now[COUNT] == rows.shape[0]:
+    search = now
+    current = here
+    guard_bits = spare
+    while _advance(events, operations, classes, values, search, current):
+        if search[ROW_COUNT] == rows.shape[0]:
             return FULL
-        if now[STOP]:
+        if search[STOP]:
             return STOPPED
-        if now[VISITED] >= now[LIMIT]:
+        if search[VISITED] >= search[LIMIT]:
             return BUDGET
-        now[VISITED] += 1
-        now[FURTHEST] = max(now[FURTHEST], here[POSITION])
-        if _remember(values, now, here, spare, rows, heads):
-            row = now[TOP]
-            returning = events[here[POSITION]] >> 1
-            rows[row, UNTRIED] = _untried(operations, classes, values, now, here, returning)
-            marked = here[MARKS] >> operations[returning, SLOT] & 1
-            rows[row, UNTRIED_LISTED] = NONE if marked else 0
+        search[VISITED] += 1
+        search[FURTHEST] = max(search[FURTHEST], current[POSITION])
+
+        # A configuration that is new gets a row, with the choices that are to be tried there.
+        if _remember(values, search, current, guard_bits, rows, heads):
+            row = search[TOP]
+            returning = events[current[POSITION]] >> 1
+            rows[row, UNTRIED] = _choices(operations, classes, values, search, current, returning)
+            may_be_unseen = (current[OVERWRITABLE] >> operations[returning, SLOT]) & 1
+            rows[row, NEXT_CRASHED] = NONE if may_be_unseen else 0
+
+        # Take the next choice of the newest row that has one left.
         while True:
-            row = now[TOP]
+            row = search[TOP]
             if row == NONE:
                 return BLOCKED
-            _go_back(events, operations, classes, values, now, here, rows, row)
-            if _try(events, operations, classes, values, now, here, rows, row):
+            _restore(events, operations, classes, values, search, current, rows, row)
+            if _try_next_choice(events, operations, classes, values, search, current, rows, row):
                 break
-            now[TOP] = rows[row, PARENT]
+            search[TOP] = rows[row, PARENT]
     return DONE

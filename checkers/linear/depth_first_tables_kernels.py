@@ -1,6 +1,11 @@
 """Builds the tables for the compiled register search, and updates them as the search moves between events.
 
 Columns are copied element by element, since numba is slow to compile array assignments.
+`depth_first_layout.py` describes the tables. The input has an entry for each operation or class in these arrays:
+
+kind: READ, WRITE, CAS or MISS
+a:    the number of the value that it reads, writes or expects
+b:    the number of the value that a compare-and-set writes
 """
 
 from __future__ import annotations
@@ -11,42 +16,42 @@ import numpy as np
 
 from crosswind.checkers.kernels.compiled import leaf, njit
 from crosswind.checkers.linear.depth_first_layout import (
-    BEFORE,
     CAS,
     CLASS,
     CLASS_FIELDS,
     COUNTS,
-    EFFECTS,
-    FIELD,
-    INVOKED,
+    CRASHED_CAS,
+    CRASHED_CLASS,
+    CRASHED_CLASS_COUNT,
+    CRASHED_INVOKED,
+    FIELD_MASK,
     KIND,
-    LEFT,
-    LISTED,
-    LISTED_COUNT,
+    LINEARIZED,
     MISS,
     NEVER,
+    NEW_VALUE,
+    NEXT_IN_BUCKET,
     NONE,
     NOW_FIELDS,
     OPERATION,
     POSITION,
     READ,
+    REMAINING,
     RETURNED,
     SHIFT,
     SLOT,
     SLOTS,
     STATE,
-    SWAPPERS,
     TOP,
+    VALUE,
     VALUE_FIELDS,
     WORD,
     WRITE,
-    A,
-    B,
 )
 
-# By powers of two, which differ in what is left of them by 67.
-_NUMBERS = np.zeros(67, np.int64)
-_NUMBERS[[(1 << bit) % 67 for bit in range(SLOTS)]] = np.arange(SLOTS)
+# Maps a power of two, modulo 67, to its exponent. That works because all 62 powers leave different remainders.
+_BIT_NUMBERS = np.zeros(67, np.int64)
+_BIT_NUMBERS[[(1 << bit) % 67 for bit in range(SLOTS)]] = np.arange(SLOTS)
 
 
 @njit(cache=True)
@@ -56,25 +61,29 @@ def _matters(kind: Any, a: Any, b: Any, returned: Any, values: int) -> Any:
     A crashed operation is needed only if another operation may have seen the value that it writes. If any
     compare-and-set failed, all crashed updates are kept, since any of their values may have caused the failure.
     """
-    kept = np.ones(kind.size, np.bool_)
-    lookers = np.zeros(values, np.int64)
-    missed = False
+    is_needed = np.ones(kind.size, np.bool_)
+    observers = np.zeros(values, np.int64)  # by value
+    has_miss = False
     for i in range(kind.size):
-        missed |= kind[i] == MISS
-        if returned[i] >= NEVER and (kind[i] in (READ, MISS) or (kind[i] == CAS and a[i] == b[i])):
-            kept[i] = False
+        has_miss |= kind[i] == MISS
+        changes_nothing = kind[i] in (READ, MISS) or (kind[i] == CAS and a[i] == b[i])
+        if returned[i] >= NEVER and changes_nothing:
+            is_needed[i] = False
         elif kind[i] in (READ, CAS):
-            lookers[a[i]] += 1
-    again = not missed
-    while again:
-        again = False
+            observers[a[i]] += 1
+
+    # Dropping a crashed cas takes an observer from its expected value, so further operations may become needless.
+    needs_another_pass = not has_miss
+    while needs_another_pass:
+        needs_another_pass = False
         for i in range(kind.size):
-            if kept[i] and returned[i] >= NEVER and lookers[a[i] if kind[i] == WRITE else b[i]] == 0:
-                kept[i] = False
+            written = a[i] if kind[i] == WRITE else b[i]
+            if is_needed[i] and returned[i] >= NEVER and observers[written] == 0:
+                is_needed[i] = False
                 if kind[i] == CAS:
-                    lookers[a[i]] -= 1
-                    again = True
-    return kept
+                    observers[a[i]] -= 1
+                    needs_another_pass = True
+    return is_needed
 
 
 @njit(cache=True)
@@ -83,42 +92,55 @@ def register_classes(kind: Any, a: Any, b: Any, returned: Any, values: int) -> A
 
     Return the class of each operation (NONE if the search can ignore it), then the kind, `a` and `b` of each class.
     """
-    kept = _matters(kind, a, b, returned, values)
+    is_needed = _matters(kind, a, b, returned, values)
+    class_of = np.full(kind.size, NONE, np.int64)
+    class_kinds = np.empty(kind.size, np.int64)
+    class_values = np.empty(kind.size, np.int64)
+    class_new_values = np.empty(kind.size, np.int64)
+    class_count = 0
+
+    # A hash table with linear probing maps (kind, value, new value) to a class. Its size is a power of two.
     size = 8
     while size < 2 * kind.size:
         size *= 2
     table = np.full(size, NONE, np.int64)
-    class_of = np.full(kind.size, NONE, np.int64)
-    kinds = np.empty(kind.size, np.int64)
-    first = np.empty(kind.size, np.int64)
-    second = np.empty(kind.size, np.int64)
-    count = 0
+
     for i in range(kind.size):
-        if not kept[i]:
+        if not is_needed[i]:
             continue
-        what = READ if kind[i] == CAS and a[i] == b[i] else kind[i]
-        other = b[i] if what == CAS else 0
-        at = (((what * 1000003 + a[i]) * 1000003 + other) * 2654435761 >> 8) & (size - 1)
-        while table[at] != NONE:
-            c = table[at]
-            if kinds[c] == what and first[c] == a[i] and second[c] == other:
+        # A cas that writes the value which it expects is in effect a read.
+        op_kind = READ if kind[i] == CAS and a[i] == b[i] else kind[i]
+        new_value = b[i] if op_kind == CAS else 0
+
+        hashed = (((op_kind * 1000003 + a[i]) * 1000003 + new_value) * 2654435761) >> 8
+        bucket = hashed & (size - 1)
+        while table[bucket] != NONE:
+            other = table[bucket]
+            if (
+                class_kinds[other] == op_kind
+                and class_values[other] == a[i]
+                and class_new_values[other] == new_value
+            ):
                 break
-            at = (at + 1) & (size - 1)
-        if table[at] == NONE:
-            kinds[count], first[count], second[count] = what, a[i], other
-            table[at] = count
-            count += 1
-        class_of[i] = table[at]
-    return class_of, kinds[:count], first[:count], second[:count]
+            bucket = (bucket + 1) & (size - 1)
+
+        if table[bucket] == NONE:  # the first operation of a new class
+            class_kinds[class_count] = op_kind
+            class_values[class_count] = a[i]
+            class_new_values[class_count] = new_value
+            table[bucket] = class_count
+            class_count += 1
+        class_of[i] = table[bucket]
+    return class_of, class_kinds[:class_count], class_values[:class_count], class_new_values[:class_count]
 
 
 @njit(cache=True)
-def _order(class_of: Any, invoked: Any, returned: Any) -> Any:
+def _events_in_order(class_of: Any, invoked: Any, returned: Any) -> Any:
     """Return all events in real-time order. Operation i's invocation is encoded as 2 * i, its return as 2 * i + 1."""
-    ranks = 0
+    rank_count = 0
     for i in range(class_of.size):
-        ranks = max(ranks, invoked[i] + 1, returned[i] + 1 if returned[i] < NEVER else 0)
-    at_rank = np.full(ranks, NONE, np.int64)
+        rank_count = max(rank_count, invoked[i] + 1, returned[i] + 1 if returned[i] < NEVER else 0)
+    at_rank = np.full(rank_count, NONE, np.int64)
     for i in range(class_of.size):
         if class_of[i] != NONE:
             at_rank[invoked[i]] = 2 * i
@@ -128,112 +150,132 @@ def _order(class_of: Any, invoked: Any, returned: Any) -> Any:
 
 
 @njit(cache=True)
-def _enter(class_of: Any, returned: Any, events: Any) -> Any:
+def _operations_table(class_of: Any, returned: Any, events: Any) -> Any:
     """Build the table of operations, and give each completed operation a slot that no concurrent one uses.
 
     Return the table, and whether there were enough slots.
     """
     operations = np.empty((class_of.size, 3), np.int64)
     for i in range(class_of.size):
-        operations[i, CLASS], operations[i, RETURNED] = class_of[i], returned[i]
-    free = np.arange(SLOTS)
-    count = SLOTS
+        operations[i, CLASS] = class_of[i]
+        operations[i, RETURNED] = returned[i]
+
+    free_slots = np.arange(SLOTS)  # a stack
+    free_count = SLOTS
     for event in events:
         op = event >> 1
-        if event & 1:
-            free[count] = operations[op, SLOT]
-            count += 1
+        if event & 1:  # a return
+            free_slots[free_count] = operations[op, SLOT]
+            free_count += 1
         elif returned[op] < NEVER:
-            if count == 0:
+            if free_count == 0:
                 return operations, False
-            count -= 1
-            operations[op, SLOT] = free[count]
+            free_count -= 1
+            operations[op, SLOT] = free_slots[free_count]
     return operations, True
 
 
 @njit(cache=True)
-def _crashed(operations: Any, classes: int) -> Any:
-    found = np.zeros(classes, np.int64)
+def _count_crashed(operations: Any, class_count: int) -> Any:
+    counts = np.zeros(class_count, np.int64)
     for i in range(operations.shape[0]):
         if operations[i, CLASS] != NONE and operations[i, RETURNED] >= NEVER:
-            found[operations[i, CLASS]] += 1
-    return found
+            counts[operations[i, CLASS]] += 1
+    return counts
 
 
 @njit(cache=True)
-def _list_crashed(classes: Any, crashed: Any, now: Any) -> Any:
+def _reserve_counters(classes: Any, crashed: Any, search: Any) -> Any:
     """Reserve a bit field in the configuration for each class, to count the crashed operations used from that class.
 
-    Each field has a spare bit above it. Return a mask of these spare bits, in the layout of a configuration.
+    Each field has a guard bit above it, which lets one subtraction compare all fields of a word.
+    Return a mask of these guard bits, in the layout of a configuration.
     """
     word = COUNTS
     shift = 0
-    spare = np.zeros(COUNTS + 1 + crashed.size, np.int64)
-    for cls in np.nonzero(crashed)[0]:
-        width = 2
-        while crashed[cls] >> (width - 1):
+    guard_bits = np.zeros(COUNTS + 1 + crashed.size, np.int64)
+    for op_class in np.nonzero(crashed)[0]:
+        width = 2  # in bits, with the guard bit
+        while crashed[op_class] >> (width - 1):
             width += 1
-        if shift + width > 63:
-            word = word + 1
+        if shift + width > 63:  # the sign bit stays unused
+            word += 1
             shift = 0
-        classes[cls, WORD] = word
-        classes[cls, SHIFT] = shift
-        classes[cls, FIELD] = (1 << (width - 1)) - 1
-        classes[now[LISTED_COUNT], LISTED] = cls
-        now[LISTED_COUNT] += 1
-        spare[word] |= 1 << (shift + width - 1)
+        classes[op_class, WORD] = word
+        classes[op_class, SHIFT] = shift
+        classes[op_class, FIELD_MASK] = (1 << (width - 1)) - 1
+        classes[search[CRASHED_CLASS_COUNT], CRASHED_CLASS] = op_class
+        search[CRASHED_CLASS_COUNT] += 1
+        guard_bits[word] |= 1 << (shift + width - 1)
         shift += width
-    return spare[: word + 1]
+    return guard_bits[: word + 1]
 
 
 @njit(cache=True)
 def tables(class_of: Any, kinds: Any, a: Any, b: Any, invoked: Any, returned: Any, count: int) -> Any:
     """Build the arrays of the search. The register has `count` distinct values, and value 0 is the initial one.
 
-    Return (events, operations, classes, values, now, spare bits, initial configuration, whether there were enough
+    Return (events, operations, classes, values, search, guard bits, initial configuration, whether there were enough
     slots). depth_first_layout.py describes the arrays.
     """
-    events = _order(class_of, invoked, returned)
-    operations, enough = _enter(class_of, returned, events)
+    events = _events_in_order(class_of, invoked, returned)
+    operations, has_enough_slots = _operations_table(class_of, returned, events)
     classes = np.zeros((kinds.size, CLASS_FIELDS), np.int64)
-    for cls in range(kinds.size):
-        classes[cls, KIND], classes[cls, A], classes[cls, B] = kinds[cls], a[cls], b[cls]
+    for op_class in range(kinds.size):
+        classes[op_class, KIND] = kinds[op_class]
+        classes[op_class, VALUE] = a[op_class]
+        classes[op_class, NEW_VALUE] = b[op_class]
+
     values = np.zeros((count + 1, VALUE_FIELDS), np.int64)
-    now = np.zeros(NOW_FIELDS, np.int64)
-    spare = _list_crashed(classes, _crashed(operations, kinds.size), now)
-    for cls in class_of:
-        if cls != NONE:
-            values[a[cls], LEFT + kinds[cls]] += 1
-            now[LEFT + kinds[cls]] += 1
-    now[TOP] = NONE
-    return events, operations, classes, values, now, spare, np.zeros(spare.size, np.int64), enough
+    search = np.zeros(NOW_FIELDS, np.int64)
+    guard_bits = _reserve_counters(classes, _count_crashed(operations, kinds.size), search)
+    for op_class in class_of:
+        if op_class != NONE:
+            values[a[op_class], REMAINING + kinds[op_class]] += 1
+            search[REMAINING + kinds[op_class]] += 1
+    search[TOP] = NONE
+    return (
+        events,
+        operations,
+        classes,
+        values,
+        search,
+        guard_bits,
+        np.zeros(guard_bits.size, np.int64),
+        has_enough_slots,
+    )
 
 
 @leaf
 def go_past(operations: Any, classes: Any, values: Any, now: Any, event: int, by: int) -> None:
-    """Update the tables of pending operations for one event: apply it if `by` is 1, and undo it if `by` is -1."""
+    """Update the tables of pending operations for one event: apply it if `by` is 1, and undo it if `by` is -1.
+
+    now: the state of the whole search
+    """
     op = event >> 1
-    cls = operations[op, CLASS]
-    kind = classes[cls, KIND]
-    a = classes[cls, A]
-    if operations[op, RETURNED] >= NEVER:
-        classes[cls, INVOKED] += by
+    op_class = operations[op, CLASS]
+    kind = classes[op_class, KIND]
+    value = classes[op_class, VALUE]
+    if operations[op, RETURNED] >= NEVER:  # the invocation of a crashed operation, which has no slot
+        classes[op_class, CRASHED_INVOKED] += by
         if kind == CAS:
-            values[a, SWAPPERS] += by
+            values[value, CRASHED_CAS] += by
         return
+
+    # An invocation sets the operation's bit and a return clears it, so both are applied and undone by flipping it.
     slot = operations[op, SLOT]
     now[OPERATION + slot] = op
-    values[a, kind] ^= 1 << slot
+    values[value, kind] ^= 1 << slot
     now[kind] ^= 1 << slot
-    if event & 1:
-        values[a, LEFT + kind] -= by
-        now[LEFT + kind] -= by
+    if event & 1:  # a return
+        values[value, REMAINING + kind] -= by
+        now[REMAINING + kind] -= by
 
 
 @leaf
 def lowest(bits: int) -> int:
     """Return the number of the lowest bit that is set."""
-    return int(_NUMBERS[(bits & -bits) % 67])
+    return int(_BIT_NUMBERS[(bits & -bits) % 67])
 
 
 @njit(cache=True)
@@ -251,32 +293,33 @@ def find(rows: Any, heads: Any, one: Any) -> int:
 
     The entry at that index is empty if no such configuration is stored.
     """
+    # The table uses linear probing, and its size is a power of two.
     hashed = 1469598103934665603
-    for i in (POSITION, STATE, EFFECTS):
-        hashed = (hashed ^ one[i]) * 7046029254386353131
+    for column in (POSITION, STATE, LINEARIZED):
+        hashed = (hashed ^ one[column]) * 7046029254386353131
         hashed ^= hashed >> 29
     mask = heads.size - 1
-    at = hashed & mask
-    while heads[at] != NONE:
-        row = heads[at]
+    bucket = hashed & mask
+    while heads[bucket] != NONE:
+        row = heads[bucket]
         if (
             rows[row, POSITION] == one[POSITION]
             and rows[row, STATE] == one[STATE]
-            and rows[row, EFFECTS] == one[EFFECTS]
+            and rows[row, LINEARIZED] == one[LINEARIZED]
         ):
             break
-        at = (at + 1) & mask
-    return int(at)
+        bucket = (bucket + 1) & mask
+    return int(bucket)
 
 
 @njit(cache=True)
 def more_room(rows: Any, count: int) -> Any:
     """Copy the stored configurations into an array four times as large, and return it with a new hash table."""
-    wider, heads = room(4 * rows.shape[0], rows.shape[1])
+    new_rows, heads = room(4 * rows.shape[0], rows.shape[1])
     for row in range(count):
         for i in range(rows.shape[1]):
-            wider[row, i] = rows[row, i]
-        at = find(wider, heads, wider[row])
-        wider[row, BEFORE] = heads[at]
-        heads[at] = row
-    return wider, heads
+            new_rows[row, i] = rows[row, i]
+        bucket = find(new_rows, heads, new_rows[row])
+        new_rows[row, NEXT_IN_BUCKET] = heads[bucket]
+        heads[bucket] = row
+    return new_rows, heads

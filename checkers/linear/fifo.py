@@ -24,15 +24,17 @@ def fifo(operations: Sequence[Operation]) -> Decision | None:
 
     Return None if a value was enqueued twice, or if it is unclear which values the crashed dequeues removed.
     """
-    found = contents(operations, "enqueue", "dequeue", ALGORITHM)
-    if not isinstance(found, Contents):
-        return found
-    return decide(operations, found, _judge, _deadlines, ALGORITHM)
+    values = contents(operations, "enqueue", "dequeue", ALGORITHM)
+    if not isinstance(values, Contents):
+        return values
+    return decide(operations, values, _judge, _deadlines, ALGORITHM)
 
 
 def _judge(operations: Sequence[Operation], held: Sequence[Held], empties: Sequence[int]) -> Decision:
     if overtaken := _overtaken(held):
-        return no(ALGORITHM, "out-of-order", [at for one in overtaken for at in one.positions])
+        return no(
+            ALGORITHM, "out-of-order", [position for value in overtaken for position in value.positions]
+        )
     moments = empty_moments(operations, held, empties, ALGORITHM)
     if isinstance(moments, Decision):
         return moments
@@ -44,16 +46,18 @@ def _overtaken(held: Sequence[Held]) -> tuple[Held, Held] | None:
 
     The first value was certainly enqueued before the second, and certainly dequeued after it.
     """
-    entered = sorted(held, key=lambda one: one.put_returned)
-    last: Held | None = None
-    done = 0
-    for one in sorted(held, key=lambda one: one.put_invoked):
-        while entered[done].put_returned < one.put_invoked:
-            if last is None or entered[done].take_invoked > last.take_invoked:
-                last = entered[done]
-            done += 1
-        if last is not None and one.take_returned < last.take_invoked:
-            return last, one
+    by_put_return = sorted(held, key=lambda value: value.put_returned)
+    enqueued_count = 0
+    # Of the values that were certainly enqueued before the current one, the one whose dequeue began last.
+    last_dequeued: Held | None = None
+    for value in sorted(held, key=lambda value: value.put_invoked):
+        while by_put_return[enqueued_count].put_returned < value.put_invoked:
+            earlier = by_put_return[enqueued_count]
+            if last_dequeued is None or earlier.take_invoked > last_dequeued.take_invoked:
+                last_dequeued = earlier
+            enqueued_count += 1
+        if last_dequeued is not None and value.take_returned < last_dequeued.take_invoked:
+            return last_dequeued, value
     return None
 
 
@@ -62,14 +66,14 @@ def _order(held: Sequence[Held], moments: Sequence[tuple[int, int]]) -> list[int
 
     moments: the times at which the queue is empty. None of them is between the enqueue and dequeue of a value
     """
-    stage_of, found_nothing = stages(held, moments)
-    staged: list[list[Held]] = [[] for _ in found_nothing]
-    for one, stage in zip(held, stage_of, strict=True):
-        staged[stage].append(one)
+    stage_of, empties_by_stage = stages(held, moments)
+    values_by_stage: list[list[Held]] = [[] for _ in empties_by_stage]
+    for value, stage in zip(held, stage_of, strict=True):
+        values_by_stage[stage].append(value)
     order: list[int] = []
-    for values, nothing in zip(staged, found_nothing, strict=True):
+    for values, empties in zip(values_by_stage, empties_by_stage, strict=True):
         order += _merged(_in_order(values))
-        order += nothing
+        order += empties
     return order
 
 
@@ -79,31 +83,47 @@ def _in_order(held: Sequence[Held]) -> list[Held]:
     Each step picks a value that no remaining value must precede. Such a value always exists, because the caller has
     checked that no two values violate FIFO order.
     """
-    numbered = range(len(held))
-    puts = sorted(((held[i].put_invoked, i) for i in numbered), reverse=True)
-    put_ends = sorted(((held[i].put_returned, i) for i in numbered), reverse=True)
-    takes = sorted(((held[i].take_invoked, i) for i in numbered), reverse=True)
-    take_ends = sorted(((held[i].take_returned, i) for i in numbered), reverse=True)
-    gone = [False] * len(held)
-    half_ready = [False] * len(held)
+    put_invoked = [value.put_invoked for value in held]
+    put_returned = [value.put_returned for value in held]
+    take_invoked = [value.take_invoked for value in held]
+    take_returned = [value.take_returned for value in held]
+
+    def stack_by(ranks: list[int]) -> list[int]:
+        """Return the indices into `held` as a stack that has the lowest rank on top."""
+        return sorted(range(len(held)), key=ranks.__getitem__)[::-1]
+
+    by_put_invoked = stack_by(put_invoked)
+    by_put_returned = stack_by(put_returned)
+    by_take_invoked = stack_by(take_invoked)
+    by_take_returned = stack_by(take_returned)
+
+    # A value is ready once both its enqueue and its dequeue can come next.
+    is_half_ready = [False] * len(held)
     ready: list[int] = []
+    is_ordered = [False] * len(held)
     order: list[Held] = []
     while len(order) < len(held):
-        while gone[put_ends[-1][1]]:
-            put_ends.pop()
-        while gone[take_ends[-1][1]]:
-            take_ends.pop()
-        take_by = take_ends[-1][0]
-        put_by = min(put_ends[-1][0], take_by)
-        for waiting, until in ((puts, put_by), (takes, take_by)):
-            while waiting and waiting[-1][0] < until:
-                one = waiting.pop()[1]
-                if half_ready[one]:
-                    ready.append(one)
-                half_ready[one] = True
-        one = ready.pop()
-        gone[one] = True
-        order.append(held[one])
+        # The next enqueue and dequeue must have been invoked before any remaining one returned.
+        while is_ordered[by_put_returned[-1]]:
+            by_put_returned.pop()
+        while is_ordered[by_take_returned[-1]]:
+            by_take_returned.pop()
+        take_deadline = take_returned[by_take_returned[-1]]
+        put_deadline = min(put_returned[by_put_returned[-1]], take_deadline)
+
+        for waiting, invoked, deadline in (
+            (by_put_invoked, put_invoked, put_deadline),
+            (by_take_invoked, take_invoked, take_deadline),
+        ):
+            while waiting and invoked[waiting[-1]] < deadline:
+                i = waiting.pop()
+                if is_half_ready[i]:
+                    ready.append(i)
+                is_half_ready[i] = True
+
+        i = ready.pop()
+        is_ordered[i] = True
+        order.append(held[i])
     return order
 
 
@@ -112,15 +132,16 @@ def _merged(values: Sequence[Held]) -> list[int]:
 
     The values keep their order. Each operation is placed right after the last invocation that must precede it.
     """
-    moments: list[tuple[int, bool, int]] = []
-    put_at = take_at = 0
-    for one in values:
-        put_at = max(put_at, one.put_invoked)
-        moments.append((put_at, False, one.put))
-        if one.take is not None:
-            take_at = max(take_at, put_at, one.take_invoked)
-            moments.append((take_at, True, one.take))
-    return [at for _, _, at in sorted(moments, key=lambda moment: moment[:2])]
+    moments: list[tuple[int, bool, int]] = []  # (rank, whether it is a dequeue, position)
+    put_at = 0
+    take_at = 0
+    for value in values:
+        put_at = max(put_at, value.put_invoked)
+        moments.append((put_at, False, value.put))
+        if value.take is not None:
+            take_at = max(take_at, put_at, value.take_invoked)
+            moments.append((take_at, True, value.take))
+    return [position for _, _, position in sorted(moments, key=lambda moment: moment[:2])]
 
 
 def _deadlines(
@@ -130,12 +151,13 @@ def _deadlines(
 
     A value must be gone when a later dequeue returns empty, or when a dequeue returns a value enqueued after it.
     """
-    later = sorted(
-        [(one.put_invoked, one.take_returned) for one in taken]
-        + [(operations[at].invoked, operations[at].returned) for at in empties]
+    # Each of these says that whatever was enqueued before the first rank must be gone by the second.
+    limits = sorted(
+        [(value.put_invoked, value.take_returned) for value in taken]
+        + [(operations[position].invoked, operations[position].returned) for position in empties]
     )
-    soonest = [NEVER]
-    for _, returned in reversed(later):
-        soonest.append(min(soonest[-1], returned))
-    soonest.reverse()
-    return [soonest[bisect_left(later, (one.put_returned, 0))] for one in left]
+    earliest_from = [NEVER]  # earliest_from[i] will be the earliest deadline among limits[i:]
+    for _, deadline in reversed(limits):
+        earliest_from.append(min(earliest_from[-1], deadline))
+    earliest_from.reverse()
+    return [earliest_from[bisect_left(limits, (value.put_returned, 0))] for value in left]

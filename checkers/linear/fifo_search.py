@@ -19,10 +19,10 @@ from crosswind.checkers.linear.operations import NEVER, Decision, Limits, Operat
 from crosswind.checkers.linear.turns import MOST_CONFIGURATIONS
 from crosswind.checkers.verdict import Validity
 
-_NOTHING = -1
+_NO_ENQUEUE = -1
 
 
-class _Some(NamedTuple):
+class _NumberSet(NamedTuple):
     """A compact set of operation numbers: all numbers below `first`, and `first + i` for each bit i set in `mask`."""
 
     first: int = 0
@@ -31,26 +31,26 @@ class _Some(NamedTuple):
     def has(self, number: int) -> bool:
         return number < self.first or bool(self.mask >> (number - self.first) & 1)
 
-    def with_(self, number: int) -> _Some:
+    def with_(self, number: int) -> _NumberSet:
         first = self.first
         mask = self.mask | 1 << (number - self.first)
         while mask & 1:
             first = first + 1
             mask = mask >> 1
-        return _Some(first, mask)
+        return _NumberSet(first, mask)
 
 
 class _Configuration(NamedTuple):
     """The enqueues and dequeues that have taken effect, and the moment of the last of each.
 
-    Crashed operations are tracked separately.
+    Crashed operations are tracked separately. Crashed dequeues are used in order, so a count is enough for them.
     """
 
-    puts: _Some = _Some()
-    takes: _Some = _Some()
-    put_at: int = -1
-    taken_at: int = -1
-    crashed_puts: _Some = _Some()
+    puts: _NumberSet = _NumberSet()
+    takes: _NumberSet = _NumberSet()
+    put_moment: int = -1
+    take_moment: int = -1
+    crashed_puts: _NumberSet = _NumberSet()
     crashed_takes: int = 0
 
 
@@ -76,6 +76,12 @@ def search_fifo(operations: Sequence[Operation], limits: Limits) -> Decision | N
 
 
 class _Queue:
+    """The rules of a queue, for ElementSearch.
+
+    A "put" is an enqueue, and a "take" is a dequeue. An operation's "number" is its index in one of the lists `_puts`,
+    `_takes` and `_crashed_puts`. These lists hold the operations' positions in the history.
+    """
+
     algorithm = "fifo-search"
     take = "dequeue"
     begin = _Configuration()
@@ -88,9 +94,9 @@ class _Queue:
 
     def _split(self, f: str) -> tuple[list[int], list[int]]:
         """Return the positions of the operations that returned, and of those that crashed."""
-        mine = [at for at, op in enumerate(self._operations) if op.f == f]
-        crashed = [at for at in mine if self._operations[at].crashed]
-        return [at for at in mine if not self._operations[at].crashed], crashed
+        positions = [position for position, op in enumerate(self._operations) if op.f == f]
+        crashed = [position for position in positions if self._operations[position].crashed]
+        return [position for position in positions if not self._operations[position].crashed], crashed
 
     def known(self, now: _Configuration) -> tuple[Hashable, int]:
         return now, 0
@@ -101,91 +107,110 @@ class _Queue:
     def moves(self, now: _Configuration) -> Iterator[_Move]:
         """Yield the moves that are possible from `now`, starting with the dequeues that return earliest."""
         operations = self._operations
-        takes, take_by = self._open(self._takes, now.takes)
-        puts, put_by = self._open(self._puts, now.puts)
+        takes, take_deadline = self._next_candidates(self._takes, now.takes)
+        puts, put_deadline = self._next_candidates(self._puts, now.puts)
+
         tried: list[int] = []
         for number in takes:
-            at = self._takes[number]
-            if self._is_needless(at, tried, now.taken_at):
+            position = self._takes[number]
+            if self._is_needless(position, tried, now.take_moment):
                 continue
-            tried.append(at)
-            then = now._replace(
-                takes=now.takes.with_(number), taken_at=max(now.taken_at, operations[at].invoked)
+            tried.append(position)
+            after = now._replace(
+                takes=now.takes.with_(number), take_moment=max(now.take_moment, operations[position].invoked)
             )
-            if operations[at].result is None:
-                then = then._replace(put_at=max(now.put_at, then.taken_at))
-                if then.put_at <= put_by:
-                    yield _Move(_NOTHING, at, then)
+            if operations[position].result is None:  # the queue was empty, so all further enqueues come later
+                after = after._replace(put_moment=max(now.put_moment, after.take_moment))
+                if after.put_moment <= put_deadline:
+                    yield _Move(_NO_ENQUEUE, position, after)
             else:
-                yield from self._elements(at, then, puts, put_by, take_by)
+                yield from self._pairings(position, after, puts, put_deadline, take_deadline)
+
+        # Of the crashed dequeues, only the earliest unused one needs to be tried.
         if now.crashed_takes < len(self._crashed_takes):
-            at = self._crashed_takes[now.crashed_takes]
-            if operations[at].invoked <= take_by:
-                then = now._replace(
-                    crashed_takes=now.crashed_takes + 1, taken_at=max(now.taken_at, operations[at].invoked)
+            position = self._crashed_takes[now.crashed_takes]
+            if operations[position].invoked <= take_deadline:
+                after = now._replace(
+                    crashed_takes=now.crashed_takes + 1,
+                    take_moment=max(now.take_moment, operations[position].invoked),
                 )
-                yield from self._elements(at, then, puts, put_by, take_by)
+                yield from self._pairings(position, after, puts, put_deadline, take_deadline)
 
-    def _elements(
-        self, take: int, then: _Configuration, puts: Sequence[int], put_by: int, take_by: int
+    def _pairings(
+        self,
+        take: int,
+        after_take: _Configuration,
+        puts: Sequence[int],
+        put_deadline: int,
+        take_deadline: int,
     ) -> Iterator[_Move]:
-        """Yield a move for each enqueue whose element the dequeue `take` may have removed, crashed enqueues last."""
-        operations = self._operations
-        wanted = self._operations[take]
-        latest = min(put_by, take_by)
-        crashed = [
-            number
-            for number, at in enumerate(self._crashed_puts)
-            if operations[at].invoked <= latest and not then.crashed_puts.has(number)
-        ]
-        tried: list[int] = []
-        for numbers, positions in ((puts, self._puts), (crashed, self._crashed_puts)):
-            for number in numbers:
-                at = positions[number]
-                put_at = max(then.put_at, operations[at].invoked)
-                if put_at > latest or not (wanted.crashed or operations[at].argument == wanted.result):
-                    continue
-                if self._is_needless(at, tried, then.put_at):
-                    continue
-                tried.append(at)
-                after = then._replace(put_at=put_at, taken_at=max(then.taken_at, put_at))
-                if positions is self._puts:
-                    yield _Move(at, take, after._replace(puts=then.puts.with_(number)))
-                else:
-                    yield _Move(at, take, after._replace(crashed_puts=then.crashed_puts.with_(number)))
+        """Yield a move for each enqueue whose element the dequeue `take` may have removed, crashed enqueues last.
 
-    def _is_needless(self, at: int, tried: Sequence[int], now: int) -> bool:
-        """Return whether the operation `at` can be skipped because an equivalent operation was already tried.
+        after_take: the configuration in which that dequeue has taken effect, but its enqueue has not been chosen
+        puts:       the numbers of the completed enqueues that may come next
+        """
+        operations = self._operations
+        dequeue = self._operations[take]
+        deadline = min(put_deadline, take_deadline)
+        crashed_puts = [
+            number
+            for number, position in enumerate(self._crashed_puts)
+            if operations[position].invoked <= deadline and not after_take.crashed_puts.has(number)
+        ]
+
+        tried: list[int] = []
+        for numbers, positions in ((puts, self._puts), (crashed_puts, self._crashed_puts)):
+            for number in numbers:
+                position = positions[number]
+                put_moment = max(after_take.put_moment, operations[position].invoked)
+                element_matches = dequeue.crashed or operations[position].argument == dequeue.result
+                if put_moment > deadline or not element_matches:
+                    continue
+                if self._is_needless(position, tried, after_take.put_moment):
+                    continue
+                tried.append(position)
+                after = after_take._replace(
+                    put_moment=put_moment, take_moment=max(after_take.take_moment, put_moment)
+                )
+                if positions is self._puts:
+                    yield _Move(position, take, after._replace(puts=after_take.puts.with_(number)))
+                else:
+                    yield _Move(
+                        position, take, after._replace(crashed_puts=after_take.crashed_puts.with_(number))
+                    )
+
+    def _is_needless(self, position: int, tried: Sequence[int], moment: int) -> bool:
+        """Return whether an operation can be skipped at `moment`, because an equivalent operation was already tried.
 
         The other operation must have the same element, return no later, and be able to take effect just as early.
         Swapping the two then keeps any linearization valid.
         """
         operations = self._operations
-        one = operations[at]
+        operation = operations[position]
         return any(
-            _element(operations[other]) == _element(one)
-            and operations[other].returned <= one.returned
-            and operations[other].invoked <= max(now, one.invoked)
+            _element(operations[other]) == _element(operation)
+            and operations[other].returned <= operation.returned
+            and operations[other].invoked <= max(moment, operation.invoked)
             for other in tried
         )
 
-    def _open(self, positions: Sequence[int], done: _Some) -> tuple[list[int], int]:
+    def _next_candidates(self, positions: Sequence[int], done: _NumberSet) -> tuple[list[int], int]:
         """Return the numbers of the operations that may be next, sorted by return time, and the first return's rank.
 
-        An operation may be next if it is not in `done` and was invoked before any remaining operation returned.
+        An operation may be next if it is not in `done`, and was invoked before any remaining operation returned.
         """
         operations = self._operations
-        found = []
+        numbers = []
         first_return = NEVER
         for number in range(done.first, len(positions)):
             operation = operations[positions[number]]
             if operation.invoked > first_return:
                 break
             if not done.has(number):
-                found.append(number)
+                numbers.append(number)
                 first_return = min(first_return, operation.returned)
-        found.sort(key=lambda number: operations[positions[number]].returned)
-        return found, first_return
+        numbers.sort(key=lambda number: operations[positions[number]].returned)
+        return numbers, first_return
 
     def order(self, moves: Sequence[_Move]) -> list[int]:
         """Return the linearization that the moves describe, sorted by linearization point and then by element.
@@ -193,20 +218,23 @@ class _Queue:
         Elements that were never dequeued are enqueued last.
         """
         operations = self._operations
-        events: list[tuple[int, int, bool, int]] = []
-        put_at = -1
+        events: list[
+            tuple[int, int, bool, int]
+        ] = []  # (moment, element's number, whether it is a dequeue, position)
+        put_moment = -1
         for number, (put, take, after) in enumerate(moves):
-            put_at = after.put_at
-            if put != _NOTHING:
-                events.append((put_at, number, False, put))
-            events.append((after.taken_at, number, True, take))
-        taken = {move.put for move in moves}
-        rest = [at for at in self._puts if at not in taken]
+            put_moment = after.put_moment
+            if put != _NO_ENQUEUE:
+                events.append((put_moment, number, False, put))
+            events.append((after.take_moment, number, True, take))
+
+        dequeued_puts = {move.put for move in moves}
+        remaining_puts = [position for position in self._puts if position not in dequeued_puts]
         events += [
-            (max(put_at, operations[at].invoked), number, False, at)
-            for number, at in enumerate(rest, len(moves))
+            (max(put_moment, operations[position].invoked), number, False, position)
+            for number, position in enumerate(remaining_puts, len(moves))
         ]
-        return [at for *_, at in sorted(events)]
+        return [position for *_, position in sorted(events)]
 
 
 def _element(operation: Operation) -> Any:

@@ -19,7 +19,7 @@ ALGORITHM = "grow-only"
 
 
 @dataclass(frozen=True, slots=True)
-class _Calls:
+class _SetOperations:
     """The positions of a set's operations, by kind.
 
     adds:  the additions of each element, in order of invocation
@@ -29,7 +29,7 @@ class _Calls:
 
     adds: dict[Hashable, list[int]]
     reads: list[int]
-    asked: list[int]
+    lookups: list[int]
 
 
 def grow_only(operations: Sequence[Operation]) -> Decision | None:
@@ -37,88 +37,102 @@ def grow_only(operations: Sequence[Operation]) -> Decision | None:
     calls = _collect(operations)
     if calls is None:
         return None
-    for at in [*calls.reads[-1:], *calls.asked]:
-        if not _shown(operations[at]) <= calls.adds.keys():
-            return no(ALGORITHM, "never-added", [at])
-    levels: list[list[int]] = []  # reads that are equal
-    level_of: dict[Hashable, int] = {}  # of an element: the first that shows it
-    for at in calls.reads:
-        before = operations[levels[-1][0]].result if levels else frozenset()
-        seen = operations[at].result
-        if not before <= seen:
-            return no(ALGORITHM, "incompatible-reads", [levels[-1][0], at])
-        if not levels or before != seen:
-            level_of.update(dict.fromkeys(seen - before, len(levels)))
+    # The largest read has all elements that any read shows, unless reads are incompatible.
+    for position in [*calls.reads[-1:], *calls.lookups]:
+        if not _seen_elements(operations[position]) <= calls.adds.keys():
+            return no(ALGORITHM, "never-added", [position])
+
+    # A level is a group of reads with the same result. Each level must show all elements of the one before.
+    levels: list[list[int]] = []
+    level_of: dict[Hashable, int] = {}  # {element: the first level that shows it}
+    for position in calls.reads:
+        previous = operations[levels[-1][0]].result if levels else frozenset()
+        seen = operations[position].result
+        if not previous <= seen:
+            return no(ALGORITHM, "incompatible-reads", [levels[-1][0], position])
+        if not levels or previous != seen:
+            level_of.update(dict.fromkeys(seen - previous, len(levels)))
             levels.append([])
-        levels[-1].append(at)
+        levels[-1].append(position)
     return _constraints(operations, calls, levels, level_of).decide()
 
 
-def _collect(operations: Sequence[Operation]) -> _Calls | None:
-    calls = _Calls({}, [], [])
-    for at in sorted(range(len(operations)), key=lambda at: operations[at].invoked):
-        operation = operations[at]
+def _collect(operations: Sequence[Operation]) -> _SetOperations | None:
+    """Sort the operations by kind, leaving out crashed queries. Return None for a remove or a malformed result."""
+    calls = _SetOperations({}, [], [])
+    for position in sorted(range(len(operations)), key=lambda position: operations[position].invoked):
+        operation = operations[position]
         if operation.f == "add":
-            calls.adds.setdefault(operation.argument, []).append(at)
-        elif operation.f == "read":
-            if not operation.crashed and not isinstance(operation.result, frozenset):
-                return None
-            calls.reads.extend([] if operation.crashed else [at])
-        elif operation.f == "contains":
-            if not operation.crashed and operation.result not in _answers(operation):
-                return None
-            calls.asked.extend([] if operation.crashed else [at])
+            calls.adds.setdefault(operation.argument, []).append(position)
+        elif operation.f in ("read", "contains") and operation.crashed:
+            continue
+        elif operation.f == "read" and isinstance(operation.result, frozenset):
+            calls.reads.append(position)
+        elif operation.f == "contains" and operation.result in _possible_results(operation):
+            calls.lookups.append(position)
         else:
             return None
-    calls.reads.sort(key=lambda at: len(operations[at].result))
+    calls.reads.sort(key=lambda position: len(operations[position].result))
     return calls
 
 
 def _constraints(
     operations: Sequence[Operation],
-    calls: _Calls,
+    calls: _SetOperations,
     levels: Sequence[Sequence[int]],
     level_of: dict[Hashable, int],
-) -> _Order:
-    order = _Order(operations, 2 * len(levels) + 2)
-    # The reads of a level come after the barrier 2 * level + 1, and before the next.
-    for level, same in enumerate(levels):
-        for at in same:
-            order.put_before(order.barrier(2 * level + 1), at)
-            order.put_before(at, order.barrier(2 * level + 2))
-    seen = frozenset().union(*(_shown(operations[at]) for at in calls.asked)) | level_of.keys()
-    for element, (first, *others) in calls.adds.items():
-        returned = [at for at in others if not operations[at].crashed]
-        if returned or element in seen or not operations[first].crashed:
-            level = level_of.get(element, len(levels))
-            order.put_before(order.barrier(2 * level), first)
-            order.put_before(first, order.barrier(2 * level + 1))
-        for at in returned:
-            order.put_before(first, at)
-    for at in calls.asked:
-        operation = operations[at]
-        order.include(at)
-        if _shown(operation):
-            order.put_before(calls.adds[operation.argument][0], at)
+) -> _ConstraintGraph:
+    """Return the graph of the orderings that the results of the operations require.
+
+    Barriers separate the levels: barrier 2n, the adds that level n shows first, barrier 2n + 1, the reads of level n.
+    """
+    graph = _ConstraintGraph(operations, 2 * len(levels) + 2)
+    for level, reads in enumerate(levels):
+        for read in reads:
+            graph.put_before(graph.barrier(2 * level + 1), read)
+            graph.put_before(read, graph.barrier(2 * level + 2))
+
+    seen = (
+        frozenset().union(*(_seen_elements(operations[position]) for position in calls.lookups))
+        | level_of.keys()
+    )
+    for element, (first_add, *later_adds) in calls.adds.items():
+        completed_later_adds = [add for add in later_adds if not operations[add].crashed]
+        was_added = completed_later_adds or element in seen or not operations[first_add].crashed
+        if was_added:
+            level = level_of.get(
+                element, len(levels)
+            )  # an element that no read shows was added after all reads
+            graph.put_before(graph.barrier(2 * level), first_add)
+            graph.put_before(first_add, graph.barrier(2 * level + 1))
+        for add in completed_later_adds:
+            graph.put_before(first_add, add)
+
+    for lookup in calls.lookups:
+        operation = operations[lookup]
+        graph.include(lookup)
+        if _seen_elements(operation):
+            graph.put_before(calls.adds[operation.argument][0], lookup)
         elif operation.argument in calls.adds:
-            first = calls.adds[operation.argument][0]
-            if order.includes(first):
-                order.put_before(at, first)
-    return order
+            first_add = calls.adds[operation.argument][0]
+            if graph.includes(first_add):
+                graph.put_before(lookup, first_add)
+    return graph
 
 
-def _shown(operation: Operation) -> frozenset[Hashable]:
+def _seen_elements(operation: Operation) -> frozenset[Hashable]:
     """Return the elements that the operation saw in the set."""
     if operation.f == "read":
         return frozenset(operation.result)
-    return frozenset([operation.argument] if operation.result == _answers(operation)[1] else [])
+    is_present = operation.result == (operation.argument, True)
+    return frozenset([operation.argument] if is_present else [])
 
 
-def _answers(operation: Operation) -> tuple[tuple[Hashable, bool], tuple[Hashable, bool]]:
+def _possible_results(operation: Operation) -> tuple[tuple[Hashable, bool], tuple[Hashable, bool]]:
     return (operation.argument, False), (operation.argument, True)
 
 
-class _Order:
+class _ConstraintGraph:
     """A graph of ordering constraints between operations.
 
     It also has barrier nodes, which separate groups of operations and have no real-time constraints.
@@ -148,48 +162,60 @@ class _Order:
 
     def decide(self) -> Decision:
         """Sort the operations topologically. Return a YES decision with the order, or a NO decision with a cycle."""
-        count = len(self._operations)
-        waiting_for = [len(before) for before in self._before]
-        by_invocation = [at for at in range(count) if self._included[at]]
-        by_invocation.sort(key=lambda at: self._operations[at].invoked)
-        by_return = sorted(by_invocation, key=lambda at: self._operations[at].returned)
-        ready = [node for node in range(count, len(waiting_for)) if not waiting_for[node]]
-        begun = [node >= count for node in range(len(waiting_for))]
-        gone = [not included for included in self._included]
-        order: list[int] = []
-        invoked = returned = 0
-        while True:
-            while returned < len(by_return) and gone[by_return[returned]]:
-                returned += 1
-            if returned == len(by_return):
-                return Decision(Validity.YES, ALGORITHM, order=order)
-            soonest = by_return[returned]
-            until = self._operations[soonest].returned
-            while invoked < len(by_invocation) and self._operations[by_invocation[invoked]].invoked < until:
-                begun[by_invocation[invoked]] = True
-                if not waiting_for[by_invocation[invoked]]:
-                    ready.append(by_invocation[invoked])
-                invoked += 1
-            if not ready:
-                return no(ALGORITHM, "stale-read", self._cycle(soonest, gone))
-            node = ready.pop()
-            gone[node] = True
-            if node < count:
-                order.append(node)
-            for after in self._after[node]:
-                waiting_for[after] -= 1
-                if begun[after] and not waiting_for[after]:
-                    ready.append(after)
+        operations = self._operations
+        first_barrier = len(operations)
+        nodes = range(len(self._before))
+        by_invocation = [position for position in range(first_barrier) if self._included[position]]
+        by_invocation.sort(key=lambda position: operations[position].invoked)
+        by_return = sorted(by_invocation, key=lambda position: operations[position].returned)
 
-    def _cycle(self, soonest: int, gone: Sequence[bool]) -> list[int]:
+        # A node is ready if all its predecessors are done, and real time allows it. It always allows a barrier.
+        predecessors_left = [len(before) for before in self._before]
+        is_allowed = [node >= first_barrier for node in nodes]
+        is_done = [not included for included in self._included]
+        ready = [barrier for barrier in nodes[first_barrier:] if not predecessors_left[barrier]]
+
+        order: list[int] = []
+        next_invocation = 0
+        next_return = 0
+        while True:
+            while next_return < len(by_return) and is_done[by_return[next_return]]:
+                next_return += 1
+            if next_return == len(by_return):
+                return Decision(Validity.YES, ALGORITHM, order=order)
+
+            # Real time allows the operations that were invoked before the first remaining one returned.
+            first_to_return = by_return[next_return]
+            deadline = operations[first_to_return].returned
+            while next_invocation < len(by_invocation):
+                node = by_invocation[next_invocation]
+                if operations[node].invoked >= deadline:
+                    break
+                is_allowed[node] = True
+                if not predecessors_left[node]:
+                    ready.append(node)
+                next_invocation += 1
+            if not ready:
+                return no(ALGORITHM, "stale-read", self._cycle(first_to_return, is_done))
+
+            node = ready.pop()
+            is_done[node] = True
+            if node < first_barrier:
+                order.append(node)
+            for successor in self._after[node]:
+                predecessors_left[successor] -= 1
+                if is_allowed[successor] and not predecessors_left[successor]:
+                    ready.append(successor)
+
+    def _cycle(self, first_to_return: int, is_done: Sequence[bool]) -> list[int]:
         """Return the operations on a cycle. Call this when the topological sort cannot continue.
 
-        Every remaining operation then waits for a predecessor or for `soonest`, the operation that returns first.
+        Every remaining operation then waits for a predecessor, or for the operation that returns first.
         """
         path: dict[int, None] = {}
-        node = soonest
+        node = first_to_return
         while node not in path:
             path[node] = None
-            node = next((before for before in self._before[node] if not gone[before]), soonest)
+            node = next((before for before in self._before[node] if not is_done[before]), first_to_return)
         nodes = list(path)
-        return [at for at in nodes[nodes.index(node) :] if at < len(self._operations)]
+        return [position for position in nodes[nodes.index(node) :] if position < len(self._operations)]

@@ -35,13 +35,14 @@ def lifo(operations: Sequence[Operation]) -> Decision | None:
 
     Return None if a value was pushed twice, or if it is unclear which values the crashed pops removed.
     """
-    found = contents(operations, "push", "pop", ALGORITHM)
-    if not isinstance(found, Contents):
-        return found
-    return decide(operations, found, _judge, _deadlines, ALGORITHM)
+    values = contents(operations, "push", "pop", ALGORITHM)
+    if not isinstance(values, Contents):
+        return values
+    return decide(operations, values, _judge, _deadlines, ALGORITHM)
 
 
 def _judge(operations: Sequence[Operation], held: Sequence[Held], empties: Sequence[int]) -> Decision:
+    """Decide whether a stack's history is linearizable, if it is known which pop removed each value."""
     import numpy as np
 
     from crosswind.checkers.linear.lifo_kernels import peel
@@ -49,45 +50,60 @@ def _judge(operations: Sequence[Operation], held: Sequence[Held], empties: Seque
     moments = empty_moments(operations, held, empties, ALGORITHM)
     if isinstance(moments, Decision):
         return moments
-    lasting = sorted((one for one in held if lasts(one)), key=lambda one: one.put_returned)
-    ranks = np.array([one[2:] for one in lasting], np.int64).reshape(-1, 4)
-    edges = np.concatenate((ranks[:, 1], ranks[:, 2]))
-    order, low, high = peel(ranks[:, 0].copy(), ranks[:, 3].copy(), edges, np.argsort(edges, kind="stable"))
-    if low >= 0:
-        stuck = set(range(low, high)) - set(order.tolist())
-        return no(ALGORITHM, "out-of-order", [at for i in stuck for at in lasting[i].positions])
-    steps = [
-        (lasting[i], True) if i < len(lasting) else (lasting[i - len(lasting)], False) for i in order.tolist()
+
+    lasting = sorted((value for value in held if lasts(value)), key=lambda value: value.put_returned)
+    rows = [
+        (value.put_invoked, value.put_returned, value.take_invoked, value.take_returned) for value in lasting
     ]
-    return Decision(Validity.YES, ALGORITHM, order=_staged(steps, held, moments))
+    put_invoked, put_returned, take_invoked, take_returned = np.array(rows, np.int64).reshape(-1, 4).T
+    edges = np.concatenate((put_returned, take_invoked))
+    order, low, high = peel(put_invoked.copy(), take_returned.copy(), edges, np.argsort(edges, kind="stable"))
+    if (
+        low >= 0
+    ):  # the values from `low` to `high` that are not in the order cannot have been on the stack together
+        stuck = set(range(low, high)) - set(order.tolist())
+        return no(ALGORITHM, "out-of-order", [position for i in stuck for position in lasting[i].positions])
+
+    # With n values, `order` has i for the push of value i, and n + i for its pop.
+    steps = []
+    for i in order.tolist():
+        is_push = i < len(lasting)
+        steps.append((lasting[i if is_push else i - len(lasting)], is_push))
+    return Decision(Validity.YES, ALGORITHM, order=_complete_order(steps, held, moments))
 
 
-def _staged(
+def _complete_order(
     steps: Sequence[tuple[Held, bool]], held: Sequence[Held], moments: Sequence[tuple[int, int]]
 ) -> list[int]:
     """Extend the incomplete order `steps` to a full linearization, and return the positions of its operations.
 
     Pops that returned empty are inserted at `moments`, where the stack is empty. A value whose push and pop are
     concurrent is popped right after it is pushed, which is valid at any point of the order.
+
+    steps: (a value, whether this is its push or its pop)
     """
-    values = [one for one, _ in steps]
-    brief = [one for one in held if not lasts(one)]
-    stage_of, found_nothing = stages([*values, *brief], moments)
-    # Within a stage: the moment, where of several at the same, and what.
-    staged: list[list[tuple[int, int, int]]] = [[] for _ in found_nothing]
-    for (one, is_put), stage in zip(steps, stage_of, strict=False):
-        moment = staged[stage][-1][0] if staged[stage] else -1
-        invoked = one.put_invoked if is_put else one.take_invoked
-        if is_put or one.take is not None:
-            at = one.positions[0 if is_put else -1]
-            staged[stage].append((max(moment, invoked), len(staged[stage]), at))
-    for one, stage in zip(brief, stage_of[len(steps) :], strict=True):
-        moment = max(one.put_invoked, one.take_invoked)
-        staged[stage] += [(moment, nth, at) for nth, at in enumerate(one.positions)]
+    step_values = [value for value, _ in steps]
+    brief_values = [value for value in held if not lasts(value)]
+    stage_of, empties_by_stage = stages([*step_values, *brief_values], moments)
+
+    # The events of each stage, as (moment, a number that breaks ties, position). No step's moment is before that of
+    # the step before it.
+    events_by_stage: list[list[tuple[int, int, int]]] = [[] for _ in empties_by_stage]
+    for (value, is_push), stage in zip(steps, stage_of, strict=False):
+        events = events_by_stage[stage]
+        previous_moment = events[-1][0] if events else -1
+        if is_push:
+            events.append((max(previous_moment, value.put_invoked), len(events), value.put))
+        elif value.take is not None:
+            events.append((max(previous_moment, value.take_invoked), len(events), value.take))
+    for value, stage in zip(brief_values, stage_of[len(steps) :], strict=True):
+        moment = max(value.put_invoked, value.take_invoked)
+        events_by_stage[stage] += [(moment, nth, position) for nth, position in enumerate(value.positions)]
+
     order: list[int] = []
-    for parts, nothing in zip(staged, found_nothing, strict=True):
-        order += [at for _, _, at in sorted(parts)]
-        order += nothing
+    for events, empties in zip(events_by_stage, empties_by_stage, strict=True):
+        order += [position for _, _, position in sorted(events)]
+        order += empties
     return order
 
 
@@ -98,36 +114,46 @@ def _deadlines(
 
     A value must be gone when a value below it on the stack is popped, or when a later pop returns empty.
     """
-    by_put_end = sorted(taken, key=lambda one: one.put_returned)
-    # Of the values put so far, those that no other outlasts and precedes: both ascending.
-    take_begins: list[int] = []
-    take_ends: list[int] = []
-    due = [NEVER] * len(left)
-    done = 0
-    for at in sorted(range(len(left)), key=lambda at: left[at].put_invoked):
-        while done < len(by_put_end) and by_put_end[done].put_returned < left[at].put_invoked:
-            _keep(take_begins, take_ends, by_put_end[done])
-            done += 1
-        first = bisect_right(take_begins, left[at].put_returned)
-        if first < len(take_ends):
-            due[at] = take_ends[first]
-    nothing = sorted((operations[at].invoked, operations[at].returned) for at in empties)
-    soonest = [NEVER]
-    for _, returned in reversed(nothing):
-        soonest.append(min(soonest[-1], returned))
-    soonest.reverse()
+    # First the deadlines from values below. A value is below another if it was pushed before it, and popped only after
+    # the other was pushed.
+    by_put_return = sorted(taken, key=lambda value: value.put_returned)
+    pushed_count = 0
+    take_invocations: list[int] = []
+    take_returns: list[int] = []
+    deadlines = [NEVER] * len(left)
+    for i in sorted(range(len(left)), key=lambda i: left[i].put_invoked):
+        while (
+            pushed_count < len(by_put_return)
+            and by_put_return[pushed_count].put_returned < left[i].put_invoked
+        ):
+            _add_take(take_invocations, take_returns, by_put_return[pushed_count])
+            pushed_count += 1
+        first_later_take = bisect_right(take_invocations, left[i].put_returned)
+        if first_later_take < len(take_returns):
+            deadlines[i] = take_returns[first_later_take]
+
+    # Then the deadlines from pops that returned empty.
+    empty_pops = sorted((operations[position].invoked, operations[position].returned) for position in empties)
+    earliest_from = [NEVER]  # earliest_from[i] will be the earliest return among empty_pops[i:]
+    for _, returned in reversed(empty_pops):
+        earliest_from.append(min(earliest_from[-1], returned))
+    earliest_from.reverse()
     return [
-        min(rank, soonest[bisect_left(nothing, (one.put_returned, 0))])
-        for rank, one in zip(due, left, strict=True)
+        min(deadline, earliest_from[bisect_left(empty_pops, (value.put_returned, 0))])
+        for deadline, value in zip(deadlines, left, strict=True)
     ]
 
 
-def _keep(take_begins: list[int], take_ends: list[int], one: Held) -> None:
-    place = bisect_left(take_begins, one.take_invoked)
-    if place < len(take_ends) and take_ends[place] < one.take_returned:
+def _add_take(take_invocations: list[int], take_returns: list[int], value: Held) -> None:
+    """Add a value's pop to the two lists, and keep both in ascending order.
+
+    A pop that began earlier and returned later than another is dropped, since it never gives an earlier deadline.
+    """
+    index = bisect_left(take_invocations, value.take_invoked)
+    if index < len(take_returns) and take_returns[index] < value.take_returned:
         return
-    first = place
-    while first > 0 and take_ends[first - 1] > one.take_returned:
-        first -= 1
-    take_begins[first:place] = [one.take_invoked]
-    take_ends[first:place] = [one.take_returned]
+    first_dropped = index
+    while first_dropped > 0 and take_returns[first_dropped - 1] > value.take_returned:
+        first_dropped -= 1
+    take_invocations[first_dropped:index] = [value.take_invoked]
+    take_returns[first_dropped:index] = [value.take_returned]

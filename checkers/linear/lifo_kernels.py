@@ -13,10 +13,16 @@ import numpy as np
 from crosswind.checkers.kernels.compiled import njit
 
 NOTHING = 1 << 62
+# The rows of the tree that _cover_tree builds.
+_MIN, _MAX, _INCREMENT = range(3)
+# In the first column of a task, marks that the second column is a take to be added to the order.
+_TAKE = -1
 
 
 @njit(cache=True)
-def peel(put_invoked: Any, take_returned: Any, ranks: Any, by_rank: Any) -> tuple[Any, int, int]:
+def peel(  # noqa: PLR0915 — one loop over a stack of tasks
+    put_invoked: Any, take_returned: Any, ranks: Any, by_rank: Any
+) -> tuple[Any, int, int]:
     """Find a valid stack order for the puts and takes of n values, by repeatedly removing the outermost value.
 
     The arguments are int64 arrays. A put is a push, and a take is a pop. Each value was certainly on the stack from the
@@ -29,59 +35,75 @@ def peel(put_invoked: Any, take_returned: Any, ranks: Any, by_rank: Any) -> tupl
     complete order, low is -1. Otherwise `order` is partial. The values from `low` to `high` that are missing from
     `order` then cannot have been on the stack together.
     """
+    # An "edge" is the start or the end of the time in which a value was certainly on the stack. Edges are numbered in
+    # order of time. edge_of[i] is the start of value i, and edge_of[count + i] is its end.
     count = len(put_invoked)
-    place = np.empty(2 * count, np.int64)
-    begun = np.zeros(2 * count + 1, np.int64)  # how many stays begin before each place
-    for at in range(2 * count):
-        place[by_rank[at]] = at
-        begun[at + 1] = begun[at] + (by_rank[at] < count)
-    cover = _cover(place, count)
-    waiting = _tree(put_invoked, count)  # for everything left in their part to be put in after them
-    ready = _tree(put_invoked[:0], count)  # waiting only for it to be taken out before them
+    edge_of = np.empty(2 * count, np.int64)
+    starts_before = np.zeros(2 * count + 1, np.int64)
+    for edge in range(2 * count):
+        edge_of[by_rank[edge]] = edge
+        is_start = by_rank[edge] < count
+        starts_before[edge + 1] = starts_before[edge] + is_start
+    cover = _cover_tree(edge_of, count)
+
+    # A value can be the outermost of a part if its put was invoked before the part starts, and its take returned after
+    # the part ends. Values wait for the first condition in one tree, and then for the second in another.
+    # The second tree has the ranks negated, since trees find minima.
+    waiting_for_put = _min_tree(put_invoked, count)
+    waiting_for_take = _min_tree(put_invoked[:0], count)
+
     order = np.empty(2 * count, np.int64)
-    done = 0
-    tasks = np.empty((3 * count + 2, 2), np.int64)  # parts [first, last) to do, or (-1, the take to come)
+    order_length = 0
+    # A stack of tasks. Each is a range of edges [first, last) that is still to be ordered, or (_TAKE, a take).
+    tasks = np.empty((3 * count + 2, 2), np.int64)
     tasks[0, 0] = 0
     tasks[0, 1] = 2 * count
-    size = 1
-    while size > 0:
-        size -= 1
-        first, last = tasks[size]
-        if first < 0:
-            order[done] = last
-            done += 1
+    task_count = 1
+    while task_count > 0:
+        task_count -= 1
+        first, last = tasks[task_count]
+        if first == _TAKE:
+            order[order_length] = last
+            order_length += 1
             continue
-        first = _next(cover, first, True)
+
+        # Find the range's first part [first, end), in which the stack is never empty. Leave the rest for later.
+        first = _next_leaf(cover, first, True)
         if first >= last:
             continue
-        end = _next(cover, first, False)
-        tasks[size, 0] = end
-        tasks[size, 1] = last
-        size += 1
-        low = int(begun[first])
-        high = int(begun[end])
-        earliest = int(ranks[by_rank[first]])
-        latest = int(ranks[by_rank[end]])
-        one = _any_below(waiting, low, high, earliest)
-        while one >= 0:
-            _set(waiting, one, NOTHING)
-            _set(ready, one, -take_returned[one])
-            one = _any_below(waiting, low, high, earliest)
-        one = _any_below(ready, low, high, -latest)
-        if one < 0:
-            return order[:done], low, high
-        while one >= 0:
-            _set(ready, one, NOTHING)
-            _shift(cover, place[one], place[count + one], -1)
-            order[done] = one
-            done += 1
-            tasks[size, 0] = -1
-            tasks[size, 1] = count + one
-            size += 1
-            one = _any_below(ready, low, high, -latest)
-        tasks[size, 0] = first
-        tasks[size, 1] = end
-        size += 1
+        end = _next_leaf(cover, first, False)
+        tasks[task_count, 0] = end
+        tasks[task_count, 1] = last
+        task_count += 1
+
+        # The part has the values from `low` to `high`.
+        low = int(starts_before[first])
+        high = int(starts_before[end])
+        start_rank = int(ranks[by_rank[first]])
+        end_rank = int(ranks[by_rank[end]])
+        value = _any_below(waiting_for_put, low, high, start_rank)
+        while value >= 0:
+            _set(waiting_for_put, value, NOTHING)
+            _set(waiting_for_take, value, -take_returned[value])
+            value = _any_below(waiting_for_put, low, high, start_rank)
+
+        # Remove each value that can be the outermost. Its put comes now, and its take after the rest of the part.
+        value = _any_below(waiting_for_take, low, high, -end_rank)
+        if value < 0:
+            return order[:order_length], low, high
+        while value >= 0:
+            _set(waiting_for_take, value, NOTHING)
+            _add_to_range(cover, edge_of[value], edge_of[count + value], -1)
+            order[order_length] = value
+            order_length += 1
+            tasks[task_count, 0] = _TAKE
+            tasks[task_count, 1] = count + value
+            task_count += 1
+            value = _any_below(waiting_for_take, low, high, -end_rank)
+
+        tasks[task_count, 0] = first
+        tasks[task_count, 1] = end
+        task_count += 1
     return order, -1, -1
 
 
@@ -94,20 +116,21 @@ def _leaves(count: int) -> int:
 
 
 @njit(cache=True)
-def _tree(values: Any, count: int) -> Any:
+def _min_tree(values: Any, count: int) -> Any:
     """Build a binary tree in which each node holds the minimum of the leaves below it."""
     leaves = _leaves(count)
     tree = np.full(2 * leaves, NOTHING)
-    for at in range(len(values)):
-        tree[leaves + at] = values[at]
+    for leaf in range(len(values)):
+        tree[leaves + leaf] = values[leaf]
     for node in range(leaves - 1, 0, -1):
         tree[node] = min(tree[2 * node], tree[2 * node + 1])
     return tree
 
 
 @njit(cache=True)
-def _set(tree: Any, at: int, value: int) -> None:
-    node = at + len(tree) // 2
+def _set(tree: Any, leaf: int, value: int) -> None:
+    """Set a leaf's value, and update the minima above it."""
+    node = leaf + len(tree) // 2
     tree[node] = value
     node //= 2
     while node > 0:
@@ -121,8 +144,10 @@ def _any_below(tree: Any, low: int, high: int, bound: int) -> int:
     leaves = len(tree) // 2
     left = low + leaves
     right = high + leaves
+    # Climb from both ends of the range. An odd end has a node whose subtree lies within the range but whose
+    # parent's does not.
     while left < right:
-        node = 0
+        node = 0  # none found yet
         if left & 1:
             if tree[left] < bound:
                 node = left
@@ -131,7 +156,7 @@ def _any_below(tree: Any, low: int, high: int, bound: int) -> int:
             right -= 1
             if tree[right] < bound:
                 node = right
-        if node > 0:
+        if node > 0:  # descend to the leaf
             while node < leaves:
                 node = 2 * node if tree[2 * node] < bound else 2 * node + 1
             return node - leaves
@@ -141,7 +166,7 @@ def _any_below(tree: Any, low: int, high: int, bound: int) -> int:
 
 
 @njit(cache=True)
-def _cover(place: Any, count: int) -> Any:
+def _cover_tree(edge_of: Any, count: int) -> Any:
     """Build a segment tree that counts the values that are certainly on the stack after each event.
 
     Each node stores the minimum and the maximum count in its subtree, and an increment that applies to all leaves of
@@ -149,77 +174,91 @@ def _cover(place: Any, count: int) -> Any:
     """
     leaves = _leaves(2 * count)
     cover = np.zeros((3, 2 * leaves), np.int64)
-    for one in range(count):
-        cover[0, leaves + place[one]] += 1
-        cover[0, leaves + place[count + one]] -= 1
+    # Enter each value's start and end, and then sum them up from left to right.
+    for value in range(count):
+        cover[_MIN, leaves + edge_of[value]] += 1
+        cover[_MIN, leaves + edge_of[count + value]] -= 1
     for leaf in range(leaves, 2 * leaves):
-        cover[0, leaf] += cover[0, leaf - 1] if leaf > leaves else 0
-        cover[1, leaf] = cover[0, leaf]
+        if leaf > leaves:
+            cover[_MIN, leaf] += cover[_MIN, leaf - 1]
+        cover[_MAX, leaf] = cover[_MIN, leaf]
     for node in range(leaves - 1, 0, -1):
-        _gather(cover, node)
+        _update_node(cover, node)
     return cover
 
 
 @njit(cache=True)
-def _gather(cover: Any, node: int) -> None:
-    cover[0, node] = min(cover[0, 2 * node], cover[0, 2 * node + 1]) + cover[2, node]
-    cover[1, node] = max(cover[1, 2 * node], cover[1, 2 * node + 1]) + cover[2, node]
+def _update_node(cover: Any, node: int) -> None:
+    cover[_MIN, node] = min(cover[_MIN, 2 * node], cover[_MIN, 2 * node + 1]) + cover[_INCREMENT, node]
+    cover[_MAX, node] = max(cover[_MAX, 2 * node], cover[_MAX, 2 * node + 1]) + cover[_INCREMENT, node]
 
 
 @njit(cache=True)
-def _shift(cover: Any, first: int, last: int, by: int) -> None:
+def _add_to_range(cover: Any, first: int, last: int, amount: int) -> None:
+    """Add `amount` to the counts of the leaves in [first, last)."""
     leaves = cover.shape[1] // 2
     left = first + leaves
     right = last + leaves
+    # Climb from both ends, and add to the largest subtrees that lie within the range.
     while left < right:
         if left & 1:
-            _add(cover, left, by)
+            _add(cover, left, amount)
             left += 1
         if right & 1:
             right -= 1
-            _add(cover, right, by)
+            _add(cover, right, amount)
         left //= 2
         right //= 2
+
+    # The parents of those subtrees are all ancestors of the first or the last leaf.
     for leaf in (first + leaves, last - 1 + leaves):
         node = leaf // 2
         while node > 0:
-            _gather(cover, node)
+            _update_node(cover, node)
             node //= 2
 
 
 @njit(cache=True)
-def _add(cover: Any, node: int, by: int) -> None:
+def _add(cover: Any, node: int, amount: int) -> None:
     for row in range(3):
-        cover[row, node] += by
+        cover[row, node] += amount
 
 
 @njit(cache=True)
-def _next(cover: Any, at: int, covered: bool) -> int:
-    """Return the first leaf at or after `at` with a positive count, or with a zero count if `covered` is false."""
+def _next_leaf(cover: Any, start: int, covered: bool) -> int:
+    """Return the first leaf at or after `start` with a positive count, or with a zero count if `covered` is false.
+
+    Return the number of leaves if there is none.
+    """
     leaves: int = cover.shape[1] // 2
-    node = at + leaves
-    above = 0
+    node = start + leaves
+    inherited = 0  # the sum of the increments of the node's ancestors
     ancestor = node // 2
     while ancestor > 0:
-        above += cover[2, ancestor]
+        inherited += cover[_INCREMENT, ancestor]
         ancestor //= 2
-    while not _holds(cover, node, above, covered):
+
+    # Move right, climbing out of each right child, until a subtree has such a leaf.
+    while not _has_leaf(cover, node, inherited, covered):
         while node & 1:
             node //= 2
-            above -= cover[2, node]
+            inherited -= cover[_INCREMENT, node]
             if node <= 1:
                 return leaves
         node += 1
+
+    # Descend to the leftmost such leaf.
     while node < leaves:
-        above += cover[2, node]
+        inherited += cover[_INCREMENT, node]
         node *= 2
-        if not _holds(cover, node, above, covered):
+        if not _has_leaf(cover, node, inherited, covered):
             node += 1
     return node - leaves
 
 
 @njit(cache=True)
-def _holds(cover: Any, node: int, above: int, covered: bool) -> bool:
+def _has_leaf(cover: Any, node: int, inherited: int, covered: bool) -> bool:
+    """Return whether the node's subtree has a leaf with a positive count, or with a zero count if not `covered`."""
     if covered:
-        return bool(cover[1, node] + above > 0)
-    return bool(cover[0, node] + above == 0)
+        return bool(cover[_MAX, node] + inherited > 0)
+    return bool(cover[_MIN, node] + inherited == 0)

@@ -7,7 +7,9 @@ push may be placed in that interval. Each completed push must still have a possi
 A pop gets the earliest possible moment and a push the latest, since that leaves the most moments to other operations.
 No remaining push may be placed before a pop that returned empty.
 
-Moments are numbered: moment i begins when the i-th operation is invoked.
+Moments are numbered: moment i begins when the i-th operation is invoked. So an operation's position is also its first
+possible moment. Sets of operations and of moments are bit masks: `(1 << i) - 1` has all before i, and `(2 << i) - 1`
+has all up to and including i.
 """
 
 from __future__ import annotations
@@ -24,7 +26,7 @@ from crosswind.checkers.linear.operations import Decision, Limits, Operation
 from crosswind.checkers.linear.turns import take_turns
 from crosswind.checkers.verdict import Validity
 
-_NOTHING = -1
+_NONE = -1
 
 
 class _Configuration(NamedTuple):
@@ -32,12 +34,12 @@ class _Configuration(NamedTuple):
 
     done:   a bit mask of the pops that have taken effect, and of the pushes that added the popped elements
     closed: a bit mask of the moments at which no remaining push may be placed
-    now:    the moment of the last pop
+    moment: the moment of the last pop
     """
 
     done: int = 0
     closed: int = 0
-    now: int = 0
+    moment: int = 0
 
 
 class _Move(NamedTuple):
@@ -64,7 +66,8 @@ def search_lifo(operations: Sequence[Operation], limits: Limits) -> Decision | N
     def search(rng: random.Random | None = None) -> ElementSearch:
         return ElementSearch(Stack(operations, rng))
 
-    return take_turns(search(), search, len(operations) + 100, limits)
+    short_search_configurations = len(operations) + 100
+    return take_turns(search(), search, short_search_configurations, limits)
 
 
 class Stack:
@@ -80,188 +83,230 @@ class Stack:
         self.count = len(operations)
         invoked = [op.invoked for op in operations]
         # The last moment at which each operation can have taken effect.
-        self._last = [bisect_left(invoked, op.returned) - 1 for op in operations]
-        self._longest = max(
-            (self._last[at] - at for at, op in enumerate(operations) if not op.crashed), default=0
+        self._last_moment = [bisect_left(invoked, op.returned) - 1 for op in operations]
+        self._longest_duration = max(
+            (
+                self._last_moment[position] - position
+                for position, op in enumerate(operations)
+                if not op.crashed
+            ),
+            default=0,
         )
-        # Masks of those that returned, and of all by their elements.
-        self._pops = self._crashed_pops = self._returned_pushes = 0
-        self._pushed: defaultdict[Hashable, int] = defaultdict(int)
-        self._popped: defaultdict[Hashable, int] = defaultdict(int)
-        for at, op in enumerate(operations):
+
+        # Masks of the completed pops, the crashed pops and the completed pushes. Then masks by element.
+        self._pops = 0
+        self._crashed_pops = 0
+        self._returned_pushes = 0
+        self._pushes_of: defaultdict[Hashable, int] = defaultdict(int)
+        self._pops_of: defaultdict[Hashable, int] = defaultdict(int)
+        for position, op in enumerate(operations):
             if op.f == "push":
-                self._pushed[op.argument] |= 1 << at
-                self._returned_pushes |= 0 if op.crashed else 1 << at
+                self._pushes_of[op.argument] |= 1 << position
+                if not op.crashed:
+                    self._returned_pushes |= 1 << position
             elif op.crashed:
-                self._crashed_pops |= 1 << at
+                self._crashed_pops |= 1 << position
             else:
-                self._popped[op.result] |= 1 << at
-                self._pops |= 1 << at
-        self._spare = {value: self._spares(value) for value in self._pushed}
-        self._empties = self._found_nothing()
-        # What is tried first: the pops that return first; the last pushes, and those that crashed after the others.
-        self._pop_order = [float(last) for last in self._last]
-        self._push_order = [self.count * op.crashed - float(at) for at, op in enumerate(operations)]
+                self._pops_of[op.result] |= 1 << position
+                self._pops |= 1 << position
+        self._spare_copies = {value: self._count_spare_copies(value) for value in self._pushes_of}
+        self._empties = self._empty_pops()
+
+        # Sort keys. The pop that returns first is tried first. Of the pushes the latest is, and crashed ones come last.
+        self._pop_order = [float(last) for last in self._last_moment]
+        self._push_order = [
+            float(self.count - position if op.crashed else -position)
+            for position, op in enumerate(operations)
+        ]
         if rng is not None:
-            self._vary(rng)
+            self._randomize_order(rng)
 
-    def _vary(self, rng: random.Random) -> None:
-        returned = [at for at, op in enumerate(self._operations) if not op.crashed]
-        usual = sum(self._last[at] - at for at in returned) / max(len(returned), 1)
-        wide = rng.choice((4, 20))
-        late = self.count if rng.random() < 0.2 else 0
-        for at, op in enumerate(self._operations):
-            self._pop_order[at] += rng.uniform(0, 2 * usual)
-            self._push_order[at] += rng.uniform(0, wide * usual) - late * op.crashed
+    def _randomize_order(self, rng: random.Random) -> None:
+        """Add noise to the sort keys, in proportion to the mean duration of an operation."""
+        returned = [position for position, op in enumerate(self._operations) if not op.crashed]
+        mean_duration = sum(self._last_moment[position] - position for position in returned) / max(
+            len(returned), 1
+        )
+        push_spread = rng.choice((4, 20))
+        crashed_come_last = rng.random() >= 0.2
+        for position, op in enumerate(self._operations):
+            self._pop_order[position] += rng.uniform(0, 2 * mean_duration)
+            noise = rng.uniform(0, push_spread * mean_duration)
+            if op.crashed and not crashed_come_last:
+                noise -= self.count
+            self._push_order[position] += noise
 
-    def _found_nothing(self) -> list[tuple[int, int, int]]:
+    def _empty_pops(self) -> list[tuple[int, int, int]]:
         """Return a tuple for each pop that returned empty, in order of return.
 
         A tuple has the pop's position, a mask of the pushes that completed before the pop was invoked, and a mask of
         the operations that were invoked before the pop returned.
         """
-        found = []
-        before = 0
-        pushes = sorted(_positions(self._returned_pushes), key=self._last.__getitem__, reverse=True)
-        for pop in sorted(_positions(self._popped[None])):
-            while pushes and self._last[pushes[-1]] < pop:
-                before |= 1 << pushes.pop()
-            found.append((pop, before, (2 << self._last[pop]) - 1))
-        return sorted(found, key=lambda one: one[2])
+        empty_pops = []
+        earlier_pushes = 0
+        pushes = sorted(_positions(self._returned_pushes), key=self._last_moment.__getitem__, reverse=True)
+        for pop in sorted(_positions(self._pops_of[None])):
+            while pushes and self._last_moment[pushes[-1]] < pop:
+                earlier_pushes |= 1 << pushes.pop()
+            empty_pops.append((pop, earlier_pushes, (2 << self._last_moment[pop]) - 1))
+        return sorted(empty_pops, key=lambda empty_pop: empty_pop[2])
 
-    def _spares(self, value: Hashable) -> list[int]:
+    def _count_spare_copies(self, value: Hashable) -> list[int]:
         """Return, for each moment, the maximum number of copies of `value` that crashed pops may have removed so far.
 
         The count leaves enough copies for the completed pops that returned this value.
         """
+        # Count a push as early as possible, and a completed pop as late as possible.
         change = [0] * self.count
-        for at, op in enumerate(self._operations):
+        for position, op in enumerate(self._operations):
             if op.f == "push":
-                change[at] += op.argument == value
-            elif not op.crashed:
-                change[self._last[at]] -= op.result == value
-        return list(accumulate(reversed(list(accumulate(change))), min))[::-1]
+                if op.argument == value:
+                    change[position] += 1
+            elif not op.crashed and op.result == value:
+                change[self._last_moment[position]] -= 1
+        copies = list(accumulate(change))
+        fewest_from_then_on = list(accumulate(reversed(copies), min))
+        return fewest_from_then_on[::-1]
 
     def known(self, now: _Configuration) -> tuple[Hashable, int]:
-        return (now.done, now.now), now.closed
+        return (now.done, now.moment), now.closed
 
     def left(self, now: _Configuration) -> int:
         return (self._pops & ~now.done).bit_count()
 
     def moves(self, now: _Configuration) -> Iterator[_Move]:
         """Yield the moves that are possible from `now`: pops that return earliest come first, and crashed pops last."""
-        pops, by = self._open(self._pops & ~now.done)
+        pops, deadline = self._next_pops(self._pops & ~now.done)
         tried: list[int] = []
         for pop in pops:
             result = self._operations[pop].result
-            moment = max(now.now, pop)
+            moment = max(now.moment, pop)
             if any(
                 self._operations[other].result == result
                 and other <= moment
-                and self._last[other] <= self._last[pop]
+                and self._last_moment[other] <= self._last_moment[pop]
                 for other in tried
             ):
-                continue  # the two could be exchanged
+                continue  # an equal pop was tried, and the two could be exchanged
             tried.append(pop)
-            if result is None:
-                if moment <= by and self._leaves_all(now.done, -1, moment):
+            if result is None:  # the stack was empty, so no remaining push may be placed before this moment
+                if moment <= deadline and self._forces_no_push_between(now.done, _NONE, moment):
                     after = _Configuration(now.done | 1 << pop, (1 << moment) - 1, moment)
-                    yield _Move(_NOTHING, pop, _NOTHING, moment, after)
+                    yield _Move(_NONE, pop, _NONE, moment, after)
             else:
-                yield from self._elements(now, pop, by, self._pushed[result])
-        if crashed := self._crashed_pops & ~now.done & (2 << by) - 1:
-            first = (crashed & -crashed).bit_length() - 1  # the others can do no more
-            yield from self._elements(now, first, by, self._returned_pushes)
+                yield from self._pairings(now, pop, deadline, self._pushes_of[result])
 
-    def _open(self, pops: int) -> tuple[list[int], int]:
+        # Of the crashed pops, only the earliest is tried, since the others can do no more.
+        crashed_pops = self._crashed_pops & ~now.done & ((2 << deadline) - 1)
+        if crashed_pops:
+            earliest = (crashed_pops & -crashed_pops).bit_length() - 1
+            yield from self._pairings(now, earliest, deadline, self._returned_pushes)
+
+    def _next_pops(self, pops: int) -> tuple[list[int], int]:
         """Return the pops in the mask `pops` that may take effect next, and the last moment at which they can.
 
         These are the pops that were invoked before any pop in the mask returned.
         """
-        by = self.count
-        found = []
+        deadline = self.count
+        candidates = []
         while pops:
-            pop = (pops & -pops).bit_length() - 1
-            if pop > by:
+            pop = (pops & -pops).bit_length() - 1  # the lowest bit
+            if pop > deadline:
                 break
-            found.append(pop)
-            by = min(by, self._last[pop])
+            candidates.append(pop)
+            deadline = min(deadline, self._last_moment[pop])
             pops &= pops - 1
-        return sorted(found, key=self._pop_order.__getitem__), by
+        return sorted(candidates, key=self._pop_order.__getitem__), deadline
 
-    def _elements(self, now: _Configuration, pop: int, by: int, pushes: int) -> Iterator[_Move]:
+    def _pairings(self, now: _Configuration, pop: int, deadline: int, pushes: int) -> Iterator[_Move]:
         """Yield a move for each push whose element `pop` may have removed.
 
         Pushes that leave the most moments to the remaining operations come first.
+
+        deadline: the last moment at which the pop can take effect
+        pushes:   a mask of the pushes whose elements fit the pop's result
         """
         operations = self._operations
-        last = self._last
-        # The last element that is in the stack for certain: no other can be popped that was pushed before it.
-        moment = max(now.now, pop)
-        within = _positions(self._returned_pushes & ~now.done & (1 << moment) - 1)
-        top = next((push for push in within if last[push] < moment), 0)
-        near = -1 << max(top - self._longest, 0) | ~self._returned_pushes
-        tried: list[tuple[int, int]] = []
-        for push in sorted(
-            _positions(pushes & near & ~now.done & (2 << by) - 1), key=self._push_order.__getitem__
-        ):
+        last = self._last_moment
+
+        # Find the latest push whose element is certainly on the stack. No element can be popped that was certainly
+        # pushed before it. That rules out the completed pushes that began longer before it than any operation takes.
+        moment = max(now.moment, pop)
+        earlier_pushes = _positions(self._returned_pushes & ~now.done & ((1 << moment) - 1))
+        top = next((push for push in earlier_pushes if last[push] < moment), 0)
+        not_buried = (-1 << max(top - self._longest_duration, 0)) | ~self._returned_pushes
+        candidates = pushes & not_buried & ~now.done & ((2 << deadline) - 1)
+
+        tried: list[tuple[int, int]] = []  # (push, its moment)
+        for push in sorted(_positions(candidates), key=self._push_order.__getitem__):
             element = operations[push].argument
-            popped = max(now.now, pop, push)
-            done = now.done | 1 << push
-            if operations[pop].crashed and self._spare[element][popped] <= self._taken(now, element):
+            pop_moment = max(moment, push)
+            done = now.done | (1 << push)
+            if operations[pop].crashed and self._spare_copies[element][
+                pop_moment
+            ] <= self._removed_by_crashed(now, element):
+                continue  # completed pops need the remaining copies of this element
+
+            # If both operations completed, the pair changes nothing for empty pops after the next one.
+            has_crashed = operations[push].crashed or operations[pop].crashed
+            if not self._can_be_empty(done | (1 << pop), later=has_crashed):
                 continue
-            pushed = self._latest(push, popped, now.closed)
-            crashed = operations[push].crashed or operations[pop].crashed
-            # With a pair that returned, nothing changes for later pops.
-            if not self._can_be_empty(done | 1 << pop, later=crashed):
+            push_moment = self._latest_moment(push, pop_moment, now.closed)
+            if not self._forces_no_push_between(done, push_moment, pop_moment):
                 continue
-            if not self._leaves_all(done, pushed, popped) or any(
+            if any(
                 operations[other].argument == element
-                and pushed <= then
-                and push <= other <= popped
+                and push_moment <= other_moment
+                and push <= other <= pop_moment
                 and last[other] <= last[push]
-                and operations[other].crashed <= operations[push].crashed
-                for other, then in tried
+                and (operations[push].crashed or not operations[other].crashed)
+                for other, other_moment in tried
             ):
-                continue
-            tried.append((push, pushed))
-            closed = now.closed | max((1 << popped) - (2 << pushed), 0)
-            yield _Move(push, pop, pushed, popped, _Configuration(done | 1 << pop, closed, popped))
+                continue  # an equal push was tried that leaves at least as many possibilities
+            tried.append((push, push_moment))
 
-    def _latest(self, push: int, by: int, closed: int) -> int:
-        """Return the latest moment at which a push can have taken effect."""
-        return (~closed & (2 << min(self._last[push], by)) - (1 << push)).bit_length() - 1
+            moments_between = max((1 << pop_moment) - (2 << push_moment), 0)
+            after = _Configuration(done | (1 << pop), now.closed | moments_between, pop_moment)
+            yield _Move(push, pop, push_moment, pop_moment, after)
 
-    def _taken(self, now: _Configuration, element: Hashable) -> int:
+    def _latest_moment(self, push: int, deadline: int, closed: int) -> int:
+        """Return the latest moment, up to `deadline` and not in the mask `closed`, at which a push can take effect."""
+        possible_moments = (2 << min(self._last_moment[push], deadline)) - (1 << push)
+        return (possible_moments & ~closed).bit_length() - 1
+
+    def _removed_by_crashed(self, now: _Configuration, element: Hashable) -> int:
         """Return how many copies of `element` crashed pops have removed in the configuration `now`."""
-        return (self._pushed[element] & now.done).bit_count() - (self._popped[element] & now.done).bit_count()
+        return (self._pushes_of[element] & now.done).bit_count() - (
+            self._pops_of[element] & now.done
+        ).bit_count()
 
     def _can_be_empty(self, done: int, *, later: bool) -> bool:
         """Return whether enough pops remain to empty the stack before the next pop that returned empty.
 
         later: check all remaining pops that returned empty, not only the next one
         """
-        for empty, before, by in self._empties:
-            if not done >> empty & 1:
-                if not self._are_pops_enough(before & ~done, by & ~done):
+        for pop, earlier_pushes, invoked_in_time in self._empties:
+            if not (done >> pop) & 1:
+                if not self._are_pops_enough(earlier_pushes & ~done, invoked_in_time & ~done):
                     return False
                 if not later:
                     return True
         return True
 
-    def _are_pops_enough(self, pushes: int, by: int) -> bool:
-        spare = (self._crashed_pops & by).bit_count()
-        for element, pushed in self._pushed.items():
-            if pushed & pushes:
-                pops = self._popped[element] & by
-                spare -= max(0, (pushed & pushes).bit_count() - pops.bit_count())
-        return spare >= 0
+    def _are_pops_enough(self, pushes: int, available: int) -> bool:
+        """Return whether the pops in the mask `available` can remove all elements of the mask `pushes`."""
+        crashed_pops = (self._crashed_pops & available).bit_count()
+        for element, its_pushes in self._pushes_of.items():
+            if its_pushes & pushes:
+                its_pops = self._pops_of[element] & available
+                crashed_pops -= max(0, (its_pushes & pushes).bit_count() - its_pops.bit_count())
+        return crashed_pops >= 0
 
-    def _leaves_all(self, done: int, pushed: int, popped: int) -> bool:
+    def _forces_no_push_between(self, done: int, pushed: int, popped: int) -> bool:
         """Return whether no remaining push is forced to take effect between the moments `pushed` and `popped`."""
         between = (1 << popped) - (2 << pushed if pushed >= 0 else 1)
-        left = self._returned_pushes & ~done & max(between, 0)
-        return all(self._last[push] >= popped for push in _positions(left))
+        pushes_invoked_between = self._returned_pushes & ~done & max(between, 0)
+        return all(self._last_moment[push] >= popped for push in _positions(pushes_invoked_between))
 
     def order(self, moves: Sequence[_Move]) -> list[int]:
         """Return the linearization that the moves describe, as positions of operations sorted by moment.
@@ -269,21 +314,24 @@ class Stack:
         Within one moment, the elements that are pushed and popped in that moment come first. The pushes of the other
         elements follow, in the reverse order of their pops.
         """
+        # Each event is (moment, whether the element outlasts the moment, a number that breaks ties, position).
         events: list[tuple[int, bool, int, int]] = []
         for number, move in enumerate(moves):
-            if move.push != _NOTHING:
+            if move.push != _NONE:
                 lasts = move.pushed < move.popped
                 events.append((move.pushed, lasts, -number if lasts else number, move.push))
             events.append((move.popped, False, number, move.pop))
+
+        # The elements that were never popped.
         done, closed, _ = moves[-1].after if moves else self.begin
         for push in _positions(self._returned_pushes & ~done):
-            events.append((self._latest(push, self.count, closed), True, -len(moves), push))
-        return [at for *_, at in sorted(events, key=lambda event: event[:3])]
+            events.append((self._latest_moment(push, self.count, closed), True, -len(moves), push))
+        return [position for *_, position in sorted(events, key=lambda event: event[:3])]
 
 
 def _positions(mask: int) -> Iterator[int]:
     """Yield the indices of the bits that are set in `mask`, from highest to lowest."""
     while mask:
-        at = mask.bit_length() - 1
-        yield at
-        mask ^= 1 << at
+        position = mask.bit_length() - 1
+        yield position
+        mask ^= 1 << position

@@ -18,7 +18,7 @@ from crosswind.checkers.words import listed, literal, shown
 
 # The one object of a history whose values carry no key.
 ALONE = None
-# To registers and keys, a write of nil.
+# For registers and keys, a delete is a write of nil.
 DELETE = "delete"
 _LOCK = {"lock": "acquire", "unlock": "release"}
 # Jepsen's causal test reads its registers at first with a name of its own.
@@ -33,20 +33,22 @@ _ALIASES: dict[str, dict[str, str]] = {
     "reentrant-mutex": _LOCK,
     "fenced-mutex": _LOCK,
 }
-# By how much they change a counter, where no number is given.
+# How much these operations change a counter, if they have no argument.
 _STEPS = {"increment": 1, "decrement": -1}
-# Operations that need no argument, so that their answer is none.
-_WITHOUT = {"release", "unlock", *_STEPS}
+# Operations that need no argument, so the value of their completion is not taken for one.
+_WITHOUT_ARGUMENT = {"release", "unlock", *_STEPS}
 _PAIRS = frozenset({"cas", "miss"})
-_NUMBERS = frozenset({"counter", "fetch-add"})
-_LOCKS = frozenset({"mutex", "reentrant-mutex", "fenced-mutex"})
-# A refusal that tells what was seen: a compare-and-set's mismatch, and what found nothing to take.
+_COUNTER_MODELS = frozenset({"counter", "fetch-add"})
+_LOCK_MODELS = frozenset({"mutex", "reentrant-mutex", "fenced-mutex"})
+# The errors that reveal the state: a compare-and-set found another value, or a dequeue or pop found nothing.
 _MISMATCH = "mismatch"
 _EMPTY = "empty"
-# Values that are their own frozen form.
+# The types whose values are their own frozen form.
 _PLAIN = frozenset({int, str})
-# Operations whose meaning is known without `_meaning`, if they are acknowledged with plain values.
-_LOOKS, _LISTS, _STORES, _SWAPS = range(1, 5)
+# The fast paths. They convert common operations without `_meaning`, if these were acknowledged with plain values.
+_NO_FAST_PATH, _READS_VALUE, _READS_LIST, _WRITES_VALUE, _SWAPS_VALUE = range(5)
+# How many calls are converted at a time, to find the first malformed one.
+_BATCH_SIZE = 1000
 
 
 def objects(
@@ -61,9 +63,9 @@ def objects(
 
     Raises HistoryError for an operation that the model does not know, or whose value has the wrong shape.
     """
-    split = Objects(model, calls, keyed=keyed, nil_is_unrecorded=nil_is_unrecorded)
-    found = {key: split.operations(key) for key in split.calls}
-    return {key: found[key] for key in split.in_order()}
+    by_object = Objects(model, calls, keyed=keyed, nil_is_unrecorded=nil_is_unrecorded)
+    operations = {key: by_object.operations(key) for key in by_object.calls}
+    return {key: operations[key] for key in by_object.in_order()}
 
 
 class Objects:
@@ -76,29 +78,34 @@ class Objects:
         self, model: Model, calls: Sequence[Call], *, keyed: bool | None, nil_is_unrecorded: bool
     ) -> None:
         self._model = model
-        self._all = Calls.of(calls)
-        self.keyed = is_keyed(model, self._all, keyed)
-        if model.name in _LOCKS:
+        self._all_calls = Calls.of(calls)
+        self.keyed = is_keyed(model, self._all_calls, keyed)
+        if model.name in _LOCK_MODELS:
             _expect_one_name(model, calls, self.keyed)
-        self.calls: dict[Hashable, Calls] = _by_key(self._all) if self.keyed else {ALONE: self._all}
-        self._skips_nil = nil_is_unrecorded and not has_deletes(self._all)
-        self._usual = {name: _usual(model, name) for name in self._all.table.distinct("f")}
-        self._ranks = array("I", [0]) * len(self._all.table)
-        self._first_rows: dict[Hashable, int] = {}
+        self.calls: dict[Hashable, Calls] = (
+            _by_key(self._all_calls) if self.keyed else {ALONE: self._all_calls}
+        )
+        self._skips_nil = nil_is_unrecorded and not has_deletes(self._all_calls)
+        self._fast_paths = {name: _fast_path(model, name) for name in self._all_calls.table.distinct("f")}
+        self._ranks = array("I", [0]) * len(self._all_calls.table)  # by row of the table
+        self._first_rows: dict[Hashable, int] = {}  # {key: the row of its first operation}
 
     def operations(self, key: Hashable) -> list[Operation]:
         """Return the operations of one object, in order of invocation."""
         calls = self.calls[key]
         self._rank(calls)
         try:
-            found = self._made(calls)
+            operations = self._convert(calls)
         except HistoryError:
-            for start in range(0, len(self._all), 1000):  # raises the error that comes first in the history
-                self._made(self._all[start : start + 1000])
+            # Another object may have a malformed call that comes earlier in the history. Raise that one's error.
+            for start in range(0, len(self._all_calls), _BATCH_SIZE):
+                self._convert(self._all_calls[start : start + _BATCH_SIZE])
             raise
-        if found:
-            self._first_rows[key] = next(row for row in calls.rows if self._ranks[row] == found[0].invoked)
-        return found
+        if operations:
+            self._first_rows[key] = next(
+                row for row in calls.rows if self._ranks[row] == operations[0].invoked
+            )
+        return operations
 
     def in_order(self) -> list[Hashable]:
         """Return the keys whose operations have been converted so far, sorted by each key's first operation."""
@@ -113,69 +120,83 @@ class Objects:
         index, time, types = calls.table.columns("index", "time_ns", "type")
         ends = calls.ends
         ranks = self._ranks
-        rows = [end for row in calls.rows if (end := ends[row]) != OPEN and types[end] != "info"]
+        # An `info` completion is no return: the operation may still take effect later.
+        return_rows = [ends[row] for row in calls.rows if ends[row] != OPEN and types[ends[row]] != "info"]
         if calls.is_sorted:
-            rows += calls.rows
+            rows = [*return_rows, *calls.rows]
             rows.sort()
         else:
-            rows = sorted(calls.rows, key=index.__getitem__) + sorted(rows, key=index.__getitem__)
+            # Sorting is stable, so at equal times, invocations come before returns.
+            rows = sorted(calls.rows, key=index.__getitem__) + sorted(return_rows, key=index.__getitem__)
             rows.sort(key=time.__getitem__)
         for rank, row in enumerate(rows):
             ranks[row] = rank
 
-    def _made(self, calls: Calls) -> list[Operation]:  # noqa: PLR0912 — a call for each operation would double the time
-        index, processes, types, fs, values, errors, witnesses = calls.table.columns(
+    def _convert(self, calls: Calls) -> list[Operation]:  # noqa: PLR0912 — a call for each operation would double the time
+        """Convert calls to operations, leaving out those that cannot have changed or revealed the state."""
+        index, processes, types, functions, values, errors, witnesses = calls.table.columns(
             "index", "process", "type", "f", "value", "error", "witness"
         )
         model = self._model
         keyed = self.keyed
-        usual = self._usual
+        fast_paths = self._fast_paths
         ranks = self._ranks
         ends = calls.ends
-        found = []
-        # Reads that returned one list share its tuple, too.
-        lists: dict[int, Hashable] = {}
+        operations = []
+        # Reads that returned the same list object share its tuple too. The keys are the ids of the lists.
+        frozen_lists: dict[int, Hashable] = {}
         result: Any
         for row in calls.rows:
-            end = ends[row]
-            kind, result = ("info", None) if end == OPEN else (types[end], values[end])
-            f, way = usual[fs[row]]
-            if kind == "fail" and way and errors[end] != _MISMATCH:
-                continue
+            end = ends[row]  # the row of the completion
+            outcome, result = ("info", None) if end == OPEN else (types[end], values[end])
+            f, fast_path = fast_paths[functions[row]]
+            if outcome == "fail" and fast_path != _NO_FAST_PATH and errors[end] != _MISMATCH:
+                continue  # it did not happen
+
+            # Remove the key from both values. The usual form is [key, value] in both.
             argument = values[row]
+            if keyed:
+                if type(result) is list and len(result) == len(argument) == 2 and result[0] == argument[0]:
+                    argument = argument[1]
+                    result = result[1]
+                else:
+                    _, argument, result = _split(calls.at(row), keyed)
+
             called = ""
-            if not keyed:
-                pass
-            elif type(result) is list and len(result) == len(argument) == 2 and result[0] == argument[0]:
-                argument = argument[1]
-                result = result[1]
-            else:
-                _, argument, result = _split(calls.at(row), keyed)
-            if kind != "ok":
-                way = 0
+            if outcome != "ok":
+                fast_path = _NO_FAST_PATH
             if type(result) in _PLAIN and (
-                way == _LOOKS if argument is None else way == _STORES and type(argument) in _PLAIN
+                (fast_path == _READS_VALUE and argument is None)
+                or (fast_path == _WRITES_VALUE and type(argument) in _PLAIN)
             ):
-                pass
-            elif way == _LISTS and argument is None and type(result) is list:
-                result = lists.get(id(result)) or lists.setdefault(id(result), frozen(result))
-            elif way == _SWAPS and result is argument and type(argument) is list and len(argument) == 2:
+                pass  # plain values need no conversion
+            elif fast_path == _READS_LIST and argument is None and type(result) is list:
+                result = frozen_lists.get(id(result)) or frozen_lists.setdefault(id(result), frozen(result))
+            elif (
+                fast_path == _SWAPS_VALUE
+                and result is argument
+                and type(argument) is list
+                and len(argument) == 2
+            ):
                 argument = result = frozen(argument)
             else:
                 try:
-                    meant = _meaning(model, fs[row], kind, errors[end], (argument, result))
+                    meaning = _meaning(model, functions[row], outcome, errors[end], (argument, result))
                 except ValueError as error:
                     raise HistoryError(f"op {index[row]}: {error}") from None
-                if meant is None:
+                if meaning is None:
                     continue
-                f, argument, result, called = meant
-                if f in model.reads and (kind == "info" or (result is None and self._skips_nil)):
-                    continue
+                f, argument, result, called = meaning
+                if f in model.reads and (outcome == "info" or (result is None and self._skips_nil)):
+                    continue  # a read whose result is unknown
+
             process = processes[row] if isinstance(processes[row], int) else 0
-            if kind == "info":
-                made = Operation(f, argument, result, ranks[row], NEVER, index[row], process, called=called)
+            if outcome == "info":
+                operation = Operation(
+                    f, argument, result, ranks[row], NEVER, index[row], process, called=called
+                )
             else:
-                made = Operation(
+                operation = Operation(
                     f,
                     argument,
                     result,
@@ -187,29 +208,33 @@ class Objects:
                     witnesses[end],
                     called,
                 )
-            found.append(made)
-        return found
+            operations.append(operation)
+        return operations
 
 
 def returns_of(model: Model, name: str) -> Returns:
     """Return the function that converts a client method's result into a history entry, for the operation `name`."""
     if model.returns is None:
-        return query if name in model.reads else nothing if name in model.blind else answer
+        if name in model.reads:
+            return query
+        return nothing if name in model.blind else answer
     f = _ALIASES.get(model.name, {}).get(name, name)
     return model.returns.get(name, model.returns.get(f, nothing))
 
 
-def _usual(model: Model, name: str) -> tuple[str, int]:
-    """Return (the model's name for the operation, the code of its fast conversion path or 0 if it has none)."""
+def _fast_path(model: Model, name: str) -> tuple[str, int]:
+    """Return the model's name for the operation, and the code of the fast path that converts it."""
     f = _ALIASES.get(model.name, {}).get(name, name)
-    if f not in model.functions or name == DELETE or model.name in (*_NUMBERS, "semaphore"):
-        return f, 0
+    if f not in model.functions or name == DELETE or model.name in (*_COUNTER_MODELS, "semaphore"):
+        return f, _NO_FAST_PATH
     if f in model.reads:
-        looks = f in ("read", "get") and f not in model.blind and model.name != "set"
-        return f, (_LISTS if model.name == "append" else _LOOKS) if looks else 0
+        is_plain_read = f in ("read", "get") and f not in model.blind and model.name != "set"
+        if not is_plain_read:
+            return f, _NO_FAST_PATH
+        return f, _READS_LIST if model.name == "append" else _READS_VALUE
     if f in ("write", "put", "add", "enqueue", "push") or (f == "append" and model.name != "kv"):
-        return f, _STORES
-    return f, _SWAPS if f == "cas" else 0
+        return f, _WRITES_VALUE
+    return f, _SWAPS_VALUE if f == "cas" else _NO_FAST_PATH
 
 
 def _by_key(calls: Calls) -> dict[Hashable, Calls]:
@@ -220,8 +245,9 @@ def _by_key(calls: Calls) -> dict[Hashable, Calls]:
         if type(value) is list and len(value) == 2 and type(value[0]) in _PLAIN:
             rows[value[0]].append(row)
         else:
-            rows[_split(calls.at(row), True)[0]].append(row)
-    return {key: calls.only(own) for key, own in rows.items()}
+            key, _, _ = _split(calls.at(row), keyed=True)
+            rows[key].append(row)
+    return {key: calls.only(key_rows) for key, key_rows in rows.items()}
 
 
 def has_deletes(calls: Iterable[Call]) -> bool:
@@ -250,27 +276,29 @@ def _looks_keyed(calls: Sequence[Call]) -> bool:
     For a compare-and-set, the form must be [key, [old, new]] or [key, old, new].
     """
     calls = Calls.of(calls)
-    fs, values = calls.table.columns("f", "value")
+    functions, values = calls.table.columns("f", "value")
     for row in calls.rows:
         value = values[row]
         if type(value) is not list and not is_list(value):
             return False
-        if not (
-            len(value) == 2
-            if fs[row] != "cas"
-            else len(value) == 3 or (len(value) == 2 and _is_pair(value[1]))
-        ):
+        if functions[row] == "cas":
+            has_key = len(value) == 3 or (len(value) == 2 and _is_pair(value[1]))
+        else:
+            has_key = len(value) == 2
+        if not has_key:
             return False
     return bool(calls)
 
 
 def _expect_one_name(model: Model, calls: Iterable[Call], keyed: bool) -> None:
     """Raise HistoryError if acquires have different arguments, which may be the names of several locks."""
-    names: dict[Hashable, Op] = {}
+    first_acquires: dict[Hashable, Op] = {}  # by key
     for call in calls:
         if call.invoke.f in ("acquire", "lock"):
             key, name, _ = _split(call, keyed)
-            first = names.setdefault(key, call.invoke) if name is not None else call.invoke
+            if name is None:
+                continue
+            first = first_acquires.setdefault(key, call.invoke)
             if first.value != call.invoke.value:
                 raise HistoryError(
                     f"op {call.invoke.index}: {call.invoke.f} of {shown(call.invoke.value)},"
@@ -302,7 +330,9 @@ def _split(call: Call, keyed: bool) -> tuple[Hashable, Any, Any]:
             " since the history has several objects"
         )
     key, invoked = call.invoke.value
-    return frozen(key), invoked, completed[1] if _is_pair(completed) and completed[0] == key else completed
+    if _is_pair(completed) and completed[0] == key:
+        completed = completed[1]
+    return frozen(key), invoked, completed
 
 
 def failed_writes(
@@ -312,7 +342,7 @@ def failed_writes(
 
     keyed: as in `objects`
     """
-    found: dict[tuple[Hashable, Hashable], Call] = {}
+    failed: dict[tuple[Hashable, Hashable], Call] = {}
     keyed = is_keyed(model, calls, keyed)
     calls = Calls.of(calls)
     types = calls.table.column("type")
@@ -320,36 +350,42 @@ def failed_writes(
         if call.type == "fail" and call.invoke.value is not None and call.invoke.f not in model.reads:
             key, value, _ = _split(call, keyed)
             new = value[1] if call.invoke.f == "cas" and _is_pair(value) else value
-            found.setdefault((key, frozen(new)), call)
-    return found
+            failed.setdefault((key, frozen(new)), call)
+    return failed
 
 
 def _function(model: Model, name: str) -> str:
     """Return the model's name for an operation. Raises ValueError if it has none."""
     f = _ALIASES.get(model.name, {}).get(name, name)
     if model.functions and f not in model.functions:
-        known = model.functions - {"miss"} | {DELETE}.intersection(_ALIASES.get(model.name, ()))
-        raise ValueError(f"{model.name} has no operation {name}; it supports {listed(sorted(known))}")
+        supported = model.functions - {"miss"}
+        if DELETE in _ALIASES.get(model.name, ()):
+            supported |= {DELETE}
+        raise ValueError(f"{model.name} has no operation {name}; it supports {listed(sorted(supported))}")
     return f
 
 
 def _meaning(
-    model: Model, name: str, kind: str, error: str | None, values: tuple[Any, Any]
+    model: Model, name: str, outcome: str, error: str | None, values: tuple[Any, Any]
 ) -> tuple[str, Any, Any, str] | None:
     """Return the fields `f`, `argument`, `result` and `called` of the Operation for one call.
 
     Return None if the call failed and so did not happen. Raises ValueError if the call does not fit the model.
 
-    values: the values of the invocation and of the completion, without the key
+    name:    the operation's name in the history
+    outcome: the type of the completion: "ok", "fail" or "info"
+    values:  the values of the invocation and of the completion, without the key
     """
     invoked, completed = values
     f = _function(model, name)
-    deletes = name == DELETE != f
+    deletes = name == DELETE and f != DELETE  # a delete that the model treats as a write of nil
     if deletes:
         if invoked not in (None, ""):
             raise ValueError(f"delete of {literal(invoked)}; expected nil, or [key, nil]")
         invoked = completed = None
-    if kind == "fail":
+
+    # Some failures reveal the state, and so count as operations. A "miss" is a cas that found another value.
+    if outcome == "fail":
         if f == "cas" and error == _MISMATCH:
             f = "miss"
             completed = invoked
@@ -362,22 +398,25 @@ def _meaning(
             return None  # it was refused
         f = "miss"
         completed = invoked
-    if f in ("read", "get") and invoked is not None and kind == "ok" and invoked != completed:
+
+    if f in ("read", "get") and invoked is not None and outcome == "ok" and invoked != completed:
         # Some recorders put the answer into the invocation, too. This is another value: most likely a key.
         raise ValueError(
             f"{name} of {literal(invoked)}, but a {name} has no argument; if that is the key of an object,"
             f" write [{literal(invoked)}, nil]"
         )
-    if invoked is None and kind != "info" and f in model.blind and name not in _WITHOUT:
+    if invoked is None and outcome != "info" and f in model.blind and name not in _WITHOUT_ARGUMENT:
         invoked = completed  # some clients record the argument only with the answer
     if name in _STEPS:
         invoked = _STEPS[name] * (1 if invoked is None else _number(name, invoked))
+
     argument = _argument(model, f, invoked)
-    result = UNKNOWN if kind == "info" else _result(model, f, argument, completed)
+    result = UNKNOWN if outcome == "info" else _result(model, f, argument, completed)
     return f, argument, result, DELETE if deletes else ""
 
 
 def _argument(model: Model, f: str, invoked: Any) -> Hashable:
+    """Return the operation's argument in frozen form, given the invocation's value. Raises ValueError."""
     if model.name == "semaphore":
         return None if invoked is None else _permits(f, invoked)
     if (f in model.reads and f not in ("contains", "miss")) or f in ("dequeue", "pop", "acquire", "release"):
@@ -386,7 +425,7 @@ def _argument(model: Model, f: str, invoked: Any) -> Hashable:
         if not _is_pair(invoked):
             raise ValueError(f"{f} has the value {shown(invoked)}; expected a pair [old value, new value]")
         return frozen(invoked)
-    if model.name in _NUMBERS:
+    if model.name in _COUNTER_MODELS:
         return _number(f, invoked)
     if f == "append" and model.name == "kv" and not isinstance(invoked, str):
         raise ValueError(f"append of {shown(invoked)} to a key; expected a string")
@@ -394,34 +433,35 @@ def _argument(model: Model, f: str, invoked: Any) -> Hashable:
 
 
 def _result(model: Model, f: str, argument: Any, completed: Any) -> Any:
-    if not model.functions:
+    """Return the operation's result in frozen form, given the completion's value. Raises ValueError."""
+    if not model.functions:  # a model that takes any operation
         return frozen(completed)
     if f == "read":
-        return _seen(model.name, completed)
+        return _read_result(model.name, completed)
     if f == "acquire" and model.name == "fenced-mutex":
         return _number(f, completed)
     if f not in ("fetch-add", "contains"):
         return frozen(completed)
-    told = completed[1] if _is_pair(completed) else completed  # with or without the argument
+    answer_value = completed[1] if _is_pair(completed) else completed  # with or without the argument
     if f == "fetch-add":
-        return (argument, _number(f, told))
-    if not isinstance(told, bool):
+        return (argument, _number(f, answer_value))
+    if not isinstance(answer_value, bool):
         raise ValueError(f"`contains` returned {shown(completed)}; expected true or false")
-    return (argument, told)
+    return (argument, answer_value)
 
 
-def _seen(name: str, completed: Any) -> Any:
+def _read_result(model_name: str, completed: Any) -> Any:
     """Return what a read returned; None for nil."""
     if completed is None:
         return None
-    if name in _NUMBERS:
+    if model_name in _COUNTER_MODELS:
         return _number("read", completed)
-    if name not in ("append", "set"):
+    if model_name not in ("append", "set"):
         return frozen(completed)
     if not isinstance(completed, (list, tuple)):
         raise ValueError(f"a read returned {shown(completed)}; expected a list of elements")
     elements = cast("tuple[Hashable, ...]", frozen(completed))
-    if name == "append":
+    if model_name == "append":
         if not is_list(completed):
             raise ValueError(
                 f"a read returned the set {completed!r:.60}, which has no order; expected a list"

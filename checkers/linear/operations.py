@@ -83,11 +83,12 @@ class Decision:
     configurations: int = 0
 
 
-# For one operation: names of what it changed, and of what its result or its effect depended on. None instead
-# of the first: unknown, so the operation stays in every part of the history; of the second: on everything.
+# The dependencies of one operation, as (names of what it changed, names of what it depended on).
+# If the first is None, what it changed is unknown, so it stays in every part of the history.
+# If the second is None, it may depend on everything.
 Effect = tuple[Sequence[Hashable] | None, Sequence[Hashable] | None]
 
-# Returns None where it does not apply, such as for values that repeat.
+# An algorithm returns None where it does not apply, for example if values repeat.
 Algorithm = Callable[[Sequence[Operation]], Decision | None]
 
 

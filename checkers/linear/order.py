@@ -21,61 +21,73 @@ def explained(problem: Registers, found: Iterable[tuple[int, int]]) -> list[int]
     The other operations are inserted as follows. A read goes to the first state that matches its result. A write that
     was never seen goes right before a concurrent write, or to a point where it does not change the value.
     """
-    class_of, kinds, first, _ = problem.classes
-    path = list(_named(problem, found))
+    class_of, kinds, class_values, _ = problem.classes
+    path = list(_resolve_crashed(problem, found))
     placed = {op for op, _ in path}
-    before: dict[int, list[int]] = {}
-    looks: dict[int, list[int]] = {}
+    # Gap i is the point right before path[i]. The register holds states[i] there, until the rank state_ends[i].
     states = list(_states(problem, path))
-    ends = [rank for _, rank in path] + [NEVER]  # ends[i]: when the state before path[i] was gone
+    state_ends = [rank for _, rank in path] + [NEVER]
+
+    # By gap: the operations that leave the state as it is, and the writes that path[gap] overwrites at once.
+    unchanging: dict[int, list[int]] = {}
+    overwritten: dict[int, list[int]] = {}
     for op in range(len(class_of)):
         if class_of[op] < 0 or op in placed or problem.returned[op] >= NEVER:
             continue
-        at = bisect_right(ends, problem.invoked[op])
+        gap = bisect_right(state_ends, problem.invoked[op])
         if kinds[class_of[op]] == WRITE:
-            while states[at] != first[class_of[op]] and kinds[class_of[path[at][0]]] != WRITE:
-                at += 1
-            unseen = looks if states[at] == first[class_of[op]] else before
-            unseen.setdefault(at, []).append(op)
+            value = class_values[class_of[op]]
+            while states[gap] != value:
+                next_update, _ = path[gap]
+                if kinds[class_of[next_update]] == WRITE:
+                    break
+                gap += 1
+            group = unchanging if states[gap] == value else overwritten
+            group.setdefault(gap, []).append(op)
         else:
-            while not _shows(problem, states[at], op):
-                at += 1
-            looks.setdefault(at, []).append(op)
+            while not _agrees_with(problem, states[gap], op):
+                gap += 1
+            unchanging.setdefault(gap, []).append(op)
+
     order: list[int] = []
-    for at in range(len(path) + 1):
-        order += looks.get(at, ())
-        order += before.get(at, ())
-        if at < len(path):
-            order.append(path[at][0])
+    for gap in range(len(path) + 1):
+        order += unchanging.get(gap, ())
+        order += overwritten.get(gap, ())
+        if gap < len(path):
+            update, _ = path[gap]
+            order.append(update)
     return order
 
 
-def _named(problem: Registers, found: Iterable[tuple[int, int]]) -> Iterator[tuple[int, int]]:
+def _resolve_crashed(problem: Registers, found: Iterable[tuple[int, int]]) -> Iterator[tuple[int, int]]:
     """Yield the entries of `found`, replacing each class of crashed operations with its earliest unused operation."""
-    crashed: dict[int, Iterator[int]] = {}
+    class_of, _, _, _ = problem.classes
+    unused_by_class: dict[int, Iterator[int]] = {}
     for op, rank in found:
         if op >= 0:
             yield op, rank
             continue
-        cls = -2 - op
-        if cls not in crashed:
-            equal = np.nonzero((problem.classes[0] == cls) & (problem.returned >= NEVER))[0]
-            crashed[cls] = iter(equal.tolist())
-        yield next(crashed[cls]), rank
+        op_class = -2 - op
+        if op_class not in unused_by_class:
+            crashed_ops = np.flatnonzero((class_of == op_class) & (problem.returned >= NEVER))
+            unused_by_class[op_class] = iter(crashed_ops.tolist())
+        yield next(unused_by_class[op_class]), rank
 
 
 def _states(problem: Registers, path: list[tuple[int, int]]) -> Iterator[int]:
     """Yield the register's state before each operation in `path`, and then the final state."""
-    class_of, kinds, first, second = problem.classes
+    class_of, kinds, class_values, class_new_values = problem.classes
     state = 0
     yield state
     for op, _ in path:
-        cls = class_of[op]
-        state = int(first[cls] if kinds[cls] == WRITE else second[cls])
+        op_class = class_of[op]
+        state = int(class_values[op_class] if kinds[op_class] == WRITE else class_new_values[op_class])
         yield state
 
 
-def _shows(problem: Registers, state: int, op: int) -> bool:
-    class_of, kinds, first, _ = problem.classes
-    cls = class_of[op]
-    return bool((state == first[cls]) == (kinds[cls] == READ))
+def _agrees_with(problem: Registers, state: int, op: int) -> bool:
+    """Return whether a read or a failed cas is possible in `state`: the first needs its value, the second any other."""
+    class_of, kinds, class_values, _ = problem.classes
+    op_class = class_of[op]
+    holds_value = bool(state == class_values[op_class])
+    return holds_value if kinds[op_class] == READ else not holds_value

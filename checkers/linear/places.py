@@ -17,7 +17,10 @@ from crosswind.checkers.verdict import Validity
 
 BY_CONTENT = "places-by-content"
 BY_WITNESS = "places-by-witness"
-# Names what is wrong with (an operation that had returned, one that stands earlier but was invoked later).
+# Two incompatible reads are reported with the appends of their elements only if there are fewer than this.
+_MAX_BLAMED_APPENDS = 10
+# A function that returns the kind of a violation, given two operations. The first returned before the second was
+# invoked, but must come after it.
 Name = Callable[[Operation, Operation], str]
 
 
@@ -30,18 +33,21 @@ def in_places(operations: Sequence[Operation], places: Sequence[int | None]) -> 
     If the order contradicts real time, return a pair (a, b) instead: a returned before b was invoked, but must come
     after b.
     """
-    order = [at for at, place in enumerate(places) if place is not None]
+    order = [position for position, place in enumerate(places) if place is not None]
+    # Sorting is stable, so operations with the same place stay in order of invocation.
     order.sort(key=[operation.invoked for operation in operations].__getitem__)
     order.sort(key=cast("Sequence[int]", places).__getitem__)
-    soonest = NEVER
-    which = -1
-    for at in reversed(order):
-        operation = operations[at]
-        if operation.invoked > soonest:
-            return which, at
-        if operation.returned < soonest:
-            soonest = operation.returned
-            which = at
+
+    # Go backwards, and remember which of the operations further on in the order returned first.
+    first_return = NEVER
+    first_to_return = -1
+    for position in reversed(order):
+        operation = operations[position]
+        if operation.invoked > first_return:
+            return first_to_return, position
+        if operation.returned < first_return:
+            first_return = operation.returned
+            first_to_return = position
     return order
 
 
@@ -54,17 +60,19 @@ def decide(
 ) -> Decision:
     """Return YES if the order given by `places` respects real time, and otherwise NO. No other order is possible.
 
+    name:      a function that returns the kind of the violation, given the two operations that are out of order
     witnesses: the positions of the operations that prove this order. A NO includes them among its culprits
     """
-    order = in_places(operations, places)
-    if isinstance(order, list):
-        return Decision(Validity.YES, algorithm, order=order)
-    earlier, later = order
-    kind = name(operations[earlier], operations[later])
-    return no(algorithm, kind, [earlier, later, *witnesses])
+    order_or_violation = in_places(operations, places)
+    if isinstance(order_or_violation, list):
+        return Decision(Validity.YES, algorithm, order=order_or_violation)
+    completed_first, invoked_later = order_or_violation
+    kind = name(operations[completed_first], operations[invoked_later])
+    return no(algorithm, kind, [completed_first, invoked_later, *witnesses])
 
 
 def no(algorithm: str, kind: str, culprits: Iterable[int]) -> Decision:
+    """Return a NO decision that blames the operations at the positions `culprits`."""
     return Decision(Validity.NO, algorithm, culprits=tuple(sorted(set(culprits))), kind=kind)
 
 
@@ -73,45 +81,51 @@ def append_by_content(operations: Sequence[Operation]) -> Decision | None:
 
     Return None if an element was appended twice.
     """
-    appends: dict[Hashable, int] = {}
+    appends: dict[Hashable, int] = {}  # {element: the position of its append}
     reads: list[int] = []
-    for at, operation in enumerate(operations):
+    for position, operation in enumerate(operations):
         if operation.f == "append":
-            if appends.setdefault(operation.argument, at) != at:
+            if operation.argument in appends:
                 return None
+            appends[operation.argument] = position
         elif operation.f != "read" or not _is_list(operation):
             return None
         elif operation.returned != NEVER:
-            reads.append(at)
-    longest = max(reads, key=lambda at: len(operations[at].result or ()), default=None)
+            reads.append(position)
+
+    longest = max(reads, key=lambda position: len(operations[position].result or ()), default=None)
     content: tuple[Hashable, ...] = () if longest is None else operations[longest].result or ()
-    shown = () if longest is None else (longest,)
+    witnesses = () if longest is None else (longest,)
+
+    # The append of the n-th element has the place 2n, and a read of n elements has the place 2n + 1.
     place_of: dict[Hashable, int] = {}
     for nth, element in enumerate(content, 1):
         if element not in appends:
-            return no(BY_CONTENT, "never-appended", shown)
-        if place_of.setdefault(element, 2 * nth) != 2 * nth:
-            return no(BY_CONTENT, "duplicate-element", (*shown, appends[element]))
-    places: list[int | None] = [None] * len(operations)
-    for at in reads:
-        seen = operations[at].result or ()
-        if seen != content[: len(seen)]:
-            differing = [element for element in (*seen, *content) if element in appends]
-            culprits = [appends[element] for element in differing] if len(differing) < 10 else []
-            return no(BY_CONTENT, "incompatible-reads", (at, *shown, *culprits))
-        places[at] = 2 * len(seen) + 1
-    for element, at in appends.items():
-        # What was acknowledged and never read came after every read; a read would show it otherwise.
-        unread = None if operations[at].returned == NEVER else 2 * len(content) + 2
-        places[at] = place_of.get(element, unread)
+            return no(BY_CONTENT, "never-appended", witnesses)
+        if element in place_of:
+            return no(BY_CONTENT, "duplicate-element", (*witnesses, appends[element]))
+        place_of[element] = 2 * nth
 
-    def name(earlier: Operation, later: Operation) -> str:
+    places: list[int | None] = [None] * len(operations)
+    for position in reads:
+        seen = operations[position].result or ()
+        if seen != content[: len(seen)]:
+            their_appends = [appends[element] for element in (*seen, *content) if element in appends]
+            culprits = their_appends if len(their_appends) < _MAX_BLAMED_APPENDS else []
+            return no(BY_CONTENT, "incompatible-reads", (position, *witnesses, *culprits))
+        places[position] = 2 * len(seen) + 1
+    for element, position in appends.items():
+        # An acknowledged append that no read shows must come after all reads. A crashed one need not have happened.
+        place_if_unread = None if operations[position].returned == NEVER else 2 * len(content) + 2
+        places[position] = place_of.get(element, place_if_unread)
+
+    def kind_of_violation(earlier: Operation, later: Operation) -> str:
         if later.f == "append":
             return "real-time-order" if earlier.f == "append" else "read-before-append"
         lost = earlier.f == "append" and earlier.argument not in place_of
         return "lost-append" if lost else "stale-read"
 
-    return decide(BY_CONTENT, operations, places, name, shown)
+    return decide(BY_CONTENT, operations, places, kind_of_violation, witnesses)
 
 
 def _is_list(read: Operation) -> bool:
@@ -124,70 +138,83 @@ def append_by_witness(operations: Sequence[Operation]) -> Decision | None:
     Unlike append_by_content, this also works if an element was appended twice. Return YES or None, but never NO,
     because another order may be valid where the order of the log indices is not.
     """
-    acknowledged: list[int] = []
-    crashed: dict[Hashable, list[int]] = {}
+    indexed_appends: list[int] = []  # those that reported a log index
+    # The other appends, by element. The latest comes first, so that pop() returns the earliest.
+    crashed_appends: dict[Hashable, list[int]] = {}
     reads: list[int] = []
-    for at in sorted(range(len(operations)), key=lambda at: -operations[at].invoked):
-        operation = operations[at]
+    for position in sorted(range(len(operations)), key=lambda position: -operations[position].invoked):
+        operation = operations[position]
         if operation.f == "read" and _is_list(operation):
-            reads += [] if operation.crashed else [at]
+            if not operation.crashed:
+                reads.append(position)
         elif operation.f != "append" or (operation.witness is None and not operation.crashed):
             return None
         elif operation.witness is None:
-            crashed.setdefault(operation.argument, []).append(at)
+            crashed_appends.setdefault(operation.argument, []).append(position)
         else:
-            acknowledged.append(at)
-    acknowledged.sort(key=lambda at: operations[at].witness or 0)
-    reads.sort(key=lambda at: len(operations[at].result or ()))
-    content: tuple[Hashable, ...] = operations[reads[-1]].result or () if reads else ()
-    log = _log(operations, acknowledged, crashed, content, _read_by(operations, reads, len(content)))
+            indexed_appends.append(position)
+    indexed_appends.sort(key=lambda position: operations[position].witness or 0)
+    reads.sort(key=lambda position: len(operations[position].result or ()))
+
+    content: tuple[Hashable, ...] = (operations[reads[-1]].result or ()) if reads else ()
+    log = _log_order(
+        operations,
+        indexed_appends,
+        crashed_appends,
+        content,
+        _first_read_indices(operations, reads, len(content)),
+    )
     if log is None:
         return None
+
+    # The append of the n-th element has the place 2n, and a read of n elements has the place 2n + 1.
     places: list[int | None] = [None] * len(operations)
-    for nth, at in enumerate(log, 1):
-        places[at] = 2 * nth
-    for at in reads:
-        seen = operations[at].result or ()
+    for nth, position in enumerate(log, 1):
+        places[position] = 2 * nth
+    for position in reads:
+        seen = operations[position].result or ()
         if seen != content[: len(seen)]:
             return None
-        places[at] = 2 * len(seen) + 1
+        places[position] = 2 * len(seen) + 1
     order = in_places(operations, places)
     return Decision(Validity.YES, BY_WITNESS, order=order) if isinstance(order, list) else None
 
 
-def _read_by(operations: Sequence[Operation], reads: Sequence[int], length: int) -> list[int]:
+def _first_read_indices(operations: Sequence[Operation], reads: Sequence[int], length: int) -> list[int]:
     """Return, for each element of the longest read, the lowest log index reported by a read that contains it."""
-    least = [NEVER] * (length + 1)
-    for at in reads:
-        shown = len(operations[at].result or ())
-        witness = operations[at].witness
-        least[shown] = min(least[shown], NEVER if witness is None else witness)
-    for shown in range(length - 1, -1, -1):
-        least[shown] = min(least[shown], least[shown + 1])
-    return least[1:]
+    lowest_index = [NEVER] * (length + 1)
+    for position in reads:
+        size = len(operations[position].result or ())
+        witness = operations[position].witness
+        lowest_index[size] = min(lowest_index[size], NEVER if witness is None else witness)
+    for size in range(length - 1, -1, -1):
+        lowest_index[size] = min(lowest_index[size], lowest_index[size + 1])
+    return lowest_index[1:]
 
 
-def _log(
+def _log_order(
     operations: Sequence[Operation],
-    acknowledged: Sequence[int],
-    crashed: dict[Hashable, list[int]],
+    indexed_appends: Sequence[int],
+    crashed_appends: dict[Hashable, list[int]],
     content: Sequence[Hashable],
-    read_by: Sequence[int],
+    read_indices: Sequence[int],
 ) -> list[int] | None:
     """Return the positions of the appends in log order, or None if they cannot produce the list `content`.
 
     Acknowledged appends are ordered by log index. Crashed appends are inserted where `content` has their elements.
+
+    read_indices: for each element of `content`, the lowest log index at which a read saw it
     """
     log: list[int] = []
-    done = 0
-    for element, latest in zip(content, read_by, strict=True):
-        known = operations[acknowledged[done]] if done < len(acknowledged) else None
-        if known is not None and known.argument == element and (known.witness or 0) <= latest:
-            log.append(acknowledged[done])
-            done += 1
-        elif crashed.get(element):
-            log.append(crashed[element].pop())
+    used = 0  # how many of the indexed appends are in `log`
+    for element, read_index in zip(content, read_indices, strict=True):
+        append = operations[indexed_appends[used]] if used < len(indexed_appends) else None
+        if append is not None and append.argument == element and (append.witness or 0) <= read_index:
+            log.append(indexed_appends[used])
+            used += 1
+        elif crashed_appends.get(element):
+            log.append(crashed_appends[element].pop())
         else:
             return None
-    # Crashed appends that tell their log index but that no read shows need not have happened.
-    return log + [at for at in acknowledged[done:] if not operations[at].crashed]
+    # A crashed append that reported its log index need not have happened, if no read shows it.
+    return log + [position for position in indexed_appends[used:] if not operations[position].crashed]

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from crosswind.checkers.linear.depth_first_kernels import run
-from crosswind.checkers.linear.depth_first_layout import COUNT, CROWDED, FULL, LIMIT
+from crosswind.checkers.linear.depth_first_layout import CROWDED, FULL, LIMIT, ROW_COUNT
 from crosswind.checkers.linear.depth_first_tables_kernels import more_room, register_classes, room, tables
 
 
@@ -29,5 +29,5 @@ def search_register(kind: Any, a: Any, b: Any, invoked: Any, returned: Any, valu
     while status == FULL:
         status = run(events, operations, classes, table, now, spare, here, rows, heads)
         if status == FULL:
-            rows, heads = more_room(rows, now[COUNT])
+            rows, heads = more_room(rows, now[ROW_COUNT])
     return int(status)

@@ -16,7 +16,7 @@ class Registers:
     """One register's operations, encoded as numbers.
 
     classes: arrays that group equal operations into classes. They give the class of each operation, or NONE if the
-             search can ignore the operation. They also give each class' kind of operation and its values a and b
+             search can ignore the operation. They also give each class' kind of operation, value and new value
     values:  the number of distinct values. Value 0 is the initial value
     """
 
@@ -25,18 +25,24 @@ class Registers:
 
         self.operations = operations
         self.returns = sum(not operation.crashed for operation in operations)
+
+        # Values are numbered in order of appearance. `value` is the one that an operation read, wrote or expected,
+        # and `new_value` the one that a cas writes.
         numbers: dict[Hashable, int] = {model.initial: 0}
-        kind, a, b = (np.zeros(len(operations), np.int64) for _ in range(3))
+        kinds = np.zeros(len(operations), np.int64)
+        values = np.zeros(len(operations), np.int64)
+        new_values = np.zeros(len(operations), np.int64)
         for i, operation in enumerate(operations):
-            kind[i] = _KINDS[operation.f]
-            seen = operation.argument
+            kinds[i] = _KINDS[operation.f]
+            value = operation.argument
             if operation.f in ("read", "get"):
-                seen = operation.result
+                value = operation.result
             elif operation.f in ("cas", "miss"):
-                seen = operation.argument[0]
-                b[i] = numbers.setdefault(operation.argument[1], len(numbers))
-            a[i] = numbers.setdefault(seen, len(numbers))
+                value = operation.argument[0]
+                new_values[i] = numbers.setdefault(operation.argument[1], len(numbers))
+            values[i] = numbers.setdefault(value, len(numbers))
+
         self.invoked = np.array([operation.invoked for operation in operations], np.int64)
         self.returned = np.array([operation.returned for operation in operations], np.int64)
-        self.classes = register_classes(kind, a, b, self.returned, len(numbers))
+        self.classes = register_classes(kinds, values, new_values, self.returned, len(numbers))
         self.values = len(numbers)

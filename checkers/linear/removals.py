@@ -22,7 +22,7 @@ from dataclasses import replace
 
 from crosswind.checkers.linear.operations import NEVER, UNKNOWN, Effect, Model, Operation
 
-# Who saw more than so many, as a reader of a long list has, is looked through rather than found by name.
+# An operation that saw more values than this, such as a read of a long list, is scanned instead of indexed by value.
 _MANY_NAMES = 64
 
 
@@ -51,12 +51,12 @@ def cut(model: Model, operations: Sequence[Operation], rank: int) -> tuple[list[
     not returned anything yet.
     """
     positions = [
-        at
-        for at, operation in enumerate(operations)
+        position
+        for position, operation in enumerate(operations)
         if operation.returned <= rank or (operation.invoked <= rank and operation.f not in model.reads)
     ]
-    known = [_as_known(operations[at], rank) for at in positions]
-    return positions, known
+    prefix = [_as_known(operations[position], rank) for position in positions]
+    return positions, prefix
 
 
 def _as_known(operation: Operation, rank: int) -> Operation:
@@ -74,28 +74,32 @@ class Removals:
     def __init__(self, model: Model, operations: Sequence[Operation]) -> None:
         self._model = model
         self._operations = operations
-        found = effects(model, operations)
-        self._produced = [names for names, _ in found]
-        self._observed = [names for _, names in found]
-        self.fixed = frozenset(at for at, names in enumerate(self._produced) if names is None)
-        self._opaque = [at for at, names in enumerate(self._observed) if names is None]
-        self._wide: list[int] = []
+        all_effects = effects(model, operations)
+        self._produced = [names for names, _ in all_effects]
+        self._observed = [names for _, names in all_effects]
+        self.fixed = frozenset(position for position, names in enumerate(self._produced) if names is None)
+        self._depend_on_all = [position for position, names in enumerate(self._observed) if names is None]
+        # Two indices from a name (see Effect) to the operations that changed it, and to those that depend on it.
+        # The wide observers are missing from the second.
+        self._wide_observers: list[int] = []
         self._producers: defaultdict[Hashable, list[int]] = defaultdict(list)
         self._observers: defaultdict[Hashable, list[int]] = defaultdict(list)
-        for at, (produced, observed) in enumerate(found):
+        for position, (produced, observed) in enumerate(all_effects):
             for name in produced or ():
-                self._producers[name].append(at)
+                self._producers[name].append(position)
             if len(observed or ()) > _MANY_NAMES:
-                self._wide.append(at)
+                self._wide_observers.append(position)
                 continue
             for name in observed or ():
-                self._observers[name].append(at)
+                self._observers[name].append(position)
 
     def closure(self, positions: Iterable[int]) -> set[int]:
         """Return the smallest subset that has `positions`, all unremovable operations, and all their dependencies."""
         kept = self.with_values([*positions, *self.fixed])
-        if any(self._observed[at] is None for at in kept):
-            producers = (at for mine in self._producers.values() for at in mine)
+        if any(self._observed[position] is None for position in kept):
+            producers = (
+                position for positions_of_name in self._producers.values() for position in positions_of_name
+            )
             kept = self.with_values([*kept, *producers])
         return kept
 
@@ -104,52 +108,60 @@ class Removals:
 
         Return None if one of these operations cannot be removed.
         """
-        gone: set[int] = set()
-        names: set[Hashable] = set()
-        waiting = list(leaving)
-        changed = False
-        while waiting:
-            at = waiting.pop()
-            if at in kept and at not in gone:
-                produced = self._produced[at]
+        removed: set[int] = set()
+        removed_names: set[Hashable] = set()
+        unvisited = list(leaving)
+        has_removed_change = False
+        while unvisited:
+            position = unvisited.pop()
+            if position in kept and position not in removed:
+                produced = self._produced[position]
                 if produced is None:
                     return None
-                gone.add(at)
-                if produced and not changed:
-                    changed = True
-                    waiting += self._opaque
+                removed.add(position)
+                if produced and not has_removed_change:
+                    has_removed_change = True
+                    unvisited += self._depend_on_all
                 for name in produced:
-                    if name not in names:
-                        names.add(name)
-                        waiting += self._observers.get(name, ())
-            if not waiting:
-                left = (at for at in self._wide if at in kept and at not in gone)
-                waiting += (at for at in left if not names.isdisjoint(self._seen(at)))
-        return kept - gone
+                    if name not in removed_names:
+                        removed_names.add(name)
+                        unvisited += self._observers.get(name, ())
 
-    def _seen(self, at: int) -> Collection[Hashable]:
-        return self._observed[at] or ()
+            # Scanning the wide observers is slow, so it waits until nothing else is left to do.
+            if not unvisited:
+                remaining = (
+                    position
+                    for position in self._wide_observers
+                    if position in kept and position not in removed
+                )
+                unvisited += (
+                    position for position in remaining if not removed_names.isdisjoint(self._seen(position))
+                )
+        return kept - removed
+
+    def _seen(self, position: int) -> Collection[Hashable]:
+        return self._observed[position] or ()
 
     def part(self, kept: Iterable[int]) -> list[int]:
         """Return the positions in `kept`, sorted, without the crashed operations that cannot affect the verdict."""
         positions = sorted(kept)
         if self._model.needless is None:
             return positions
-        needless = set(self._model.needless([self._operations[at] for at in positions]))
-        return [at for index, at in enumerate(positions) if index not in needless]
+        needless = set(self._model.needless([self._operations[position] for position in positions]))
+        return [position for index, position in enumerate(positions) if index not in needless]
 
     def with_values(self, positions: Iterable[int]) -> set[int]:
         """Return `positions` plus, transitively, every operation that wrote a value which one of them saw."""
         kept: set[int] = set()
-        names: set[Hashable] = set()
-        waiting = list(positions)
-        while waiting:
-            at = waiting.pop()
-            kept.add(at)
-            if names.issuperset(self._seen(at)):
+        visited_names: set[Hashable] = set()
+        unvisited = list(positions)
+        while unvisited:
+            position = unvisited.pop()
+            kept.add(position)
+            if visited_names.issuperset(self._seen(position)):
                 continue
-            for name in self._seen(at):
-                if name not in names:
-                    names.add(name)
-                    waiting += self._producers.get(name, ())
+            for name in self._seen(position):
+                if name not in visited_names:
+                    visited_names.add(name)
+                    unvisited += self._producers.get(name, ())
         return kept

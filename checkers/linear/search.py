@@ -18,12 +18,12 @@ from crosswind.checkers.verdict import Validity
 # After this many configurations of registers in plain Python, which take about a second, a process compiles
 # the search. That takes longer, but only once.
 PLAIN_CONFIGURATIONS = 30_000
-_searched = 0
-# A search that goes nearly straight takes at most so many configurations for each operation. Compiled code saves
-# little on those, so only one in _STRAIGHT_WORTH counts.
-_STRAIGHT = 2
-_STRAIGHT_WORTH = 20
-_REGISTER = frozenset({"read", "write", "cas", "miss", "get", "put"})
+_plain_configurations_so_far = 0
+# An easy search, which rarely backtracks, takes at most this many configurations for each operation. Compiled code
+# saves little on those, so only one in _EASY_DISCOUNT of them counts toward PLAIN_CONFIGURATIONS.
+_EASY_CONFIGURATIONS_PER_OPERATION = 2
+_EASY_DISCOUNT = 20
+_REGISTER_FUNCTIONS = frozenset({"read", "write", "cas", "miss", "get", "put"})
 
 
 def search(model: Model, operations: Sequence[Operation], limits: Limits) -> Decision:
@@ -33,23 +33,28 @@ def search(model: Model, operations: Sequence[Operation], limits: Limits) -> Dec
     """
     from crosswind.checkers.models import queue, stack
 
-    for container, way in ((queue, search_fifo), (stack, search_lifo)):
+    for container, container_search in ((queue, search_fifo), (stack, search_lifo)):
         if model.step is container.step and model.initial == ():
-            decision = way(operations, limits)
+            decision = container_search(operations, limits)
             if decision is not None:
                 return decision
-    global _searched  # noqa: PLW0603 — the choice depends on what the process has done before
+
+    global _plain_configurations_so_far  # noqa: PLW0603 — the choice depends on what the process has done before
     if not is_register(model, operations):
         return wing_gong(model, operations, limits)
-    straight = _STRAIGHT * len(operations)
-    _searched += straight // _STRAIGHT_WORTH
-    if _searched < PLAIN_CONFIGURATIONS or find_compiler() is None:
-        decision = wing_gong(model, operations, limits, PLAIN_CONFIGURATIONS + straight)
-        _searched += max(0, decision.configurations - straight)
+
+    # A register is searched in plain Python first, until this process has spent enough on that to justify compiling.
+    easy_configurations = _EASY_CONFIGURATIONS_PER_OPERATION * len(operations)
+    _plain_configurations_so_far += easy_configurations // _EASY_DISCOUNT
+    if _plain_configurations_so_far < PLAIN_CONFIGURATIONS or find_compiler() is None:
+        decision = wing_gong(model, operations, limits, PLAIN_CONFIGURATIONS + easy_configurations)
+        _plain_configurations_so_far += max(0, decision.configurations - easy_configurations)
         if decision.validity is not Validity.UNKNOWN or limits.left_s() <= 0:
             return decision
+
     from crosswind.checkers.linear.depth_first import depth_first
 
+    # The compiled search returns None if too many operations are concurrent.
     return depth_first(model, operations, limits) or wing_gong(model, operations, limits)
 
 
@@ -59,7 +64,10 @@ def is_register(model: Model, operations: Sequence[Operation]) -> bool:
 
     if model.step not in (register.step, kv.step):
         return False
-    if any(operation.f not in _REGISTER or operation.result is register.ANYTHING for operation in operations):
+    if any(
+        operation.f not in _REGISTER_FUNCTIONS or operation.result is register.ANYTHING
+        for operation in operations
+    ):
         return False
     # An empty text and nil are the same to a get of a key, but not to a compare-and-set.
     return model.step is register.step or not any("" in (op.argument, op.result) for op in operations)

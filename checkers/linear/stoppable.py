@@ -25,14 +25,16 @@ def stoppable(
     When time runs out or the user interrupts, control[stop] is set to 1, and `run` must then return soon.
     `run` must release the GIL while it works.
     """
-    found: list[int] = []
-    thread = threading.Thread(target=lambda: found.append(int(run(*arrays))), daemon=True)
+    results: list[int] = []
+    thread = threading.Thread(target=lambda: results.append(int(run(*arrays))), daemon=True)
     thread.start()
     try:
-        while thread.is_alive() and (left_s := limits.left_s()) > 0:
+        left_s = limits.left_s()
+        while thread.is_alive() and left_s > 0:
             thread.join(left_s)
+            left_s = limits.left_s()
     finally:
         control[stop] = 1
         thread.join()
         control[stop] = 0
-    return found[0]
+    return results[0]

@@ -19,6 +19,8 @@ from crosswind.checkers.linear.places import in_places, no
 from crosswind.checkers.verdict import Validity
 
 ALGORITHM = "texts"
+# Stands for the put of the group that begins with the initial text.
+_INITIAL = -1
 
 
 @dataclass(slots=True)
@@ -43,30 +45,35 @@ def texts(operations: Sequence[Operation]) -> Decision | None:
     Return None if it has any other operation. Also return None if one written string is a prefix of another, because
     the result of a read could then be split into writes in several ways.
     """
-    writes: dict[str, int] = {}
+    writes: dict[str, int] = {}  # {text: the position of the put or append that wrote it}
     gets: list[int] = []
-    for at, operation in enumerate(operations):
+    for position, operation in enumerate(operations):
         if not _is_text(operation):
             return None
         if operation.f != "get":
-            if writes.setdefault(operation.argument, at) != at:
+            if operation.argument in writes:
                 return None
+            writes[operation.argument] = position
         elif not operation.crashed:
-            gets.append(at)
-    in_order = sorted(writes)
-    if "" in writes or any(b.startswith(a) for a, b in pairwise(in_order)):
+            gets.append(position)
+
+    # In sorted order, a text that is a prefix of others comes right before one of them.
+    if "" in writes or any(second.startswith(first) for first, second in pairwise(sorted(writes))):
         return None
+
     lengths = sorted({len(text) for text in writes})
     groups = _groups(operations, writes, lengths, gets)
     if isinstance(groups, Decision):
         return groups
-    seen = {at for group in groups for at in group.places}
-    beginning = bool(groups[0].places)
-    groups = groups if beginning else groups[1:]
-    groups += [
-        _Group(places={at: 0}) for at in writes.values() if at not in seen and not operations[at].crashed
-    ]
-    return _explain(operations, groups, beginning)
+
+    grouped = {position for group in groups for position in group.places}
+    has_initial_group = bool(groups[0].places)
+    if not has_initial_group:
+        del groups[0]
+    for position in writes.values():
+        if position not in grouped and not operations[position].crashed:  # it was overwritten before any read
+            groups.append(_Group(places={position: 0}))
+    return _order_groups(operations, groups, has_initial_group)
 
 
 def _is_text(operation: Operation) -> bool:
@@ -78,44 +85,57 @@ def _is_text(operation: Operation) -> bool:
 def _groups(
     operations: Sequence[Operation], writes: dict[str, int], lengths: Sequence[int], gets: Iterable[int]
 ) -> list[_Group] | Decision:
-    """Return one group for the initial text, and one group for each put whose text a read returned."""
-    by_put: dict[int, _Group] = {-1: _Group()}
-    for at in gets:
-        text = operations[at].result or ""
-        first = _write_at(writes, lengths, text, 0) if text else -1
-        if first is None:
-            return no(ALGORITHM, "never-written", [at])
-        group = by_put.setdefault(first if first >= 0 and operations[first].f == "put" else -1, _Group())
-        group.reads.append(at)
+    """Return one group for the initial text, and one group for each put whose text a read returned.
+
+    Return a NO decision if the result of a read cannot be explained.
+    """
+    # The start of a read's text shows which put it saw.
+    by_put: dict[int, _Group] = {_INITIAL: _Group()}
+    for get in gets:
+        text = operations[get].result or ""
+        put = _INITIAL
+        if text:
+            first_write = _write_at(writes, lengths, text, 0)
+            if first_write is None:
+                return no(ALGORITHM, "never-written", [get])
+            if operations[first_write].f == "put":
+                put = first_write
+        group = by_put.setdefault(put, _Group())
+        group.reads.append(get)
         group.longest = max(group.longest, text, key=len)
-    owner: dict[int, _Group] = {}
+
+    group_of_write: dict[int, _Group] = {}
     for group in by_put.values():
-        ends = {0: 0}
-        end = 0
-        group.reads.sort(key=lambda at: -len(operations[at].result or ""))
-        longest = group.reads[:1]
-        while end < len(group.longest):
-            write = _write_at(writes, lengths, group.longest, end)
+        group.reads.sort(key=lambda get: -len(operations[get].result or ""))
+        longest_read = group.reads[:1]
+
+        # Split the longest text into writes. The n-th write has the place 2n, and a read that ends with it 2n + 1.
+        place_by_length = {0: 1}
+        length = 0
+        while length < len(group.longest):
+            write = _write_at(writes, lengths, group.longest, length)
             if write is None:
-                return no(ALGORITHM, "never-written", longest)
-            if write in owner:
-                return no(ALGORITHM, "seen-twice", [write, *longest, *owner[write].reads])
-            if end > 0 and operations[write].f == "put":
-                return no(ALGORITHM, "put-without-effect", [write, *longest])
-            owner[write] = group
-            group.places[write] = 2 * len(ends)
-            end += len(operations[write].argument)
-            ends[end] = 2 * len(ends) + 1
-        ends[0] = 1
-        for at in group.reads:
-            text = operations[at].result or ""
-            if not group.longest.startswith(text) or len(text) not in ends:
-                return no(ALGORITHM, "incompatible-reads", [at, *longest])
-            group.places[at] = ends[len(text)]
+                return no(ALGORITHM, "never-written", longest_read)
+            if write in group_of_write:
+                return no(ALGORITHM, "seen-twice", [write, *longest_read, *group_of_write[write].reads])
+            if length > 0 and operations[write].f == "put":
+                return no(ALGORITHM, "put-without-effect", [write, *longest_read])
+            group_of_write[write] = group
+            place = 2 * len(place_by_length)
+            group.places[write] = place
+            length += len(operations[write].argument)
+            place_by_length[length] = place + 1
+
+        for get in group.reads:
+            text = operations[get].result or ""
+            if not group.longest.startswith(text) or len(text) not in place_by_length:
+                return no(ALGORITHM, "incompatible-reads", [get, *longest_read])
+            group.places[get] = place_by_length[len(text)]
     return list(by_put.values())
 
 
 def _write_at(writes: dict[str, int], lengths: Sequence[int], text: str, start: int) -> int | None:
+    """Return the position of the write whose text occurs in `text` at the offset `start`, or None."""
     for length in lengths:
         write = writes.get(text[start : start + length])
         if write is not None:
@@ -123,7 +143,9 @@ def _write_at(writes: dict[str, int], lengths: Sequence[int], text: str, start: 
     return None
 
 
-def _explain(operations: Sequence[Operation], groups: Sequence[_Group], beginning: bool) -> Decision:
+def _order_groups(
+    operations: Sequence[Operation], groups: Sequence[_Group], has_initial_group: bool
+) -> Decision:
     """Order the groups of operations by real time, and return YES with the linearization, or NO if that fails.
 
     Each step picks a group that no remaining group must precede. The group of the initial text, if any, comes first.
@@ -131,45 +153,51 @@ def _explain(operations: Sequence[Operation], groups: Sequence[_Group], beginnin
     orders: list[list[int]] = []
     for group in groups:
         members = list(group.places)
-        order = in_places([operations[at] for at in members], list(group.places.values()))
-        if isinstance(order, tuple):
+        order = in_places([operations[position] for position in members], list(group.places.values()))
+        if isinstance(order, tuple):  # not an order, but two operations whose places contradict real time
             return no(ALGORITHM, "stale-read", [*(members[i] for i in order), *group.reads[:1]])
         orders.append([members[i] for i in order])
-    # Of each the first to return and the last to be invoked.
-    ends = [
+
+    # Of each group: the operation that returned first, and the one that was invoked last.
+    extremes = [
         (
-            min(order, key=lambda at: operations[at].returned),
-            max(order, key=lambda at: operations[at].invoked),
+            min(order, key=lambda position: operations[position].returned),
+            max(order, key=lambda position: operations[position].invoked),
         )
         for order in orders
     ]
-    first_return = [operations[first].returned for first, _ in ends]
-    last_invocation = [operations[last].invoked for _, last in ends]
-    if beginning:
+    first_return = [operations[first].returned for first, _ in extremes]
+    last_invocation = [operations[last].invoked for _, last in extremes]
+    if has_initial_group:
         first_return[0] = -1
+
+    # A group must precede another if its first return is before the other's last invocation.
     by_return = sorted(range(len(groups)), key=lambda i: first_return[i])
     by_invocation = sorted(range(len(groups)), key=lambda i: last_invocation[i])
-    gone = [False] * len(groups)
-    explained: list[int] = []
-    invoked = returned = 0
-    while True:
-        while invoked < len(groups) and gone[by_invocation[invoked]]:
-            invoked += 1
-        if invoked == len(groups):
-            return Decision(Validity.YES, ALGORITHM, order=explained)
-        while gone[by_return[returned]]:
-            returned += 1
-        one = by_invocation[invoked]
-        soonest = by_return[returned]
-        if one == soonest or last_invocation[one] > first_return[soonest]:
-            # Only the soonest to return may still come first, if it is not too late for the next.
-            one = soonest
-            following = returned + 1
-            while following < len(groups) and gone[by_return[following]]:
-                following += 1
-            if following < len(groups) and last_invocation[one] > first_return[by_return[following]]:
-                other = by_return[following]
-                shown = [*groups[one].reads[:1], *groups[other].reads[:1]]
-                return no(ALGORITHM, "stale-read", [*ends[one], *ends[other], *shown])
-        gone[one] = True
-        explained += orders[one]
+    is_done = [False] * len(groups)
+
+    def first_remaining(sorted_groups: list[int], index: int) -> int:
+        """Return the first index from `index` on whose group is not done, or the number of groups."""
+        while index < len(groups) and is_done[sorted_groups[index]]:
+            index += 1
+        return index
+
+    linearization: list[int] = []
+    invocation_index = 0
+    return_index = 0
+    for _ in groups:
+        invocation_index = first_remaining(by_invocation, invocation_index)
+        return_index = first_remaining(by_return, return_index)
+        chosen = by_invocation[invocation_index]
+        first_to_return = by_return[return_index]
+        if chosen == first_to_return or last_invocation[chosen] > first_return[first_to_return]:
+            # Only the group that returned first can come next, and only if the second to return need not precede it.
+            chosen = first_to_return
+            second_index = first_remaining(by_return, return_index + 1)
+            if second_index < len(groups) and last_invocation[chosen] > first_return[by_return[second_index]]:
+                other = by_return[second_index]
+                longest_reads = [*groups[chosen].reads[:1], *groups[other].reads[:1]]
+                return no(ALGORITHM, "stale-read", [*extremes[chosen], *extremes[other], *longest_reads])
+        is_done[chosen] = True
+        linearization += orders[chosen]
+    return Decision(Validity.YES, ALGORITHM, order=linearization)

@@ -18,25 +18,26 @@ from crosswind.checkers.linear.operations import Decision, Limits
 from crosswind.checkers.memory import MEMORY
 from crosswind.checkers.verdict import Validity
 
-# How many steps are tried between two looks at the clock.
-STEPS_A_LOOK = 256
+# How many steps a search takes between two checks of its limits.
+STEPS_PER_CHECK = 256
 MOST_CONFIGURATIONS = 10_000_000
-# The share of the time taken so far that freeing the memory may take.
-_CLEARING = 0.1
+# A search stops early by this share of the time that it has taken, since freeing its memory takes time too.
+_CLEANUP_SHARE = 0.1
 # The share of the command's remaining memory that a search may take, by its own estimate.
-_ROOM = 0.8
-# So many short searches at most have a turn together: none of them can tell that there is no order.
-_MOST_TURNS = 16
+_MEMORY_SHARE = 0.8
+# At most about this many short searches run in a row, since they are unlikely to prove that there is no order.
+_MAX_SHORT_SEARCHES = 16
 
 
-class Search(ABC):
+class ResumableSearch(ABC):
     """A resumable search for a linearization. It remembers the configurations that it has visited."""
 
     algorithm: str
 
     def __init__(self) -> None:
-        self.configurations = self.bytes = 0
-        self._room_bytes = MEMORY.room_bytes() * _ROOM
+        self.configurations = 0
+        self.bytes = 0  # an estimate of the memory in use
+        self._room_bytes = MEMORY.room_bytes() * _MEMORY_SHARE
         self._began_s = time.process_time()
 
     @abstractmethod
@@ -59,7 +60,7 @@ class Search(ABC):
 
         others: the number of configurations that other searches visited. They count toward `max_configurations`
         """
-        if limits.left_s() <= _CLEARING * (time.process_time() - self._began_s):
+        if limits.left_s() <= _CLEANUP_SHARE * (time.process_time() - self._began_s):
             return "ran out of time"
         if self.bytes > min(limits.memory_bytes, self._room_bytes):
             return f"reached its {limits.memory_bytes / 1e9:g} GB of memory"
@@ -74,8 +75,8 @@ class Search(ABC):
 
 
 def take_turns(
-    search: Search,
-    in_other_order: Callable[[random.Random], Search],
+    search: ResumableSearch,
+    in_other_order: Callable[[random.Random], ResumableSearch],
     short: int,
     limits: Limits,
     max_configurations: int = MOST_CONFIGURATIONS,
@@ -85,19 +86,26 @@ def take_turns(
     Each randomized search is limited to `short` configurations. `search` is closed at the end.
     """
     rng = random.Random(0)
-    turn = short
-    others = 0
+    # All three variables count configurations. In each round, both kinds of search get `budget` of them.
+    budget = short
+    visited_by_short = 0
     with closing(search):
         while True:
-            found = search.run(limits, min(search.configurations + turn, max_configurations - others))
-            tried = 0
-            while found.validity is Validity.UNKNOWN and tried < min(turn, _MOST_TURNS * short):
-                if reason := search.exhausted(limits, max_configurations, others):
-                    return search.undecided(reason, others)
-                with closing(in_other_order(rng)) as other:
-                    found = other.run(limits, short)
-                tried += found.configurations
-                others += found.configurations
-            if found.validity is not Validity.UNKNOWN:
-                return replace(found, configurations=search.configurations + others)
-            turn *= 2
+            decision = search.run(
+                limits, min(search.configurations + budget, max_configurations - visited_by_short)
+            )
+
+            visited_this_round = 0
+            while decision.validity is Validity.UNKNOWN and visited_this_round < min(
+                budget, _MAX_SHORT_SEARCHES * short
+            ):
+                if reason := search.exhausted(limits, max_configurations, visited_by_short):
+                    return search.undecided(reason, visited_by_short)
+                with closing(in_other_order(rng)) as short_search:
+                    decision = short_search.run(limits, short)
+                visited_this_round += decision.configurations
+                visited_by_short += decision.configurations
+
+            if decision.validity is not Validity.UNKNOWN:
+                return replace(decision, configurations=search.configurations + visited_by_short)
+            budget *= 2

@@ -6,7 +6,7 @@ from collections.abc import Hashable
 from types import NoneType
 from typing import Any
 
-# What stands for itself: most lists hold nothing else, and are long.
+# The types whose values are their own frozen form. Most lists hold nothing else, and are long.
 _PLAIN = frozenset({int, str, NoneType})
 
 

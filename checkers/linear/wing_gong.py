@@ -19,21 +19,21 @@ from __future__ import annotations
 
 import random
 import sys
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Hashable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import partial
 from typing import Any
 
 from crosswind.checkers.linear.operations import IMPOSSIBLE, NEVER, Decision, Limits, Model, Operation
-from crosswind.checkers.linear.turns import MOST_CONFIGURATIONS, STEPS_A_LOOK, Search, take_turns
+from crosswind.checkers.linear.turns import MOST_CONFIGURATIONS, STEPS_PER_CHECK, ResumableSearch, take_turns
 from crosswind.checkers.verdict import Validity
 
 # The memory of a remembered configuration, its place in the table, and the search's state while it is
 # inside it.
-_BYTES_A_CONFIGURATION = 500
+_BYTES_PER_CONFIGURATION = 500
 _HEAD = 0
 # The configurations of a short search, unless the history is long.
-_SHORT = 1_500
+_SHORT_SEARCH_CONFIGURATIONS = 1_500
 
 
 def wing_gong(
@@ -48,11 +48,19 @@ def wing_gong(
     These operations contradict each other even without the rest of the history.
     """
     search = partial(WingGong, model, operations)
-    return take_turns(search(), search, max(_SHORT, 4 * len(operations)), limits, max_configurations)
+    return take_turns(
+        search(), search, max(_SHORT_SEARCH_CONFIGURATIONS, 4 * len(operations)), limits, max_configurations
+    )
+
+
+def _ids(keys: Iterable[Hashable]) -> list[int]:
+    """Return a number for each key, such that equal keys get the same number."""
+    ids: dict[Hashable, int] = {}
+    return [ids.setdefault(key, len(ids)) for key in keys]
 
 
 @dataclass(slots=True)
-class _Crashed:
+class _CrashedGroup:
     """A group of equal crashed operations, in order of invocation.
 
     The search uses them in this order, because an earlier one can take effect whenever a later one can.
@@ -62,7 +70,7 @@ class _Crashed:
     used: int = 0
 
 
-class WingGong(Search):
+class WingGong(ResumableSearch):
     """The Wing and Gong search. A configuration is the operations that have taken effect, and the resulting state.
 
     The invocations and returns of the completed operations form a doubly linked list, in order of time.
@@ -80,95 +88,118 @@ class WingGong(Search):
         self._model = model
         self._operations = operations
         self._settle = model.settle(operations) if model.settle is not None else None
-        returned = [at for at, operation in enumerate(operations) if not operation.crashed]
-        events = sorted(
-            event
-            for at in returned
-            for event in ((operations[at].invoked, at, True), (operations[at].returned, at, False))
-        )
-        self._wanted = len(returned)
+
+        # The linked list of the invocations and returns of the completed operations, between a head and a tail.
+        returned = [position for position, operation in enumerate(operations) if not operation.crashed]
+        events = []
+        for position in returned:
+            events.append((operations[position].invoked, position, True))
+            events.append((operations[position].returned, position, False))
+        events.sort()
+        self._completed_count = len(returned)
         # Each entry's rank, its operation's position, and whether it is the invocation.
         self._entries = [(-1, -1, False), *events, (NEVER, -1, False)]
         self._next = list(range(1, len(self._entries) + 1))
         self._previous = list(range(-1, len(self._entries) - 1))
+        # The entries of each operation.
         self._invocation = [_HEAD] * len(operations)
         self._return = [_HEAD] * len(operations)
-        for entry, (_, at, invokes) in enumerate(events, start=1):
-            (self._invocation if invokes else self._return)[at] = entry
+        for entry, (_, position, is_invocation) in enumerate(events, start=1):
+            if is_invocation:
+                self._invocation[position] = entry
+            else:
+                self._return[position] = entry
+
         self._number = self._numbered(returned)
+        # Reads are tried first, and then the other operations in order of return.
         self._priority = [(op.f not in model.reads, op.returned) for op in operations]
-        self._varied = self._in_other_order(rng) if rng is not None and returned else None
-        # Operations with equal numbers do the same: what they were asked for, and that with what they
-        # returned.
-        calls: dict[Any, int] = {}
-        outcomes: dict[Any, int] = {}
-        asked = [(op.f, op.argument, op.process if model.by_process else None) for op in operations]
-        self._call = [calls.setdefault(call, len(calls)) for call in asked]
-        self._outcome = [
-            outcomes.setdefault((call, op.result), len(outcomes))
-            for call, op in zip(self._call, operations, strict=True)
-        ]
-        self._crashed = self._grouped()
+        self._random_priority = self._random_priorities(rng) if rng is not None and returned else None
+
+        # Equal requests have the same call ID. If their results are equal too, they have the same outcome ID.
+        calls = [(op.f, op.argument, op.process if model.by_process else None) for op in operations]
+        self._call_id = _ids(calls)
+        self._outcome_id = _ids(zip(self._call_id, [op.result for op in operations], strict=True))
+        self._crashed_groups = self._grouped()
+
+        # The current configuration: the state, and bit masks of the completed and the crashed operations in effect.
         self._state: Any = model.initial
         self._mask = 0
-        self._used = 0
+        self._used_crashed = 0
         # The operations that took effect, with the state and the mask before each.
         self._path: list[tuple[int, Any, int]] = []
-        self._effects = 0
-        self._most_effects = 0
+        self._linearized_count = 0
+
+        self._max_linearized = 0
         self._furthest_rank = -1
-        # The crashed operations used, for each number of the first operation without effect, mask and state.
-        self._seen: dict[tuple[int, int, Any], list[int]] = {}
+        # {(number of the first operation without effect, mask, state): the masks of crashed operations that were used}
+        self._visited: dict[tuple[int, int, Any], list[int]] = {}
+        # The untried choices of each configuration on the path.
         self._untried = [self._choices()]
 
     def run(self, limits: Limits, max_configurations: int) -> Decision:
-        if self._effects == self._wanted:
+        if self._linearized_count == self._completed_count:
             return Decision(Validity.YES, self.algorithm, order=())
         choices = self._untried
         steps = 0
         while choices:
             steps += 1
-            if steps % STEPS_A_LOOK == 0 and (reason := self.exhausted(limits, max_configurations)):
-                return self.undecided(reason)
-            at, after = next(choices[-1], (-1, None))
-            if at < 0:
+            if steps % STEPS_PER_CHECK == 0:
+                reason = self.exhausted(limits, max_configurations)
+                if reason:
+                    return self.undecided(reason)
+
+            position, next_state = next(choices[-1], (-1, None))
+            if position < 0:  # no choice is left here, so backtrack
                 choices.pop()
                 if self._path:
                     self._undo()
                 continue
-            self._take(at, after)
-            if self._effects == self._wanted:
-                order = [at for at, _, _ in self._path]
+
+            self._linearize(position, next_state)
+            if self._linearized_count == self._completed_count:
+                order = [position for position, _, _ in self._path]
                 return Decision(Validity.YES, self.algorithm, order=order, configurations=self.configurations)
             if self._is_new():
                 choices.append(self._choices())
             else:
                 self._undo()
-        culprits = [at for at, op in enumerate(self._operations) if op.invoked <= self._furthest_rank]
+
+        culprits = [
+            position for position, op in enumerate(self._operations) if op.invoked <= self._furthest_rank
+        ]
         return Decision(Validity.NO, self.algorithm, culprits=culprits, configurations=self.configurations)
 
     def _choices(self) -> Iterator[tuple[int, Any]]:
         """Yield (position, resulting state) for each operation that may take effect next."""
         operations = self._operations
         state = self._state
-        open_now, rank = self._open()
-        if self._varied is not None:
+        candidates, deadline = self._next_candidates()
+        if self._random_priority is not None:
             # Of equal operations, the one that returns first still has to come first.
-            earliest = {self._outcome[at]: at for at in reversed(open_now)}
-            open_now = sorted(earliest.values(), key=self._varied.__getitem__)
-            early = self._crashed_choices(rank, {self._call[at] for at in open_now})
-            yield from (choice for choice in early if self._varied[choice[0]][1] <= rank)
-        outcomes = set()
-        calls = set()
-        for at in open_now:
-            if self._outcome[at] in outcomes or (after := self._step(state, at)) is IMPOSSIBLE:
+            earliest = {self._outcome_id[position]: position for position in reversed(candidates)}
+            candidates = sorted(earliest.values(), key=self._random_priority.__getitem__)
+            # Crashed operations that drew an early priority come before the completed ones.
+            for position, next_state in self._crashed_choices(
+                deadline, {self._call_id[position] for position in candidates}
+            ):
+                _, drawn_rank = self._random_priority[position]
+                if drawn_rank <= deadline:
+                    yield position, next_state
+
+        tried_outcomes = set()
+        tried_calls = set()
+        for position in candidates:
+            if self._outcome_id[position] in tried_outcomes:
                 continue
-            yield at, after
-            if operations[at].f in self._model.reads and after == state:
-                return  # no later time is better for it
-            outcomes.add(self._outcome[at])
-            calls.add(self._call[at])
-        yield from self._crashed_choices(rank, calls)
+            next_state = self._step(state, position)
+            if next_state is IMPOSSIBLE:
+                continue
+            yield position, next_state
+            if operations[position].f in self._model.reads and next_state == state:
+                return  # a read that can take effect now gains nothing by waiting
+            tried_outcomes.add(self._outcome_id[position])
+            tried_calls.add(self._call_id[position])
+        yield from self._crashed_choices(deadline, tried_calls)
 
     def _crashed_choices(self, rank: int, calls: Collection[int]) -> Iterator[tuple[int, Any]]:
         """Yield (position, resulting state) for each crashed operation that may take effect before the time `rank`.
@@ -177,23 +208,23 @@ class WingGong(Search):
         """
         operations = self._operations
         state = self._state
-        for group in self._crashed:
+        for group in self._crashed_groups:
             if operations[group.positions[0]].invoked > rank:
-                return
-            if group.used == len(group.positions) or self._call[group.positions[0]] in calls:
+                return  # the groups are sorted, so the others were invoked even later
+            if group.used == len(group.positions) or self._call_id[group.positions[0]] in calls:
                 continue
-            at = group.positions[group.used]
-            if operations[at].invoked < rank:
-                after = self._step(state, at)
+            position = group.positions[group.used]
+            if operations[position].invoked < rank:
+                next_state = self._step(state, position)
                 # One that changes nothing need not have happened.
-                if after is not IMPOSSIBLE and after != state:
-                    yield at, after
+                if next_state is not IMPOSSIBLE and next_state != state:
+                    yield position, next_state
 
-    def _step(self, state: Any, at: int) -> Any:
-        after = self._model.step(state, self._operations[at])
-        return after if self._settle is None or after is IMPOSSIBLE else self._settle(after)
+    def _step(self, state: Any, position: int) -> Any:
+        next_state = self._model.step(state, self._operations[position])
+        return next_state if self._settle is None or next_state is IMPOSSIBLE else self._settle(next_state)
 
-    def _open(self) -> tuple[list[int], int]:
+    def _next_candidates(self) -> tuple[list[int], int]:
         """Return the completed operations that may take effect next, and the rank of the first remaining return.
 
         These are the operations not yet linearized that were invoked before that return.
@@ -202,98 +233,107 @@ class WingGong(Search):
         entries = self._entries
         following = self._next
         entry = following[_HEAD]
-        found = []
-        while entries[entry][2]:
-            found.append(entries[entry][1])
+        candidates = []
+        rank, position, is_invocation = entries[entry]
+        while is_invocation:
+            candidates.append(position)
             entry = following[entry]
-        rank = entries[entry][0]
+            rank, position, is_invocation = entries[entry]
         self._furthest_rank = max(self._furthest_rank, rank)
-        found.sort(key=self._priority.__getitem__)
-        return found, rank
+        candidates.sort(key=self._priority.__getitem__)
+        return candidates, rank
 
-    def _take(self, at: int, after: Any) -> None:
-        self._path.append((at, self._state, self._mask))
-        self._state = after
-        if self._operations[at].crashed:
-            self._used |= 1 << self._number[at]
-            self._group[at].used += 1
+    def _linearize(self, position: int, next_state: Any) -> None:
+        """Let an operation take effect, and remember how to undo that."""
+        self._path.append((position, self._state, self._mask))
+        self._state = next_state
+        if self._operations[position].crashed:
+            self._used_crashed |= 1 << self._number[position]
+            self._group[position].used += 1
             return
-        first = self._first()
-        for entry in (self._invocation[at], self._return[at]):
+
+        old_first = self._first_missing()
+        for entry in (self._invocation[position], self._return[position]):  # unlink both entries
             self._next[self._previous[entry]] = self._next[entry]
             self._previous[self._next[entry]] = self._previous[entry]
-        self._mask = (self._mask | 1 << self._number[at] - first) >> self._first() - first
-        self._effects += 1
-        self._most_effects = max(self._most_effects, self._effects)
+        # Bit 0 of the mask stands for the first operation without effect, which may now be a later one.
+        bit = 1 << (self._number[position] - old_first)
+        self._mask = (self._mask | bit) >> (self._first_missing() - old_first)
+        self._linearized_count += 1
+        self._max_linearized = max(self._max_linearized, self._linearized_count)
 
     def _undo(self) -> None:
-        at, self._state, self._mask = self._path.pop()
-        if self._operations[at].crashed:
-            self._used ^= 1 << self._number[at]
-            self._group[at].used -= 1
+        position, self._state, self._mask = self._path.pop()
+        if self._operations[position].crashed:
+            self._used_crashed ^= 1 << self._number[position]
+            self._group[position].used -= 1
             return
-        for entry in (self._return[at], self._invocation[at]):
+        for entry in (self._return[position], self._invocation[position]):
             self._next[self._previous[entry]] = entry
             self._previous[self._next[entry]] = entry
-        self._effects -= 1
+        self._linearized_count -= 1
 
-    def _first(self) -> int:
+    def _first_missing(self) -> int:
         """Return the number of the earliest invoked operation that is not linearized yet."""
-        at = self._entries[self._next[_HEAD]][1]
-        return self._number[at] if at >= 0 else self._wanted
+        _, position, _ = self._entries[self._next[_HEAD]]
+        return self._number[position] if position >= 0 else self._completed_count
 
     def _is_new(self) -> bool:
         """Record the current configuration, and return whether it is new.
 
         It is not new if an earlier configuration allowed every next step that the current one allows.
         """
-        configuration = self._first(), self._mask, self._state
-        entered = self._seen.setdefault(configuration, [])
-        if any(used & ~self._used == 0 for used in entered):
+        configuration = self._first_missing(), self._mask, self._state
+        visited_masks = self._visited.setdefault(configuration, [])
+        if any(used & ~self._used_crashed == 0 for used in visited_masks):
             return False
-        entered.append(self._used)
+        visited_masks.append(self._used_crashed)
         self.configurations += 1
-        self.bytes += _BYTES_A_CONFIGURATION + sum(map(sys.getsizeof, (*configuration, self._used)))
+        self.bytes += _BYTES_PER_CONFIGURATION + sum(map(sys.getsizeof, (*configuration, self._used_crashed)))
         return True
 
     def progress(self) -> str:
-        return f"{self._most_effects:,} of {self._wanted:,} operations that returned"
+        return f"{self._max_linearized:,} of {self._completed_count:,} operations that returned"
 
-    def _in_other_order(self, rng: random.Random) -> list[tuple[bool, float]]:
+    def _random_priorities(self, rng: random.Random) -> list[tuple[bool, float]]:
         """Return a random priority for each operation, as if the operation had returned somewhat later.
 
         Operations whose result reveals nothing about the state are delayed most. Crashed operations normally come
         last, but some of them get an early priority.
         """
         returned = [op for op in self._operations if not op.crashed]
-        usual = sum(op.returned - op.invoked for op in returned) / len(returned)
-        found = []
-        early = rng.random()
-        for (is_no_read, rank), op in zip(self._priority, self._operations, strict=True):
+        mean_duration = sum(op.returned - op.invoked for op in returned) / len(returned)
+        priorities = []
+        early_share = rng.random()
+        for (is_update, rank), op in zip(self._priority, self._operations, strict=True):
             if op.crashed:
-                late = rng.uniform(0, 2 * usual) if rng.random() < early else NEVER
-                found.append((True, op.invoked + late))
+                delay = rng.uniform(0, 2 * mean_duration) if rng.random() < early_share else NEVER
+                priorities.append((True, op.invoked + delay))
             else:
-                late = rng.uniform(0, usual) + (2 * usual if op.f in self._model.blind else 0)
-                found.append((is_no_read, rank + late))
-        return found
+                delay = rng.uniform(0, mean_duration) + (
+                    2 * mean_duration if op.f in self._model.blind else 0
+                )
+                priorities.append((is_update, rank + delay))
+        return priorities
 
     def _numbered(self, returned: Sequence[int]) -> list[int]:
         """Number the operations in order of invocation, counting completed and crashed operations separately."""
         numbers = [0] * len(self._operations)
-        crashed = [at for at, operation in enumerate(self._operations) if operation.crashed]
+        crashed = [position for position, operation in enumerate(self._operations) if operation.crashed]
         for positions in (returned, crashed):
-            in_order = sorted(positions, key=lambda at: self._operations[at].invoked)
-            for number, at in enumerate(in_order):
-                numbers[at] = number
+            in_order = sorted(positions, key=lambda position: self._operations[position].invoked)
+            for number, position in enumerate(in_order):
+                numbers[position] = number
         return numbers
 
-    def _grouped(self) -> list[_Crashed]:
+    def _grouped(self) -> list[_CrashedGroup]:
         """Return the groups of equal operations that crashed, in order of their first invocation."""
-        groups: dict[int, _Crashed] = {}
-        self._group: dict[int, _Crashed] = {}
-        for at in sorted(range(len(self._operations)), key=lambda at: self._operations[at].invoked):
-            if self._operations[at].crashed:
-                self._group[at] = groups.setdefault(self._call[at], _Crashed([]))
-                self._group[at].positions.append(at)
+        groups: dict[int, _CrashedGroup] = {}
+        self._group: dict[int, _CrashedGroup] = {}
+        for position in sorted(
+            range(len(self._operations)), key=lambda position: self._operations[position].invoked
+        ):
+            if self._operations[position].crashed:
+                self._group[position] = groups.setdefault(self._call_id[position], _CrashedGroup([]))
+                self._group[position].positions.append(position)
         return list(groups.values())

@@ -28,7 +28,7 @@ import numpy as np
 
 from crosswind.checkers.verdict import Validity
 
-# What the numbers of witness_kernels mean, as kinds of anomalies.
+# The kind of anomaly for each status of witness_kernels.
 _KINDS = {
     3: "never-appended",
     4: "duplicate-element",
@@ -57,10 +57,10 @@ class Explained:
 
 
 def explained_by_log(parts: Callable[[], Iterable[Any]], keys: int, elements: int) -> Explained:
-    """Judges lists that are appended to and read whole.
+    """Check append-only lists that are read whole against the log indices that their operations reported.
 
-    parts: called anew for each pass, gives the operations as witness_kernels.Calls, in one part or more
-    keys, elements: how many lists there are, and how many numbers of elements
+    parts: is called for each pass, and gives the operations as witness_kernels.Calls, in one or more parts
+    keys, elements: the number of lists, and the number of element IDs
 
     Here list 0 gets the elements 0 and 1. The second append crashed, and a read shows both:
 
@@ -83,48 +83,52 @@ def explained_by_log(parts: Callable[[], Iterable[Any]], keys: int, elements: in
     """
     from crosswind.checkers.linear import witness_kernels as kernels
 
-    found = np.full(2, -1, np.int64)
-    given = iter(parts())
-    first = list(islice(given, 2))
-    if len(first) == 1:
-        status = kernels.explain(first[0], keys, elements, found)
+    culprits = np.full(2, -1, np.int64)  # the kernels put up to two positions here
+    batches = iter(parts())
+    first_two = list(islice(batches, 2))
+    if len(first_two) == 1:
+        status = kernels.explain(first_two[0], keys, elements, culprits)
     else:
-        status = _explain(parts, chain(first, given), keys, elements, found)
-    if status == kernels.OUT_OF_ORDER:
-        found[:] = _positions(parts(), *found)
-    pair = tuple(at for at in found.tolist() if at >= 0)
+        status = _explain(parts, chain(first_two, batches), keys, elements, culprits)
+
+    if status == kernels.OUT_OF_ORDER:  # for this status, the kernels give ranks instead of positions
+        culprits[:] = _positions(parts(), *culprits)
+    pair = tuple(position for position in culprits.tolist() if position >= 0)
     if status in (kernels.REPEATED, kernels.UNTOLD):
         return Explained(None, pair)
-    return Explained(Validity.NO, pair, _KINDS[status]) if status else Explained(Validity.YES)
+    if status == kernels.YES:
+        return Explained(Validity.YES)
+    return Explained(Validity.NO, pair, _KINDS[status])
 
 
 def _explain(
-    parts: Callable[[], Iterable[Any]], given: Iterable[Any], keys: int, elements: int, found: Any
+    parts: Callable[[], Iterable[Any]], batches: Iterable[Any], keys: int, elements: int, culprits: Any
 ) -> int:
     """Run all passes of the check, like kernels.explain but one batch at a time, and return a status.
 
-    The first pass reads the batches from `given`. Each later pass calls `parts` to get them again.
+    The first pass reads the batches from `batches`. Each later pass calls `parts` to get them again.
     """
     from crosswind.checkers.linear import witness_kernels as kernels
 
     appends = kernels.no_appends(keys, elements)
+    # YES is 0, so each `status or ...` runs its kernel only if nothing has failed yet.
     status = kernels.YES
-    for calls in given:
-        status = status or kernels.enter(calls, appends, found)
+    for calls in batches:
+        status = status or kernels.enter(calls, appends, culprits)
     lists = kernels.empty_lists(appends)
     for calls in parts():
-        status = status or kernels.show(calls, lists, found)
-    status = status or kernels.settle(appends, lists, found)
+        status = status or kernels.show(calls, lists, culprits)
+    status = status or kernels.settle(appends, lists, culprits)
     for calls in parts():
-        status = status or kernels.compare(calls, appends, lists, found)
-    return int(status or kernels.in_order(appends, lists, found))
+        status = status or kernels.compare(calls, appends, lists, culprits)
+    return int(status or kernels.in_order(appends, lists, culprits))
 
 
 def _positions(parts: Iterable[Any], returned: int, invoked: int) -> list[int]:
     """Return the positions of two operations, given the return rank of one and the invocation rank of the other."""
-    found = [-1, -1]
+    positions = [-1, -1]
     for calls in parts:
         for which, ranks, rank in ((0, calls.returned, returned), (1, calls.invoked, invoked)):
-            for at in np.nonzero(ranks == rank)[0]:
-                found[which] = calls.begin + at
-    return found
+            for row in np.nonzero(ranks == rank)[0]:
+                positions[which] = calls.begin + row
+    return positions

@@ -11,23 +11,23 @@ from crosswind.checkers.kernels.compiled import leaf, njit
 NONE = -1
 NEVER = 1 << 60
 # NONE as an element's number, where that is unsigned.
-_NOTHING = np.uint32(0xFFFFFFFF)
-# In place of the log index of an append that crashed, and of one that returned without telling any.
+_NO_ELEMENT = np.uint32(0xFFFFFFFF)
+# Stored instead of the log index of an append that crashed, and of one that returned without reporting an index.
 _CRASHED = -1
-_UNTOLD = -2
+_NO_INDEX = -2
 
-# What came of it. In brackets the operations that `found` gets; of OUT_OF_ORDER the ranks of a return and of
-# an invocation.
+# The statuses that kernels return. The brackets name the operations whose positions are put into the array `found`
+# (or `culprits`). For OUT_OF_ORDER, that array gets the ranks of a return and of an invocation instead.
 (
     YES,
     REPEATED,  # an element was appended twice [both]
-    UNTOLD,  # an append returned, no read shows it and it told no log index [it]
+    UNTOLD,  # an append returned without a log index, and no read shows it [the append]
     NEVER_APPENDED,  # a read shows what nobody appended to its list [the read]
     SHOWN_TWICE,  # [the append, the read]
     OUT_OF_LOG_ORDER,  # a read shows two appends against their log indices [both appends]
-    LOST,  # a read shows appends from behind one that it does not show [the append, the read]
-    OTHER_CONTENT,  # two reads where neither shows what the other begins with [both]
-    PAST_ITS_INDEX,  # a read shows an append from behind the index it reports [both]
+    LOST,  # a read lacks an append, but shows appends with higher log indices [the append, the read]
+    OTHER_CONTENT,  # neither of two reads is a prefix of the other [both]
+    PAST_ITS_INDEX,  # a read shows an append with a higher log index than the read reports [both]
     SHORT_OF_ITS_INDEX,  # a read does not show an append up to the index it reports [both]
     OUT_OF_ORDER,  # one had returned before the other was invoked, yet comes after it
 ) = range(11)
@@ -92,13 +92,14 @@ class Lists(NamedTuple):
     slots: Any
 
 
-# The columns of an append's row and of a slot's: it has to be found once only, and lies together.
+# The columns of Appends.rows and of Lists.slots. Values that are used together share a row, to be near in memory.
 _LIST, _INDEX, _RETURNED, _INVOKED = range(4)
-_BEFORE, _AFTER, _FIRST_RETURN, _LAST_INVOCATION = range(4)
+_INDEX_BEFORE, _INDEX_AFTER, _FIRST_RETURN, _LAST_INVOCATION = range(4)
 
-# Whole tables are handed on only between loops, not inside them: every array of one is counted each time.
-# Appends and reads are gone through apart, since nobody could foretell which of the two comes next. And an
-# index is unsigned where that is quicker: any other is looked at first for being negative.
+# Three habits make these kernels fast:
+# - They copy arrays out of the named tuples before a loop, since passing a tuple counts a reference to each array.
+# - They handle appends and reads in separate loops, since the CPU cannot predict which of the two comes next.
+# - They use unsigned indices, since numba checks a signed index for being negative.
 
 
 @njit(cache=True)
@@ -123,83 +124,96 @@ def empty_lists(appends: Appends) -> Lists:
 
 
 @njit(cache=True)
-def _apart(calls: Calls) -> Any:
+def _split_by_kind(calls: Calls) -> Any:
     """Return two arrays: the positions of all appends, and the positions of the completed reads."""
     append = calls.append
     returned = calls.returned
     appends = np.empty(append.size, np.uint32)
     reads = np.empty(append.size, np.uint32)
-    appended = read = 0
+    append_count = 0
+    read_count = 0
     for i in range(append.size):
-        appends[appended] = reads[read] = i
-        appended += append[i] != 0
-        read += (append[i] == 0) & (returned[i] < NEVER)
-    return appends[:appended], reads[:read]
+        # To avoid a branch, store the position in both arrays, and advance only the one that it belongs to.
+        appends[append_count] = i
+        reads[read_count] = i
+        append_count += append[i] != 0
+        read_count += (append[i] == 0) & (returned[i] < NEVER)
+    return appends[:append_count], reads[:read_count]
 
 
 @njit(cache=True)
 def enter(calls: Calls, appends: Appends, found: Any) -> int:
     """Record the append operations of the batch `calls` in `appends`, and return a status code."""
-    return int(_enter(calls, _apart(calls)[0], appends, found))
+    positions, _ = _split_by_kind(calls)
+    return int(_enter(calls, positions, appends, found))
 
 
 @njit(cache=True)
-def _enter(calls: Calls, positions: Any, appends: Appends, found: Any) -> int:
+def _enter(calls: Calls, positions: Any, appends: Appends, culprits: Any) -> int:
+    """Record the appends at `positions` in the batch. Return REPEATED if an element was appended before, else YES."""
     keys = calls.key
     elements = calls.element
     witness = calls.witness
     invoked = calls.invoked
     returned = calls.returned
     begin = calls.begin
-    at = appends.at
+    append_of = appends.at
     rows = appends.rows
-    of_list = appends.of_list
+    append_counts = appends.of_list
+
     for i in positions:
         element = np.uint32(elements[i])
         key = np.uint32(keys[i])
-        if at[element] != NONE:
-            found[0] = at[element]
-            found[1] = begin + i
+        if append_of[element] != NONE:
+            culprits[0] = append_of[element]
+            culprits[1] = begin + i
             return REPEATED
-        told = witness[i] if witness[i] >= 0 else _UNTOLD
-        at[element] = begin + i
+        log_index = witness[i] if witness[i] >= 0 else _NO_INDEX
+        append_of[element] = begin + i
         rows[element, _LIST] = key
-        rows[element, _INDEX] = told if returned[i] < NEVER else _CRASHED
-        rows[element, _RETURNED], rows[element, _INVOKED] = returned[i], invoked[i]
-        of_list[key] += 1
+        rows[element, _INDEX] = log_index if returned[i] < NEVER else _CRASHED
+        rows[element, _RETURNED] = returned[i]
+        rows[element, _INVOKED] = invoked[i]
+        append_counts[key] += 1
     return YES
 
 
 @njit(cache=True)
 def show(calls: Calls, lists: Lists, found: Any) -> int:
     """Record the longest read of each list in `lists`, and return a status."""
-    return int(_show(calls, _apart(calls)[1], lists, found))
+    _, reads = _split_by_kind(calls)
+    return int(_show(calls, reads, lists, found))
 
 
 @njit(cache=True)
-def _show(calls: Calls, reads: Any, lists: Lists, found: Any) -> int:
+def _show(calls: Calls, reads: Any, lists: Lists, culprits: Any) -> int:
+    """Find each list's longest read among `reads`, and copy the elements that it adds into the list's slots."""
     keys = calls.key
     first = calls.first
     contents = calls.contents
     begin = calls.begin
     base = lists.base
     shown = lists.shown
-    known = lists.known
-    longest = lists.longest
-    before = lists.known.copy()
-    for i in reads[::-1]:  # the longest come last, so that few are longer than what was seen
-        which = np.uint32(keys[i])
+    longest_lengths = lists.known
+    longest_reads = lists.longest
+
+    old_lengths = lists.known.copy()
+    for i in reads[::-1]:  # long reads come late, so going backwards needs few updates
+        read_key = np.uint32(keys[i])
         length = first[i + 1] - first[i]
-        if length > known[which]:
-            known[which] = length
-            longest[which] = begin + i
-    for key in range(known.size):
-        if known[key] > before[key]:
-            if known[key] >= base[key + 1] - base[key]:
-                found[0] = longest[key]
+        if length > longest_lengths[read_key]:
+            longest_lengths[read_key] = length
+            longest_reads[read_key] = begin + i
+
+    for key in range(longest_lengths.size):
+        if longest_lengths[key] > old_lengths[key]:
+            if (
+                longest_lengths[key] >= base[key + 1] - base[key]
+            ):  # the read has more elements than were appended
+                culprits[0] = longest_reads[key]
                 return NEVER_APPENDED
-            start = first[longest[key] - begin] - first[0]
-            for nth in range(before[key], known[key]):
+            start = first[longest_reads[key] - begin] - first[0]
+            for nth in range(old_lengths[key], longest_lengths[key]):
                 shown[base[key] + nth] = contents[start + nth]
     return YES
 
@@ -215,102 +229,120 @@ def settle(appends: Appends, lists: Lists, found: Any) -> int:
 
 
 @njit(cache=True)
-def _settle_shown(appends: Appends, lists: Lists, found: Any) -> int:
-    at = appends.at
+def _settle_shown(appends: Appends, lists: Lists, culprits: Any) -> int:
+    """Check that the elements of each longest read were appended, once and in log order, and fill in their slots."""
+    append_of = appends.at
     rows = appends.rows
     seen = lists.seen
     base = lists.base
     shown = lists.shown
     slots = lists.slots
+
     for key in range(lists.known.size):
-        latest: Any = _NOTHING
+        # The last element so far whose append reported a log index, and that index.
+        latest_element: Any = _NO_ELEMENT
         latest_index = NONE
         end = base[key] + lists.known[key]
         for place in range(base[key], end):
             slot = np.uint32(place)
             element = np.uint32(shown[place])
-            if element >= at.size or at[element] == NONE or rows[element, _LIST] != key:
-                found[0] = lists.longest[key]
+            if element >= append_of.size or append_of[element] == NONE or rows[element, _LIST] != key:
+                culprits[0] = lists.longest[key]
                 return NEVER_APPENDED
             if seen[element]:
-                found[0], found[1] = at[element], lists.longest[key]
+                culprits[0] = append_of[element]
+                culprits[1] = lists.longest[key]
                 return SHOWN_TWICE
             seen[element] = True
+
             index = rows[element, _INDEX]
-            slots[slot, _BEFORE] = latest_index
-            slots[slot, _AFTER] = index
+            slots[slot, _INDEX_BEFORE] = latest_index
+            slots[slot, _INDEX_AFTER] = index
             slots[slot, _FIRST_RETURN] = NEVER
             slots[slot, _LAST_INVOCATION] = NONE
             if index >= 0:
                 if index <= latest_index:
-                    found[0], found[1] = at[latest], at[element]
+                    culprits[0] = append_of[latest_element]
+                    culprits[1] = append_of[element]
                     return OUT_OF_LOG_ORDER
-                latest = element
+                latest_element = element
                 latest_index = index
-        slots[end, _BEFORE] = latest_index
-        slots[end, _AFTER] = NEVER
+
+        # The slot after the longest read.
+        slots[end, _INDEX_BEFORE] = latest_index
+        slots[end, _INDEX_AFTER] = NEVER
         slots[end, _FIRST_RETURN] = NEVER
         slots[end, _LAST_INVOCATION] = NONE
     return YES
 
 
 @njit(cache=True)
-def _settle_others(appends: Appends, lists: Lists, found: Any) -> int:
-    at = appends.at
+def _settle_others(appends: Appends, lists: Lists, culprits: Any) -> int:
+    """Put the appends that no read shows after the longest read of their list, in order of their log indices."""
+    append_of = appends.at
     rows = appends.rows
     slots = lists.slots
     shown = lists.shown
+
+    # For each list: the slot after its longest read, its next free slot, and the element that was added last.
     ends = lists.base[:-1] + lists.known
-    free = ends.copy()
+    free_slots = ends.copy()
     latest = np.full(ends.size, NONE)
-    others = _not_shown(appends, lists)
-    for element in others[np.argsort(rows[others, _INDEX])]:
+    unseen = _not_shown(appends, lists)
+    for element in unseen[np.argsort(rows[unseen, _INDEX])]:
         key = rows[element, _LIST]
         index = rows[element, _INDEX]
-        if index == _UNTOLD:
-            found[0] = at[element]
+        if index == _NO_INDEX:
+            culprits[0] = append_of[element]
             return UNTOLD
-        if index <= slots[ends[key], _BEFORE]:
-            found[0], found[1] = at[element], lists.longest[key]
+        if index <= slots[ends[key], _INDEX_BEFORE]:
+            culprits[0] = append_of[element]
+            culprits[1] = lists.longest[key]
             return LOST
         if latest[key] != NONE and rows[latest[key], _INDEX] == index:
-            found[0], found[1] = at[latest[key]], at[element]
+            culprits[0] = append_of[latest[key]]
+            culprits[1] = append_of[element]
             return OUT_OF_LOG_ORDER
         latest[key] = element
-        slots[ends[key], _AFTER] = min(slots[ends[key], _AFTER], index)
-        shown[free[key]] = element
-        free[key] += 1
+        slots[ends[key], _INDEX_AFTER] = min(slots[ends[key], _INDEX_AFTER], index)
+        shown[free_slots[key]] = element
+        free_slots[key] += 1
+
+    # A slot whose append reported no log index gets that of the next slot which has one.
     for key in range(ends.size):
-        after = slots[ends[key], _AFTER]
+        next_index = slots[ends[key], _INDEX_AFTER]
         for slot in range(ends[key] - 1, lists.base[key] - 1, -1):
-            after = slots[slot, _AFTER] if slots[slot, _AFTER] >= 0 else after
-            slots[slot, _AFTER] = after
+            if slots[slot, _INDEX_AFTER] >= 0:
+                next_index = slots[slot, _INDEX_AFTER]
+            slots[slot, _INDEX_AFTER] = next_index
     return YES
 
 
 @njit(cache=True)
 def _not_shown(appends: Appends, lists: Lists) -> Any:
-    """Return the elements that were appended and that no read shows."""
-    at = appends.at
+    """Return the elements that no read shows, and whose appends did not crash."""
+    append_of = appends.at
     rows = appends.rows
     seen = lists.seen
-    elements = np.empty(at.size, np.int64)
+    elements = np.empty(append_of.size, np.int64)
     count = 0
-    for element in range(at.size):
-        if not seen[element]:  # few
+    for element in range(append_of.size):
+        if not seen[element] and append_of[element] != NONE and rows[element, _INDEX] != _CRASHED:
             elements[count] = element
-            count += (at[element] != NONE) & (rows[element, _INDEX] != _CRASHED)
+            count += 1
     return elements[:count]
 
 
 @njit(cache=True)
 def compare(calls: Calls, appends: Appends, lists: Lists, found: Any) -> int:
     """Compare each read with its list, record the read's time, and return a status."""
-    return int(_compare(calls, _apart(calls)[1], appends, lists, found))
+    _, reads = _split_by_kind(calls)
+    return int(_compare(calls, reads, appends, lists, found))
 
 
 @njit(cache=True)
-def _compare(calls: Calls, reads: Any, appends: Appends, lists: Lists, found: Any) -> int:
+def _compare(calls: Calls, reads: Any, appends: Appends, lists: Lists, culprits: Any) -> int:
+    """Check that each read returned a prefix of its list that ends at its log index, and record the read's ranks."""
     keys = calls.key
     witness = calls.witness
     first = calls.first
@@ -320,20 +352,25 @@ def _compare(calls: Calls, reads: Any, appends: Appends, lists: Lists, found: An
     base = lists.base
     shown = lists.shown
     slots = lists.slots
+
     for i in reads:
         key = np.uint32(keys[i])
         begin = base[key]
         length = first[i + 1] - first[i]
-        slot = np.uint32(begin + length)
-        alike = same(contents, first[i] - first[0], shown, begin, length)
-        past = witness[i] >= 0 and slots[slot, _BEFORE] > witness[i]
-        if not alike or past or slots[slot, _AFTER] <= witness[i]:
-            found[1] = calls.begin + i
-            if not alike:
-                found[0], found[1] = min(found[1], lists.longest[key]), max(found[1], lists.longest[key])
+        slot = np.uint32(begin + length)  # the first slot that the read does not show
+        is_prefix = same(contents, first[i] - first[0], shown, begin, length)
+        shows_too_much = witness[i] >= 0 and slots[slot, _INDEX_BEFORE] > witness[i]
+        if not is_prefix or shows_too_much or slots[slot, _INDEX_AFTER] <= witness[i]:
+            read = calls.begin + i
+            if not is_prefix:
+                culprits[0] = min(read, lists.longest[key])
+                culprits[1] = max(read, lists.longest[key])
                 return OTHER_CONTENT
-            found[0] = _appended_at(appends, key, slots[slot, _BEFORE if past else _AFTER])
-            return PAST_ITS_INDEX if past else SHORT_OF_ITS_INDEX
+            culprits[0] = _appended_at(
+                appends, key, slots[slot, _INDEX_BEFORE if shows_too_much else _INDEX_AFTER]
+            )
+            culprits[1] = read
+            return PAST_ITS_INDEX if shows_too_much else SHORT_OF_ITS_INDEX
         slots[slot, _FIRST_RETURN] = min(slots[slot, _FIRST_RETURN], returned[i])
         slots[slot, _LAST_INVOCATION] = max(slots[slot, _LAST_INVOCATION], invoked[i])
     return YES
@@ -342,10 +379,10 @@ def _compare(calls: Calls, reads: Any, appends: Appends, lists: Lists, found: An
 @njit(cache=True)
 def _appended_at(appends: Appends, key: Any, index: int) -> int:
     """Return the position of the operation that appended to the list `key` at the log index `index`."""
-    at = appends.at
+    append_of = appends.at
     rows = appends.rows
-    there = (at != NONE) & (rows[:, _LIST] == key) & (rows[:, _INDEX] == index)
-    return int(at[np.nonzero(there)[0][0]])
+    matches = (append_of != NONE) & (rows[:, _LIST] == key) & (rows[:, _INDEX] == index)
+    return int(append_of[np.nonzero(matches)[0][0]])
 
 
 @njit(cache=True)
@@ -355,32 +392,38 @@ def in_order(appends: Appends, lists: Lists, found: Any) -> int:
     base = lists.base
     shown = lists.shown
     slots = lists.slots
+
+    # Go through each list's operations in order. None may have returned before an earlier one was invoked.
     for key in range(base.size - 1):
-        latest = NONE
+        last_invocation = NONE
         end = base[key] + lists.known[key]
         for place in range(base[key], base[key + 1]):
             slot = np.uint32(place)
             element = np.uint32(shown[place])
+
+            # First the reads that end right before this slot.
             if place <= end:
-                if slots[slot, _FIRST_RETURN] < latest:
+                if slots[slot, _FIRST_RETURN] < last_invocation:
                     found[0] = slots[slot, _FIRST_RETURN]
-                    found[1] = latest
+                    found[1] = last_invocation
                     return OUT_OF_ORDER
-                latest = max(latest, slots[slot, _LAST_INVOCATION])
-            if element == _NOTHING:
+                last_invocation = max(last_invocation, slots[slot, _LAST_INVOCATION])
+
+            # Then the append of the slot's element.
+            if element == _NO_ELEMENT:
                 break
-            if rows[element, _RETURNED] < latest:
+            if rows[element, _RETURNED] < last_invocation:
                 found[0] = rows[element, _RETURNED]
-                found[1] = latest
+                found[1] = last_invocation
                 return OUT_OF_ORDER
-            latest = max(latest, rows[element, _INVOKED])
+            last_invocation = max(last_invocation, rows[element, _INVOKED])
     return YES
 
 
 @njit(cache=True)
 def explain(calls: Calls, keys: int, elements: int, found: Any) -> int:
     """Run all passes of the check on operations that fit in a single batch, and return a status."""
-    positions, reads = _apart(calls)
+    positions, reads = _split_by_kind(calls)
     appends = no_appends(keys, elements)
     status = _enter(calls, positions, appends, found)
     if status != YES:

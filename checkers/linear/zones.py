@@ -34,6 +34,7 @@ def zones(operations: Sequence[Operation], initial: Hashable = None) -> Decision
     """
     if not {operation.f for operation in operations} <= {*_KINDS, "miss"}:
         return None
+
     try:
         register = Register(operations, initial)
         order = register.order()
@@ -44,10 +45,11 @@ def zones(operations: Sequence[Operation], initial: Hashable = None) -> Decision
         if failure.reason is Reason.REPEATED:
             return None
         return Decision(Validity.NO, ALGORITHM, culprits=in_chains(operations, failure.values))
+
     misses = register.misses
-    del register
-    explained = _with_misses(operations, order, misses, initial) if misses else order
-    return None if explained is None else Decision(Validity.YES, ALGORITHM, order=explained)
+    del register  # to free its memory
+    full_order = _with_misses(operations, order, misses, initial) if misses else order
+    return None if full_order is None else Decision(Validity.YES, ALGORITHM, order=full_order)
 
 
 class Reason(IntEnum):
@@ -80,79 +82,99 @@ class Register:
 
     def __init__(self, operations: Sequence[Operation], initial: Hashable) -> None:
         self._operations = operations
-        self.misses: list[int] = []
+        self.misses: list[int] = []  # the positions of the failed compare-and-sets
         self._roots = [initial]
+        # By value: the positions of the operation that wrote it, of its reads, and of the cas that replaced it.
         self._writer: dict[Hashable, int] = {initial: -1}
         self._reads: defaultdict[Hashable, list[int]] = defaultdict(list)
-        self._swap: dict[Hashable, int] = {}
+        self._replaced_by: dict[Hashable, int] = {}
         self._replaced_twice: list[Hashable] = []
-        crashed: defaultdict[Hashable, list[int]] = defaultdict(list)
+
+        crashed: defaultdict[Hashable, list[int]] = defaultdict(
+            list
+        )  # crashed updates, by the value they write
         reads = self._reads
-        enter = self._enter
-        for at, operation in enumerate(operations):
+        record_update = self._record_update
+        for position, operation in enumerate(operations):
             f = operation.f
             if f in {"read", "get"}:
                 if operation.returned != NEVER:
-                    reads[operation.result].append(at)
+                    reads[operation.result].append(position)
             elif f == "miss":
-                self.misses.append(at)
-            elif f == "cas" and operation.argument[0] == operation.argument[1]:
+                self.misses.append(position)
+            elif (
+                f == "cas" and operation.argument[0] == operation.argument[1]
+            ):  # it changes nothing, like a read
                 if operation.returned != NEVER:
-                    reads[operation.argument[0]].append(at)
+                    reads[operation.argument[0]].append(position)
             elif operation.returned == NEVER:
-                crashed[_left(operation, None)].append(at)
+                crashed[_value_after(operation, None)].append(position)
             else:
-                enter(at, operation)
-        self._enter_seen(crashed)
+                record_update(position, operation)
+
+        self._record_seen_updates(crashed)
         if self._replaced_twice:
             raise NoOrder(Reason.TWO_CAS, self._replaced_twice[-1])
 
-    def _enter(self, at: int, operation: Operation) -> None:
+    def _record_update(self, position: int, operation: Operation) -> None:
         """Record a write or a compare-and-set that took effect."""
         value = operation.argument
         if operation.f == "cas":
             expected, value = value
-            if self._swap.setdefault(expected, at) != at:
+            first_replacer = self._replaced_by.setdefault(expected, position)
+            if first_replacer != position:
                 self._replaced_twice.append(expected)
         else:
             self._roots.append(value)
-        if self._writer.setdefault(value, at) != at:
+        first_writer = self._writer.setdefault(value, position)
+        if first_writer != position:
             raise NoOrder(Reason.REPEATED)
 
-    def _enter_seen(self, crashed: dict[Hashable, list[int]]) -> None:
+    def _record_seen_updates(self, crashed: dict[Hashable, list[int]]) -> None:
         """Record the crashed operations that certainly took effect, because another operation saw their value."""
-        left = list(reversed(crashed))
-        while left:
-            value = left.pop()
-            if value in self._reads or value in self._swap:
-                for at in crashed.pop(value, ()):
-                    self._enter(at, self._operations[at])
-                    left.append(_subject(self._operations[at]))
+        unchecked_values = list(reversed(crashed))
+        while unchecked_values:
+            value = unchecked_values.pop()
+            if value in self._reads or value in self._replaced_by:
+                for position in crashed.pop(value, ()):
+                    self._record_update(position, self._operations[position])
+                    # A crashed cas that took effect has seen its expected value, which may be a crashed write's.
+                    unchecked_values.append(_main_value(self._operations[position]))
 
     def order(self) -> list[int]:
         """Return a linearization as positions of operations, or raise NoOrder.
 
         Call this method only once, because it empties the index.
         """
-        members, starts, earliest, latest = self._chains()
-        moments = [first if first < last else last for first, last in zip(earliest, latest, strict=True)]
+        members, starts, first_returns, last_invocations = self._chains()
+        # A chain "lasts" if its first return is before its last invocation. It then occupies the register for that
+        # span. Any other chain can take effect in one instant, from its last invocation on.
+        moments = [
+            first if first < last else last
+            for first, last in zip(first_returns, last_invocations, strict=True)
+        ]
+
+        # Chain 0 is that of the initial value, so it comes first.
         order = members[: starts[1]]
-        lasting = 0
-        end = latest[0]
-        behind = len(order)
+        # The latest lasting chain, the end of its span, and the index in `order` right after it.
+        lasting_chain = 0
+        span_end = last_invocations[0]
+        after_span = len(order)
         for chain in sorted(range(1, len(moments)), key=moments.__getitem__):
-            lasts = earliest[chain] < latest[chain]
-            if earliest[chain] < end:
+            lasts = first_returns[chain] < last_invocations[chain]
+            if first_returns[chain] < span_end:
                 reason = Reason.TWO_SPANS if lasts else Reason.INSIDE_A_SPAN
-                raise NoOrder(reason, self._roots[lasting], self._roots[chain])
-            if moments[chain] < end:
-                order[behind:behind] = members[starts[chain] : starts[chain + 1]]
+                raise NoOrder(reason, self._roots[lasting_chain], self._roots[chain])
+            if (
+                moments[chain] < span_end
+            ):  # its instant falls into the span, so it is put off until the span ends
+                order[after_span:after_span] = members[starts[chain] : starts[chain + 1]]
             else:
                 order += members[starts[chain] : starts[chain + 1]]
             if lasts:
-                lasting = chain
-                end = latest[chain]
-                behind = len(order)
+                lasting_chain = chain
+                span_end = last_invocations[chain]
+                after_span = len(order)
         return order
 
     def _chains(self) -> tuple[list[int], Sequence[int], list[int], list[int]]:
@@ -164,48 +186,57 @@ class Register:
         operations = self._operations
         writer = self._writer
         reads = self._reads
-        swap = self._swap
+        replaced_by = self._replaced_by
         members: list[int] = []
         starts = array("I", [0])
-        earliest = []
-        latest = []
-        wrong: dict[Hashable, Reason] = {}
+        first_returns = []
+        last_invocations = []
+        failures: dict[Hashable, Reason] = {}
         for root in self._roots:
-            at = writer.pop(root)
-            chain = [at] if at >= 0 else []
+            position = writer.pop(root)
+            chain = [position] if position >= 0 else []  # no operation wrote the initial value
             chain += reads.pop(root, ())
             value = root
-            while value in swap:
-                value = operations[swap.pop(value)].argument[1]
+            while value in replaced_by:
+                _, value = operations[replaced_by.pop(value)].argument
                 chain.append(writer.pop(value))
                 chain += reads.pop(value, ())
-            first = NEVER
-            last = -1
-            for at in chain:
-                operation = operations[at]
-                if operation.invoked > last:
-                    last = operation.invoked
-                elif operation.returned < last:
-                    wrong[root] = Reason.IN_CHAIN
-                if operation.returned < first:  # noqa: PLR1730 — min() takes five times as long
-                    first = operation.returned
+
+            # The order within a chain is fixed, so it must respect real time.
+            first_return = NEVER
+            last_invocation = -1
+            for position in chain:
+                operation = operations[position]
+                if operation.invoked > last_invocation:
+                    last_invocation = operation.invoked
+                elif operation.returned < last_invocation:
+                    failures[root] = Reason.IN_CHAIN
+                if operation.returned < first_return:  # noqa: PLR1730 — min() takes five times as long
+                    first_return = operation.returned
             members += chain
             starts.append(len(members))
-            earliest.append(first)
-            latest.append(last)
-        wrong |= {value: Reason.NEVER_WRITTEN for value in (*reads, *swap) if value not in writer}
-        if wrong := wrong or dict.fromkeys(writer, Reason.CAS_CYCLE):
-            value = next(value for value in self._values() if value in wrong)
-            raise NoOrder(wrong[value], value)
-        for emptied in (writer, reads, swap):
+            first_returns.append(first_return)
+            last_invocations.append(last_invocation)
+
+        # What is still in the index belongs to no chain. Its value was never written, or only by a cycle of cas.
+        failures |= {value: Reason.NEVER_WRITTEN for value in (*reads, *replaced_by) if value not in writer}
+        if not failures:
+            failures = dict.fromkeys(writer, Reason.CAS_CYCLE)
+        if failures:
+            value = next(value for value in self._values() if value in failures)
+            raise NoOrder(failures[value], value)
+        for emptied in (writer, reads, replaced_by):
             emptied.clear()  # which frees its memory
-        return members, starts, earliest, latest
+        return members, starts, first_returns, last_invocations
 
     def _values(self) -> Iterator[Hashable]:
         """Yield the values in the order in which they appear."""
         yield self._roots[0]
         for operation in filter(_matters, self._operations):
-            yield from reversed(operation.argument) if operation.f == "cas" else (_subject(operation),)
+            if operation.f == "cas":
+                yield from reversed(operation.argument)
+            else:
+                yield _main_value(operation)
 
 
 def _unwritten(operations: Sequence[Operation], initial: Hashable) -> int:
@@ -214,11 +245,11 @@ def _unwritten(operations: Sequence[Operation], initial: Hashable) -> int:
     for operation in operations:
         if operation.f not in ("read", "get"):
             written.add(operation.argument[1] if operation.f == "cas" else operation.argument)
-    for at, operation in enumerate(operations):
+    for position, operation in enumerate(operations):
         if not operation.crashed and operation.f in ("read", "get", "cas"):
             seen = operation.argument[0] if operation.f == "cas" else operation.result
             if seen not in written:
-                return at
+                return position
     return -1
 
 
@@ -229,7 +260,7 @@ def _matters(operation: Operation) -> bool:
     return operation.f != "miss"
 
 
-def _subject(operation: Operation) -> Any:
+def _main_value(operation: Operation) -> Any:
     """Return the value that an operation read, wrote or expected."""
     if operation.f == "cas":
         return operation.argument[0]
@@ -241,16 +272,24 @@ def in_chains(operations: Sequence[Operation], values: Collection[Hashable]) -> 
 
     A compare-and-set links its expected value and its new value. Links are followed transitively.
     """
-    joined: defaultdict[Hashable, list[Hashable]] = defaultdict(list)
-    for expected, new in (operation.argument for operation in operations if operation.f == "cas"):
-        joined[expected].append(new)
-        joined[new].append(expected)
-    found = set()
-    left = list(values)
-    while left:
-        found.add(value := left.pop())
-        left += joined.pop(value, ())
-    return tuple(at for at, op in enumerate(operations) if _subject(op) in found and _matters(op))
+    links: defaultdict[Hashable, list[Hashable]] = defaultdict(list)
+    for operation in operations:
+        if operation.f == "cas":
+            expected, new = operation.argument
+            links[expected].append(new)
+            links[new].append(expected)
+
+    linked_values = set()
+    unvisited = list(values)
+    while unvisited:
+        value = unvisited.pop()
+        linked_values.add(value)
+        unvisited += links.pop(value, ())
+    return tuple(
+        position
+        for position, op in enumerate(operations)
+        if _main_value(op) in linked_values and _matters(op)
+    )
 
 
 def _with_misses(
@@ -262,43 +301,54 @@ def _with_misses(
     and the register does not hold the expected value there.
     Return None if there is no such point. That does not prove a violation, since another order may work.
     """
-    # before each place: the last invocation, and what the register holds
-    latest = [-1]
+    # Gap i is the point right before order[i]. For each gap, find the last invocation before it, the register's value
+    # there, and the first return after it.
+    last_invocations = [-1]
     states = [initial]
-    for at in order:
-        operation = operations[at]
-        latest.append(operation.invoked if operation.invoked > latest[-1] else latest[-1])
-        states.append(_left(operation, states[-1]))
-    first_return = [NEVER]  # after each place, from the end
-    for at in reversed(order):
-        returned = operations[at].returned
-        first_return.append(returned if returned < first_return[-1] else first_return[-1])
-    first_return.reverse()
-    placed: list[tuple[int, int]] = []
-    ended: list[tuple[int, int]] = []  # a heap of (return, place) of misses that may still be open
-    floor = 0  # the last place of a miss that had returned
-    for miss in sorted(misses, key=lambda at: operations[at].invoked):
+    for position in order:
+        operation = operations[position]
+        last_invocations.append(
+            operation.invoked if operation.invoked > last_invocations[-1] else last_invocations[-1]
+        )
+        states.append(_value_after(operation, states[-1]))
+    first_returns = [NEVER]
+    for position in reversed(order):
+        returned = operations[position].returned
+        first_returns.append(returned if returned < first_returns[-1] else first_returns[-1])
+    first_returns.reverse()
+
+    insertions: list[tuple[int, int]] = []  # (gap, position of the miss)
+    open_misses: list[
+        tuple[int, int]
+    ] = []  # a heap of (return, gap) of the misses that may not have returned yet
+    min_gap = 0  # the last gap of a miss that has returned
+    for miss in sorted(misses, key=lambda position: operations[position].invoked):
         operation = operations[miss]
-        while ended and ended[0][0] < operation.invoked:
-            floor = max(floor, heappop(ended)[1])
-        place = max(floor, bisect_right(first_return, operation.invoked))
-        while place < len(states) and states[place] == operation.argument[0]:
-            place += 1
-        if place == len(states) or latest[place] > operation.returned:
+        while open_misses and open_misses[0][0] < operation.invoked:
+            _, earlier_gap = heappop(open_misses)
+            min_gap = max(min_gap, earlier_gap)
+        gap = max(min_gap, bisect_right(first_returns, operation.invoked))
+        expected = operation.argument[0]
+        while gap < len(states) and states[gap] == expected:
+            gap += 1
+        if gap == len(states) or last_invocations[gap] > operation.returned:
             return None
-        placed.append((place, miss))
-        heappush(ended, (operation.returned, place))
-    placed.sort(key=lambda one: one[0])
+        insertions.append((gap, miss))
+        heappush(open_misses, (operation.returned, gap))
+
+    insertions.sort(
+        key=lambda insertion: insertion[0]
+    )  # stable, so misses in one gap stay in order of invocation
     merged: list[int] = []
-    done = 0
-    for place, miss in placed:
-        merged += order[done:place]
+    copied = 0
+    for gap, miss in insertions:
+        merged += order[copied:gap]
         merged.append(miss)
-        done = place
-    return [*merged, *order[done:]]
+        copied = gap
+    return [*merged, *order[copied:]]
 
 
-def _left(operation: Operation, state: Hashable) -> Any:
+def _value_after(operation: Operation, state: Hashable) -> Any:
     if operation.f in ("write", "put"):
         return operation.argument
     return operation.argument[1] if operation.f == "cas" else state

@@ -14,6 +14,7 @@ __all__ = ["CAS", "NEVER", "READ", "WRITE", "Calls", "decide"]
 NONE = -1
 SEVERAL = -2
 YES, REPEATED, NEVER_WRITTEN, TWO_CAS, CAS_CYCLE, IN_CHAIN, TWO_SPANS, INSIDE_A_SPAN = range(8)
+_FUNCTIONS = {READ: "read", WRITE: "write", CAS: "cas"}
 
 
 class Calls(NamedTuple):
@@ -56,17 +57,23 @@ def decide(calls: Calls, found: Any, certify: bool) -> Any:
     After a failure, `found` receives two operations for each conflicting chain (see zones.Register): the first to
     return and the last to be invoked.
     """
-    of_key: list[list[Operation]] = [[] for _ in range(calls.keys)]
-    for at, (kind, a, b, *ranks) in enumerate(zip(*(column.tolist() for column in calls[:5]), strict=True)):
-        f = {READ: "read", WRITE: "write", CAS: "cas"}[kind]
-        of_key[calls.key_of[a]].append(Operation(f, (a, b) if kind == CAS else a, a, ranks[0], ranks[1], at))
+    by_key: list[list[Operation]] = [[] for _ in range(calls.keys)]
+    columns = (calls.kind, calls.a, calls.b, calls.invoked, calls.returned)
+    rows = zip(*(column.tolist() for column in columns), strict=True)
+    for index, (kind, value, new_value, invoked, returned) in enumerate(rows):
+        argument = (value, new_value) if kind == CAS else value
+        by_key[calls.key_of[value]].append(
+            Operation(_FUNCTIONS[kind], argument, value, invoked, returned, index)
+        )
+
     order: list[int] = []
-    for key, operations in enumerate(of_key):
+    for key, operations in enumerate(by_key):
         try:
-            order += [operations[at].index for at in Register(operations, key).order()]
+            # The initial value of a key has the key's own number.
+            order += [operations[position].index for position in Register(operations, initial=key).order()]
         except NoOrder as failure:
             for nth, value in enumerate(failure.values):
-                chain = [operations[at] for at in in_chains(operations, [value])]
+                chain = [operations[position] for position in in_chains(operations, [value])]
                 found[2 * nth] = min(chain, key=lambda op: op.returned).index
                 found[2 * nth + 1] = chain[-1].index
             return int(failure.reason), np.empty(0, np.int64)

@@ -56,11 +56,14 @@ def transactions(
     names = split_names(consistency)
     for name in names:
         model_of(name)
+
     columns = to_columns(history, kind, initial)
     limits = limits if limits is not None else Limits()
     verdicts = {}
-    for at, name in enumerate(names):
-        share = limits if at == len(names) - 1 else Limits.of(limits.left_s() / 2, limits.memory_bytes)
+    for position, name in enumerate(names):
+        # Each model gets half of the time that is left, and the last model gets all of it.
+        is_last = position == len(names) - 1
+        share = limits if is_last else Limits.of(limits.left_s() / 2, limits.memory_bytes)
         outcome = judge_columns(columns, name, share)
         evidence = outcome.evidence | {"consistency": name}
         if outcome.found:
@@ -79,31 +82,36 @@ def transactions(
 
 def _together(verdicts: dict[str, Verdict]) -> Verdict:
     """Combine the verdicts for several consistency models. The result is vacuous only if all of them are vacuous."""
-    tried = [verdict for verdict in verdicts.values() if verdict.valid is not Validity.VACUOUS]
-    valid = worst(tried or verdicts.values())
+    meaningful_verdicts = [verdict for verdict in verdicts.values() if verdict.valid is not Validity.VACUOUS]
+    valid = worst(meaningful_verdicts or verdicts.values())
     deciding = {name: verdict for name, verdict in verdicts.items() if verdict.valid is valid}
     first = next(iter(deciding.values()))
-    broken: dict[Anomaly, list[str]] = defaultdict(list)
+
+    broken_models: dict[Anomaly, list[str]] = defaultdict(list)
     for name, verdict in deciding.items():
         for anomaly in verdict.anomalies:
-            broken[anomaly].append(name)
+            broken_models[anomaly].append(name)
     evidence = first.evidence | {
         "consistency": listed(deciding),
         "by_consistency": {name: verdict.valid.value for name, verdict in verdicts.items()},
     }
-    if broken:
-        evidence["not"] = ruled_out({anomaly.kind for anomaly in broken})
+    if broken_models:
+        evidence["not"] = ruled_out({anomaly.kind for anomaly in broken_models})
     if valid is Validity.YES:
         evidence["certificate"] = {
             name: verdict.evidence["certificate"] for name, verdict in deciding.items()
         }
+
     return conclude(
         first.checker,
         first.summary,
         anomalies=[
-            replace(one, message=f"breaks {listed(names)}: {one.message}") for one, names in broken.items()
+            replace(anomaly, message=f"breaks {listed(names)}: {anomaly.message}")
+            for anomaly, names in broken_models.items()
         ],
-        unknown=[f"{name}: {one.summary}" for name, one in deciding.items() if valid is Validity.UNKNOWN],
-        vacuous=[] if tried else [first.summary],
+        unknown=[
+            f"{name}: {verdict.summary}" for name, verdict in deciding.items() if valid is Validity.UNKNOWN
+        ],
+        vacuous=[] if meaningful_verdicts else [first.summary],
         evidence=evidence,
     )

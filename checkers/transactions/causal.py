@@ -18,7 +18,7 @@ from crosswind.checkers.transactions.order import Cycle, Step
 
 # A vector clock: how many writers of each chain are in a causal past.
 Clock = dict[int, int]
-_BYTES_AN_ENTRY = 50
+_BYTES_PER_CLOCK_ENTRY = 50
 
 
 class TooLargeError(Exception):
@@ -35,20 +35,23 @@ class Causes:
 
     def __init__(self, facts: Facts, sessions: Iterable[Step]) -> None:
         self._facts = facts
-        self._previous = {step.target: step.source for step in sessions}
+        self._previous = {
+            step.target: step.source for step in sessions
+        }  # the previous transaction of the process
         self._reads: dict[int, list[Read]] = defaultdict(list)
         for reads in facts.reads.values():
             for read in reads:
                 self._reads[read.transaction].append(read)
-        self._written: dict[int, list[int]] = defaultdict(list)
+        self._written_keys: dict[int, list[int]] = defaultdict(list)
         for key, writers in facts.writers.items():
-            for t in writers:
-                self._written[t].append(key)
+            for writer in writers:
+                self._written_keys[writer].append(key)
+
         self._chains: list[list[int]] = []
         self._clocks: dict[int, Clock] = {}
-        # Each writer's chain and its number there, from 1; and these numbers by key and chain.
-        self._places: dict[int, tuple[int, int]] = {}
-        self._writers: dict[int, dict[int, list[int]]] = defaultdict(dict)
+        # {writer: (its chain, its number in that chain, from 1)}, and {key: {chain: the numbers of its writers}}
+        self._chain_positions: dict[int, tuple[int, int]] = {}
+        self._writer_numbers: dict[int, dict[int, list[int]]] = defaultdict(dict)
 
     def steps(self, order: Sequence[int], left_s: Callable[[], float], memory_bytes: int) -> Iterator[Step]:
         """Yield the dependencies between writers that causal consistency requires.
@@ -59,23 +62,29 @@ class Causes:
 
         Raises TooLargeError if the time or memory limit is exceeded.
         """
-        continued = set(self._previous.values())
-        own: dict[int, int | None] = {}
-        free: set[int] = set()
-        entries = 0
-        for t in order:
-            clock = self._clocks[t] = self._past(t)
-            for read in self._reads.get(t, ()):
+        has_successor = set(self._previous.values())
+        # {the latest transaction of a process that goes on: the process' chain, or None if it has not written yet}
+        chain_after: dict[int, int | None] = {}
+        free_chains: set[int] = set()
+        clock_entries = 0
+        for transaction in order:
+            clock = self._causal_past(transaction)
+            self._clocks[transaction] = clock
+            for read in self._reads.get(transaction, ()):
                 yield from self._overwritten(read, clock)
-            chain = own.pop(self._previous.get(t, -1), None)
-            if t in self._written:
-                chain = self._extend(t, chain, free)
-            if t in continued:
-                own[t] = chain
+
+            chain = None
+            if transaction in self._previous:
+                chain = chain_after.pop(self._previous[transaction], None)
+            if transaction in self._written_keys:
+                chain = self._append_to_chain(transaction, chain, free_chains)
+            if transaction in has_successor:
+                chain_after[transaction] = chain
             elif chain is not None:
-                free.add(chain)
-            entries += len(clock)
-            if entries * _BYTES_AN_ENTRY > memory_bytes:
+                free_chains.add(chain)
+
+            clock_entries += len(clock)
+            if clock_entries * _BYTES_PER_CLOCK_ENTRY > memory_bytes:
                 raise TooLargeError(f"the causal order needs more than the limit of {memory_bytes:,} bytes")
             if left_s() <= 0:
                 raise TooLargeError(
@@ -93,31 +102,33 @@ class Causes:
             )
         )
 
-    def _causes(self, t: int) -> Iterator[tuple[int, Read | None]]:
-        """Yield (predecessor, read) for each direct causal predecessor of transaction `t`.
+    def _causes(self, transaction: int) -> Iterator[tuple[int, Read | None]]:
+        """Yield (predecessor, read) for each direct causal predecessor of a transaction.
 
-        `read` is the read in `t` that saw the predecessor's write, or None for the previous transaction of the process.
+        `read` is its read that saw the predecessor's write, or None for the previous transaction of the process.
 
         A read of a list depends on every transaction that appended one of its elements.
         """
-        for read in self._reads.get(t, ()):
+        for read in self._reads.get(transaction, ()):
             if read.writer != INITIAL:
-                order = self._facts.orders.get(read.key, [read.writer])
-                yield from ((writer, read) for writer in order[order.index(read.writer) :: -1])
-        if t in self._previous:
-            yield self._previous[t], None
+                writers = self._facts.orders.get(read.key, [read.writer])
+                seen_writers = writers[: writers.index(read.writer) + 1]
+                yield from ((writer, read) for writer in reversed(seen_writers))
+        if transaction in self._previous:
+            yield self._previous[transaction], None
 
-    def _past(self, t: int) -> Clock:
-        clock = dict(self._clocks[self._previous[t]]) if t in self._previous else {}
-        for cause, read in self._causes(t):
-            if read is not None and not self._has(clock, cause):
+    def _causal_past(self, transaction: int) -> Clock:
+        """Return the transaction's vector clock, which is the maximum of the clocks of its causes."""
+        clock = dict(self._clocks[self._previous[transaction]]) if transaction in self._previous else {}
+        for cause, read in self._causes(transaction):
+            if read is not None and not self._includes(clock, cause):
                 for chain, number in self._clocks[cause].items():
                     if number > clock.get(chain, 0):
                         clock[chain] = number
         return clock
 
-    def _has(self, clock: Clock, writer: int) -> bool:
-        chain, number = self._places[writer]
+    def _includes(self, clock: Clock, writer: int) -> bool:
+        chain, number = self._chain_positions[writer]
         return clock.get(chain, 0) >= number
 
     def _overwritten(self, read: Read, clock: Clock) -> Iterator[Step]:
@@ -126,30 +137,39 @@ class Causes:
         This applies to the writers in the reader's causal past. Only the last such writer in each chain (see Causes)
         is needed. A writer is skipped if it already causally precedes the version that was read.
         """
-        known = self._clocks.get(read.writer, {})
-        for chain, numbers in self._writers[read.key].items():
-            at = bisect_right(numbers, clock.get(chain, 0))
-            if at and numbers[at - 1] > known.get(chain, 0):
-                yield Step(self._chains[chain][numbers[at - 1] - 1], read.writer, VIEW, read.key, read.op)
+        writer_clock = self._clocks.get(read.writer, {})
+        for chain, numbers in self._writer_numbers[read.key].items():
+            writers_in_past = bisect_right(numbers, clock.get(chain, 0))
+            if not writers_in_past:
+                continue
+            last_number = numbers[writers_in_past - 1]
+            if last_number > writer_clock.get(chain, 0):
+                yield Step(self._chains[chain][last_number - 1], read.writer, VIEW, read.key, read.op)
 
-    def _extend(self, t: int, chain: int | None, free: set[int]) -> int:
-        """Append the writer `t` to a chain of causally ordered writers, and return the chain's number.
+    def _append_to_chain(self, writer: int, chain: int | None, free_chains: set[int]) -> int:
+        """Append a writer to a chain of causally ordered writers, and return the chain's number.
 
         Use the chain of its process if there is one. Otherwise reuse a free chain whose last writer causally precedes
-        `t`, or start a new chain.
+        this one, or start a new chain.
         """
-        clock = self._clocks[t]
+        clock = self._clocks[writer]
         if chain is None:
-            whole = (each for each, seen in clock.items() if each in free and seen == len(self._chains[each]))
-            chain = next(whole, len(self._chains))
-            free.discard(chain)
+            reusable = (
+                other
+                for other, seen in clock.items()
+                if other in free_chains and seen == len(self._chains[other])
+            )
+            chain = next(reusable, len(self._chains))
+            free_chains.discard(chain)
         if chain == len(self._chains):
             self._chains.append([])
-        self._chains[chain].append(t)
-        number = clock[chain] = len(self._chains[chain])
-        self._places[t] = chain, number
-        for key in self._written[t]:
-            self._writers[key].setdefault(chain, []).append(number)
+
+        self._chains[chain].append(writer)
+        number = len(self._chains[chain])
+        clock[chain] = number
+        self._chain_positions[writer] = chain, number
+        for key in self._written_keys[writer]:
+            self._writer_numbers[key].setdefault(chain, []).append(number)
         return chain
 
     def _path(self, view: Step) -> tuple[Step, ...]:
@@ -160,18 +180,25 @@ class Causes:
         reader = self._facts.columns.transaction_of(view.read)
         if any(read.writer == view.source for read in self._reads[reader]):
             return ()
-        onward: dict[int, Step] = {}
-        waiting = deque([reader])
-        while view.source not in onward:
-            t = waiting.popleft()
-            for cause, read in self._causes(t):
-                if cause not in onward:
-                    onward[cause] = Step(cause, t, WR, read.key, read.op) if read else Step(cause, t, PROCESS)
-                    waiting.append(cause)
-        path = [onward[view.source]]
-        while (t := path[-1].target) != reader:
-            if path[-1].relation == onward[t].relation == PROCESS:
-                path[-1] = path[-1]._replace(target=onward[t].target)
+
+        # Search breadth-first from the reader back to the source. Note for each cause its step toward the reader.
+        step_from: dict[int, Step] = {}
+        queue = deque([reader])
+        while view.source not in step_from:
+            effect = queue.popleft()
+            for cause, read in self._causes(effect):
+                if cause not in step_from:
+                    step_from[cause] = (
+                        Step(cause, effect, WR, read.key, read.op) if read else Step(cause, effect, PROCESS)
+                    )
+                    queue.append(cause)
+
+        # Follow those steps, and merge consecutive steps within one process.
+        path = [step_from[view.source]]
+        while path[-1].target != reader:
+            step = step_from[path[-1].target]
+            if path[-1].relation == PROCESS and step.relation == PROCESS:
+                path[-1] = path[-1]._replace(target=step.target)
             else:
-                path.append(onward[t])
+                path.append(step)
         return tuple(path)

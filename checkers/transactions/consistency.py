@@ -20,7 +20,7 @@ fails with `incompatible-order`.
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import NamedTuple
+from typing import NamedTuple, cast
 
 from crosswind.checkers.history import HistoryError
 from crosswind.checkers.transactions.codes import PROCESS, REALTIME
@@ -63,8 +63,8 @@ class Model(NamedTuple):
         return rule in _INCLUDED[self.rule]
 
 
-# Repeatable read (PL-2.99) differs from serializability only for predicates, which these transactions have
-# not. Parallel snapshot isolation forbids the same cycles as consistent view (PL-2+). Causal consistency always
+# Repeatable read (PL-2.99) differs from serializability only for predicates, and these transactions have
+# none. Parallel snapshot isolation forbids the same cycles as consistent view (PL-2+). Causal consistency always
 # keeps the order of each process, so it follows only from stronger rules that keep it too.
 _MODELS = {
     **{rule: Model(rule) for rule in _WEAKER},
@@ -95,7 +95,7 @@ ALIASES = {
 }
 
 # An anomaly, the weakest rule that forbids it, and what it is.
-_SINGLE = {
+_SINGLE_ANOMALIES = {
     "garbage-read": ("read-uncommitted", "a read returns a value that no transaction wrote"),
     "duplicate-elements": ("read-uncommitted", "a read returns an element twice that was appended once"),
     "internal": ("read-uncommitted", "a transaction does not read its own last write"),
@@ -131,7 +131,7 @@ _VARIANTS = {
 }
 CYCLES = tuple(_CYCLES)
 CAUSALITY = "causality-violation"
-_ANOMALIES = {name: (Model(rule), meaning) for name, (rule, meaning) in _SINGLE.items()}
+_ANOMALIES = {name: (Model(rule), meaning) for name, (rule, meaning) in _SINGLE_ANOMALIES.items()}
 _ANOMALIES |= {
     CAUSALITY: (Model("causal"), "a transaction misses a write that causally precedes it through reads"),
     f"{CAUSALITY}-process": (
@@ -157,30 +157,28 @@ def model_of(consistency: str) -> Model:
 
 def split_names(consistency: object) -> list[str]:
     """Return the names in "a,b" or ["a", "b"], each once."""
-    texts = (
-        consistency
-        if isinstance(consistency, Iterable) and not isinstance(consistency, str)
-        else [consistency]
-    )
+    is_collection = isinstance(consistency, Iterable) and not isinstance(consistency, str)
+    texts = cast("Iterable[object]", consistency) if is_collection else [consistency]
     return list(dict.fromkeys(name.strip() for name in ",".join(map(str, texts)).split(",")))
 
 
 def variant(cycle: str, time: int) -> str:
     """Return an anomaly's name with the suffix for `time` (0, PROCESS or REALTIME), such as "G0-realtime"."""
-    return cycle + _VARIANTS[time][0]
+    suffix, _ = _VARIANTS[time]
+    return cycle + suffix
 
 
 def forbids(consistency: str, anomaly: str) -> bool:
     """Return whether a history with the anomaly breaks the model."""
     model = model_of(consistency)
-    weakest = _ANOMALIES[anomaly][0]
+    weakest, _ = _ANOMALIES[anomaly]
     return model.time >= weakest.time and model.includes(weakest.rule)
 
 
 def ruled_out(anomalies: Iterable[str]) -> list[str]:
     """Return the weakest models that these anomalies violate. All stronger models are violated too."""
-    found = set(anomalies)
-    broken = [name for name in MODELS if any(forbids(name, anomaly) for anomaly in found)]
+    kinds = set(anomalies)
+    broken = [name for name in MODELS if any(forbids(name, anomaly) for anomaly in kinds)]
     return [name for name in broken if not any(_weaker(other, name) for other in broken)]
 
 
@@ -190,8 +188,8 @@ def anomaly_table() -> list[tuple[str, str, str]]:
 
 
 def _weaker(one: str, other: str) -> bool:
-    a = _MODELS[one]
-    b = _MODELS[other]
-    if other == "repeatable-read" and a.includes("consistent-view"):
+    model = _MODELS[one]
+    other_model = _MODELS[other]
+    if other == "repeatable-read" and model.includes("consistent-view"):
         return False  # these forbid phantoms, and repeatable read does not
-    return a != b and a.time <= b.time and b.includes(a.rule)
+    return model != other_model and model.time <= other_model.time and other_model.includes(model.rule)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from itertools import pairwise
+from itertools import groupby, pairwise
 from typing import NamedTuple
 
 from crosswind.checkers.transactions.codes import (
@@ -28,10 +28,10 @@ from crosswind.checkers.transactions.words import listed_values, named, op_of, r
 from crosswind.checkers.verdict import Anomaly
 from crosswind.checkers.words import literal
 
-# Anomalies of one kind that are reported.
-_EXAMPLES = 5
-# Later writers of a key to which one read gets a step at once. The search finds others where needed.
-_LATER = 50
+# How many anomalies of one kind are reported.
+_MAX_EXAMPLES = 5
+# How many later writers of a key get an rw dependency from one read at once. The search adds others where needed.
+_MAX_LATER_WRITERS = 50
 
 
 class Read(NamedTuple):
@@ -80,314 +80,400 @@ def observe(columns: TransactionColumns, model: Model, chosen: Mapping[int, int]
 
     chosen: maps a read's micro-operation to the writer to assume, if several transactions wrote the value that it saw
     """
-    observer = _Lists if columns.kind == "list-append" else _Registers
+    observer = _ListObserver if columns.kind == "list-append" else _RegisterObserver
     return observer(columns, model, chosen or {}).run()
 
 
 class _Observer:
+    """Goes through the reads of all acknowledged transactions, and collects the Facts.
+
+    Transactions, micro-operations (`op`), keys and versions are numbers, which index the lists from `columns`.
+    """
+
     def __init__(self, columns: TransactionColumns, model: Model, chosen: Mapping[int, int]) -> None:
-        self.c = columns
+        self.columns = columns
         self.chosen = chosen
         self.facts = Facts(columns, model)
-        self.dirty = not model.includes("read-committed")
-        self.status, _, self.invoked, self.returned, self.first, self.f, self.key, self.version = (
-            columns.plain
-        )
-        self.counts: dict[str, int] = defaultdict(int)
-        # (key, version) → who may have written it, each time; (key, transaction) → the last version it wrote.
-        self.wrote: dict[tuple[int, int], list[int]] = defaultdict(list)
-        self.last: dict[tuple[int, int], int] = {}
+        self.allows_dirty_reads = not model.includes("read-committed")
+        plain = columns.plain
+        self.status = plain.status
+        self.invoked = plain.invoked
+        self.returned = plain.returned
+        self.first = plain.first
+        self.f = plain.f
+        self.key = plain.key
+        self.version = plain.version
+        self.counts: dict[str, int] = defaultdict(int)  # of anomalies, by kind
+        # {(key, version): the transactions that wrote it, once for each write, whether or not they committed}
+        self.writers_of: dict[tuple[int, int], list[int]] = defaultdict(list)
+        # {(key, transaction): the last version of the key that it wrote}
+        self.last_written: dict[tuple[int, int], int] = {}
 
     def run(self) -> Facts:
-        for t in range(self.c.transactions):
-            for j in self.c.micro_ops(t):
-                if self.f[j] == WRITE:
-                    self.wrote[self.key[j], self.version[j]].append(t)
-                    self.last[self.key[j], t] = self.version[j]
-        acknowledged = [t for t, status in enumerate(self.status) if status == OK]
+        for transaction in range(self.columns.transactions):
+            for op in self.columns.micro_ops(transaction):
+                if self.f[op] == WRITE:
+                    self.writers_of[self.key[op], self.version[op]].append(transaction)
+                    self.last_written[self.key[op], transaction] = self.version[op]
+
+        acknowledged = [transaction for transaction, status in enumerate(self.status) if status == OK]
         self.facts.committed.update(acknowledged)
         self.prepare(acknowledged)
-        for t in acknowledged:
-            self.read_all(t)
-        for key, t in self.last:
-            if t in self.facts.committed:
-                self.facts.writers[key].append(t)
+        for transaction in acknowledged:
+            self.read_all(transaction)
+
+        # The reads have shown which of the crashed transactions committed.
+        for key, transaction in self.last_written:
+            if transaction in self.facts.committed:
+                self.facts.writers[key].append(transaction)
         self.finish()
         return self.facts
 
     def prepare(self, acknowledged: Sequence[int]) -> None:
         """Look at all reads once before they are judged."""
 
-    def read_all(self, t: int) -> None:
+    def read_all(self, transaction: int) -> None:
         """Judge a transaction's reads."""
         raise NotImplementedError
 
     def finish(self) -> None:
         """Derive the facts that depend on knowing all committed transactions."""
 
-    def note(self, t: int, j: int, writer: int) -> None:
-        """Record that micro-operation `j` of transaction `t` read a version that `writer` wrote."""
-        if self.dirty:
+    def record_read(self, transaction: int, op: int, writer: int) -> None:
+        """Record that the micro-operation `op` of a transaction read a version that `writer` wrote."""
+        if self.allows_dirty_reads:
             return  # what was read may never have been committed
         if writer != INITIAL and self.status[writer] == INFO:
             self.facts.committed.add(writer)
-        key = self.key[j]
-        following = (self.f[i] for i in range(j + 1, self.first[t + 1]) if self.key[i] == key)
-        self.facts.reads[key].append(Read(t, key, writer, j, next(following, READ) == WRITE))
+        key = self.key[op]
+        later_accesses = (self.f[i] for i in range(op + 1, self.first[transaction + 1]) if self.key[i] == key)
+        is_followed_by_write = next(later_accesses, READ) == WRITE
+        self.facts.reads[key].append(Read(transaction, key, writer, op, updates=is_followed_by_write))
 
-    # What is wrong.
+    # Reporting anomalies.
 
     def value(self, version: int, key: int = -1) -> str:
-        return literal(self.c.value_name(version, key))
+        return literal(self.columns.value_name(version, key))
 
-    def unrepeatable(self, t: int, j: int, before: str) -> None:
+    def report_unrepeatable(self, transaction: int, op: int, before: str) -> None:
         if self.facts.model.includes("read-atomic"):
-            self.report("non-repeatable-read", t, j, f"although it had read {before} before")
+            self.report("non-repeatable-read", transaction, op, f"although it had read {before} before")
 
-    def unwritten(self, t: int, j: int, version: int) -> None:
+    def report_unwritten(self, transaction: int, op: int, version: int) -> None:
         """Report a read of a value that no other transaction, committed or possibly committed, wrote."""
         value = self.value(version)
-        key = self.key[j]
-        writers = self.wrote.get((key, version), [])
-        by = [each for each in writers if each != t]
+        key = self.key[op]
+        writers = self.writers_of.get((key, version), [])
+        other_writers = [writer for writer in writers if writer != transaction]
         if not writers:
-            asks = self.c.kind == "rw-register" and not self.c.initials
-            hint = f"; if registers start at {value}, use --initial" if asks else ""
-            self.report("garbage-read", t, j, f"but no transaction wrote {value}{hint}")
-        elif not by:
-            self.report("future-read", t, j, f"but wrote {value} only after that")
-        elif not self.dirty:
+            may_be_initial = self.columns.kind == "rw-register" and not self.columns.initials
+            hint = f"; if registers start at {value}, use --initial" if may_be_initial else ""
+            self.report("garbage-read", transaction, op, f"but no transaction wrote {value}{hint}")
+        elif not other_writers:
+            self.report("future-read", transaction, op, f"but wrote {value} only after that")
+        elif not self.allows_dirty_reads:
+            writer = other_writers[0]
             self.report(
-                "G1a", t, j, f"but {value} was written by {named(self.c, by[0])}, which failed", by[0]
+                "G1a",
+                transaction,
+                op,
+                f"but {value} was written by {named(self.columns, writer)}, which failed",
+                writer,
             )
 
-    def intermediate(self, t: int, j: int, version: int, by: int) -> None:
-        if not self.dirty:
-            key = self.key[j]
+    def report_intermediate(self, transaction: int, op: int, version: int, writer: int) -> None:
+        if not self.allows_dirty_reads:
+            key = self.key[op]
             value = self.value(version)
-            final = self.value(self.last[key, by], key)
+            final = self.value(self.last_written[key, writer], key)
             text = (
-                f"but {named(self.c, by)}, which wrote {value}, replaced it with {final} before it committed"
+                f"but {named(self.columns, writer)}, which wrote {value},"
+                f" replaced it with {final} before it committed"
             )
-            self.report("G1b", t, j, text, by)
+            self.report("G1b", transaction, op, text, writer)
 
-    def report(self, kind: str, t: int, j: int, text: str, *others: int) -> None:
+    def report(self, kind: str, transaction: int, op: int, text: str, *others: int) -> None:
         self.counts[kind] += 1
-        if self.counts[kind] <= _EXAMPLES:
-            ops = tuple(op_of(self.c, each) for each in (t, *others))
-            self.facts.anomalies.append(Anomaly(kind, f"{read_in_words(self.c, j)}, {text}", ops))
+        if self.counts[kind] <= _MAX_EXAMPLES:
+            ops = tuple(op_of(self.columns, involved) for involved in (transaction, *others))
+            self.facts.anomalies.append(Anomaly(kind, f"{read_in_words(self.columns, op)}, {text}", ops))
 
 
-class _Registers(_Observer):
-    def read_all(self, t: int) -> None:
-        own: dict[int, int] = {}
-        seen: dict[int, int] = {}
-        for j in self.c.micro_ops(t):
-            key = self.key[j]
-            version = self.version[j]
-            if self.f[j] == WRITE:
-                own[key] = version
-            elif key not in own:
-                if seen.setdefault(key, version) != version:
-                    self.unrepeatable(t, j, self.value(seen[key], key))
-                self._read(t, j, version)
-            elif version != own[key]:
-                self.report("internal", t, j, f"although it had written {self.value(own[key], key)} before")
+class _RegisterObserver(_Observer):
+    def read_all(self, transaction: int) -> None:
+        own_writes: dict[int, int] = {}
+        first_reads: dict[int, int] = {}
+        for op in self.columns.micro_ops(transaction):
+            key = self.key[op]
+            version = self.version[op]
+            if self.f[op] == WRITE:
+                own_writes[key] = version
+            elif key not in own_writes:
+                first_read = first_reads.setdefault(key, version)
+                if first_read != version:
+                    self.report_unrepeatable(transaction, op, self.value(first_read, key))
+                self._read(transaction, op, version)
+            elif version != own_writes[key]:
+                self.report(
+                    "internal",
+                    transaction,
+                    op,
+                    f"although it had written {self.value(own_writes[key], key)} before",
+                )
 
-    def _read(self, t: int, j: int, version: int) -> None:
-        writers = dict.fromkeys(self.wrote.get((self.key[j], version), ()))
-        by = [by for by in writers if by != t and self.status[by] != FAIL]
+    def _read(self, transaction: int, op: int, version: int) -> None:
+        """Find the writer of the version that a read returned, and record the read or report an anomaly."""
+        all_writers = dict.fromkeys(self.writers_of.get((self.key[op], version), ()))
+        writers = [writer for writer in all_writers if writer != transaction and self.status[writer] != FAIL]
         # The newest write before the end of the read is the likeliest.
-        by.sort(key=lambda by: (self.invoked[by] > self.returned[t], -self.invoked[by]))
-        may = [each for each in by if self._in_time(t, each)] + ([INITIAL] if version == INITIAL else [])
-        may = may or by  # a read of a later write closes a cycle
-        if not may:
-            self.unwritten(t, j, version)
+        writers.sort(
+            key=lambda writer: (self.invoked[writer] > self.returned[transaction], -self.invoked[writer])
+        )
+
+        candidates = [writer for writer in writers if self._may_have_read_from(transaction, writer)]
+        if version == INITIAL:
+            candidates.append(INITIAL)
+        if not candidates:
+            candidates = writers  # a read of a later write will show up as a cycle
+        if not candidates:
+            self.report_unwritten(transaction, op, version)
             return
-        if len(may) > 1:
-            self.facts.unclear[j] = may
-        writer = self.chosen.get(j, may[0])
-        if writer != INITIAL and self.last[self.key[j], writer] != version:
-            self.intermediate(t, j, version, writer)
+
+        if len(candidates) > 1:
+            self.facts.unclear[op] = candidates
+        writer = self.chosen.get(op, candidates[0])
+        if writer != INITIAL and self.last_written[self.key[op], writer] != version:
+            self.report_intermediate(transaction, op, version, writer)
         else:
-            self.note(t, j, writer)
+            self.record_read(transaction, op, writer)
 
-    def _in_time(self, t: int, by: int) -> bool:
-        """Return whether real time allows transaction `t` to have read a write of transaction `by`."""
-        timed = self.facts.model.time == REALTIME and not self.dirty
-        return not (timed and self.invoked[by] > self.returned[t])
+    def _may_have_read_from(self, reader: int, writer: int) -> bool:
+        """Return whether real time allows the transaction `reader` to have read a write of `writer`."""
+        must_respect_time = self.facts.model.time == REALTIME and not self.allows_dirty_reads
+        return not (must_respect_time and self.invoked[writer] > self.returned[reader])
 
 
-class _Lists(_Observer):
+class _ListObserver(_Observer):
     """Analyzes the reads and writes of list-append transactions.
 
-    longest: key → (micro-operation, elements) of the key's longest read
-    by:      version → the transaction that appended it
+    longest:  key → (micro-operation, elements) of the key's longest read
+    appender: version → the transaction that appended it, unless that transaction does not count as committed
+    hidden:   the versions that are ignored in reads
     """
 
     def prepare(self, acknowledged: Sequence[int]) -> None:
         # Where reads may see what never committed, only committed elements are compared.
-        alive = {OK} if self.dirty else {OK, INFO}
-        self.by = {
-            version: next(t for t in may if self.status[t] in alive)
-            for (_, version), may in self.wrote.items()
-            if any(self.status[t] in alive for t in may)
-        }
-        self.hidden = {v for _, v in self.wrote if v not in self.by} if self.dirty else set()
+        counted_statuses = {OK} if self.allows_dirty_reads else {OK, INFO}
+        self.appender: dict[int, int] = {}
+        for (_, version), writers in self.writers_of.items():
+            for writer in writers:
+                if self.status[writer] in counted_statuses:
+                    self.appender[version] = writer
+                    break
+        self.hidden = (
+            {version for _, version in self.writers_of if version not in self.appender}
+            if self.allows_dirty_reads
+            else set()
+        )
+
         self.longest: dict[int, tuple[int, list[int]]] = {}
-        for t in acknowledged:
-            for j in self.c.micro_ops(t):
-                if self.f[j] == READ:
-                    elements = self._elements(j)
-                    if len(elements) > len(self.longest.get(self.key[j], (j, []))[1]):
-                        self.longest[self.key[j]] = j, elements
+        for transaction in acknowledged:
+            for op in self.columns.micro_ops(transaction):
+                if self.f[op] == READ:
+                    elements = self._elements(op)
+                    _, longest = self.longest.get(self.key[op], (op, []))
+                    if len(elements) > len(longest):
+                        self.longest[self.key[op]] = op, elements
 
-    def _elements(self, j: int) -> list[int]:
-        elements = self.c.read(j)
-        return [v for v in elements if v not in self.hidden] if self.hidden else elements
+    def _elements(self, op: int) -> list[int]:
+        elements = self.columns.read(op)
+        return [version for version in elements if version not in self.hidden] if self.hidden else elements
 
-    def read_all(self, t: int) -> None:
-        own: dict[int, list[int]] = defaultdict(list)
-        seen: dict[int, list[int]] = {}
-        for j in self.c.micro_ops(t):
-            key = self.key[j]
-            if self.f[j] == WRITE:
-                own[key].append(self.version[j])
+    def read_all(self, transaction: int) -> None:
+        appends_by_key: dict[int, list[int]] = defaultdict(list)
+        last_reads: dict[int, list[int]] = {}  # by key
+        for op in self.columns.micro_ops(transaction):
+            key = self.key[op]
+            if self.f[op] == WRITE:
+                appends_by_key[key].append(self.version[op])
                 continue
-            elements = self._elements(j)
-            if not self._exist(t, j, elements):
+            elements = self._elements(op)
+            if not self._check_elements(transaction, op, elements):
                 continue
-            mine = own[key]
-            if mine and not (elements and elements[-1] == mine[-1] and _within(mine, elements)):
-                self.report("internal", t, j, f"although it had appended {self.value(mine[-1])} before")
-                continue
-            before = seen.get(key)
-            if before is not None and elements != before + [v for v in mine if v not in before]:
-                self.unrepeatable(t, j, listed_values(self.c, before))
-            seen[key] = elements
-            base = elements[: elements.index(mine[0])] if mine else elements
-            self._read(t, j, base)
 
-    def _exist(self, t: int, j: int, elements: list[int]) -> bool:
-        """Return whether the `elements` that read `j` returned are a possible state of the list."""
-        first, longest = self.longest.get(self.key[j], (j, elements))
+            # The read must show the transaction's own appends in order, and end with the last of them.
+            own_appends = appends_by_key[key]
+            if own_appends and (
+                elements[-1:] != own_appends[-1:] or not _is_subsequence(own_appends, elements)
+            ):
+                self.report(
+                    "internal",
+                    transaction,
+                    op,
+                    f"although it had appended {self.value(own_appends[-1])} before",
+                )
+                continue
+
+            # A repeatable read differs from the previous one only by the transaction's own appends.
+            previous = last_reads.get(key)
+            if previous is not None and elements != previous + [
+                version for version in own_appends if version not in previous
+            ]:
+                self.report_unrepeatable(transaction, op, listed_values(self.columns, previous))
+            last_reads[key] = elements
+
+            from_others = elements[: elements.index(own_appends[0])] if own_appends else elements
+            self._read(transaction, op, from_others)
+
+    def _check_elements(self, transaction: int, op: int, elements: list[int]) -> bool:
+        """Return whether the `elements` that a read returned are a possible state of the list. Report it if not."""
+        longest_op, longest = self.longest.get(self.key[op], (op, elements))
         if elements != longest[: len(elements)]:
-            other = self.c.transaction_of(first)
-            text = f"and {read_in_words(self.c, first)}: a list that only grows cannot have been both"
-            self._disagree(t, j, text, other)
-        elif j != first:
-            return True  # what is wrong with its elements is reported of the longest read
+            other = self.columns.transaction_of(longest_op)
+            text = (
+                f"and {read_in_words(self.columns, longest_op)}: a list that only grows cannot have been both"
+            )
+            self._report_incompatible(transaction, op, text, other)
+        elif op != longest_op:
+            return True  # it is a prefix of the longest read, whose elements are checked
+
         for version in elements:
-            if version not in self.by:
-                self.unwritten(t, j, version)
+            if version not in self.appender:
+                self.report_unwritten(transaction, op, version)
                 return False
-            if len(self.wrote[self.key[j], version]) > 1:
-                alive = [by for by in self.wrote[self.key[j], version] if self.status[by] != FAIL]
-                if len(alive) > 1:
-                    self.facts.unknown = (
-                        f"{self.value(version)} was appended to a list more than once, and reads cannot tell"
-                        " which is which; give every append a value of its own"
-                    )
+            writers = self.writers_of[self.key[op], version]
+            if len(writers) > 1 and sum(self.status[writer] != FAIL for writer in writers) > 1:
+                self.facts.unknown = (
+                    f"{self.value(version)} was appended to a list more than once, and reads cannot tell"
+                    " which is which; give every append a value of its own"
+                )
         if self.facts.unknown:
             return True
+
         if len(set(elements)) < len(elements):
-            self.report("duplicate-elements", t, j, "with an element twice that was appended once")
+            self.report("duplicate-elements", transaction, op, "with an element twice that was appended once")
             return False
-        self._check_appends(t, j, elements)
-        if not self.dirty:
-            self.facts.committed.update(self.by[version] for version in elements)
+        self._check_appends(transaction, op, elements)
+        if not self.allows_dirty_reads:
+            self.facts.committed.update(self.appender[version] for version in elements)
         return True
 
-    def _check_appends(self, t: int, j: int, elements: list[int]) -> None:
+    def _check_appends(self, transaction: int, op: int, elements: list[int]) -> None:
         """Check that the elements which a read shows from each transaction are a prefix of its appends to the list."""
-        rest: dict[int, Iterator[int]] = {}
+        remaining_appends: dict[int, Iterator[int]] = {}
         for version in elements:
-            by = self.by[version]
-            if by not in rest:
-                rest[by] = (self.version[i] for i in self.c.micro_ops(by) if self._appends(i, self.key[j]))
-            right = next(rest[by])
-            if version != right and by != t:
-                text = (
-                    f"although {named(self.c, by)} appended {self.value(right)} before {self.value(version)}"
+            writer = self.appender[version]
+            if writer not in remaining_appends:
+                remaining_appends[writer] = (
+                    self.version[i]
+                    for i in self.columns.micro_ops(writer)
+                    if self._is_append_to(i, self.key[op])
                 )
-                self._disagree(t, j, text, by)
+            expected = next(remaining_appends[writer])
+            if version != expected and writer != transaction:
+                text = (
+                    f"although {named(self.columns, writer)} appended {self.value(expected)} before"
+                    f" {self.value(version)}"
+                )
+                self._report_incompatible(transaction, op, text, writer)
                 return
 
-    def _appends(self, i: int, key: int) -> bool:
+    def _is_append_to(self, i: int, key: int) -> bool:
         return self.f[i] == WRITE and self.key[i] == key
 
-    def _disagree(self, t: int, j: int, text: str, other: int) -> None:
+    def _report_incompatible(self, transaction: int, op: int, text: str, other: int) -> None:
         """Report a read whose list contradicts the order of appends that another transaction shows.
 
         If the model allows dirty reads, make the result unknown instead.
         """
-        if self.dirty:
-            self.facts.unknown = f"{read_in_words(self.c, j)}, {text}; uncommitted writes may explain it"
+        if self.allows_dirty_reads:
+            self.facts.unknown = (
+                f"{read_in_words(self.columns, op)}, {text}; uncommitted writes may explain it"
+            )
         else:
-            self.report("incompatible-order", t, j, text, other)
+            self.report("incompatible-order", transaction, op, text, other)
 
-    def _read(self, t: int, j: int, elements: list[int]) -> None:
+    def _read(self, transaction: int, op: int, elements: list[int]) -> None:
+        """Record which transaction's version of the list a read saw, or report an anomaly.
+
+        elements: the result of the read, up to the reader's own appends
+        """
         if not elements:
-            self.note(t, j, INITIAL)
+            self.record_read(transaction, op, INITIAL)
             return
-        last = elements[-1]
-        key = self.key[j]
-        later = [self.version[i] for i in range(j + 1, self.first[t + 1]) if self.key[i] == key]
-        early = [version for version in later if version >= 0 and version in elements]
-        if early:
-            self.unwritten(t, j, early[0])
-        elif last in self.by and self.last[key, self.by[last]] != last:
-            self.intermediate(t, j, last, self.by[last])
-        elif last in self.by:
-            self.note(t, j, self.by[last])
+
+        key = self.key[op]
+        later_versions = [
+            self.version[i] for i in range(op + 1, self.first[transaction + 1]) if self.key[i] == key
+        ]
+        future_appends = [version for version in later_versions if version >= 0 and version in elements]
+        last_element = elements[-1]
+        if future_appends:
+            self.report_unwritten(transaction, op, future_appends[0])
+        elif last_element in self.appender:
+            writer = self.appender[last_element]
+            if self.last_written[key, writer] != last_element:
+                self.report_intermediate(transaction, op, last_element, writer)
+            else:
+                self.record_read(transaction, op, writer)
 
     def finish(self) -> None:
         facts = self.facts
         for key, writers in facts.writers.items():
             _, longest = self.longest.get(key, (-1, []))
             seen = set(longest)
-            order = [self.by[version] for version in longest if version in self.by]
-            facts.orders[key] = [
-                t for t, before in zip(order, [INITIAL, *order], strict=False) if t != before
-            ]
-            facts.unseen[key] = [t for t in writers if self.last[key, t] not in seen]
+            appenders = [self.appender[version] for version in longest if version in self.appender]
+            facts.orders[key] = [writer for writer, _ in groupby(appenders)]  # without consecutive repeats
+            facts.unseen[key] = [writer for writer in writers if self.last_written[key, writer] not in seen]
 
 
-def _within(some: Sequence[int], elements: Sequence[int]) -> bool:
+def _is_subsequence(some: Sequence[int], elements: Sequence[int]) -> bool:
     """Return whether `some` is a subsequence of `elements`."""
     rest = iter(elements)
-    return all(version in rest for version in some)
+    return all(version in rest for version in some)  # `in` consumes the iterator up to each match
 
 
 def steps(facts: Facts) -> Iterator[Step]:
     """Yield the dependencies that the reads imply. They hold for every possible order of the remaining versions."""
     for key, order in facts.orders.items():
-        yield from (Step(a, b, WW, key) for a, b in pairwise(order))
+        yield from (Step(earlier, later, WW, key) for earlier, later in pairwise(order))
         if order:
-            yield from (Step(order[-1], t, WW, key) for t in facts.unseen[key] if t != order[-1])
-    missed = facts.model.includes("snapshot-isolation")
+            yield from (
+                Step(order[-1], transaction, WW, key)
+                for transaction in facts.unseen[key]
+                if transaction != order[-1]
+            )
+    needs_rw = facts.model.includes("snapshot-isolation")
     for key, reads in facts.reads.items():
-        yield from (Step(r.writer, r.transaction, WR, key, r.op) for r in reads if r.writer != INITIAL)
-        if missed:
+        yield from (
+            Step(read.writer, read.transaction, WR, key, read.op) for read in reads if read.writer != INITIAL
+        )
+        if needs_rw:
             yield from _overwritten(facts, key, reads)
 
 
 def _overwritten(facts: Facts, key: int, reads: Sequence[Read]) -> Iterator[Step]:
     """Yield the rw dependencies from each reader to transactions that certainly wrote a later version of the key."""
     order = facts.orders.get(key, [])
-    after = dict(pairwise([INITIAL, *order]))
-    updates: dict[int, list[int]] = defaultdict(list)
+    next_writer = dict(pairwise([INITIAL, *order]))
+    # {writer: the transactions that read its version and then wrote the key}
+    updaters: dict[int, list[int]] = defaultdict(list)
     for read in reads:
         if read.updates:
-            updates[read.writer].append(read.transaction)
+            updaters[read.writer].append(read.transaction)
+
     for read in reads:
-        if read.writer in after:
-            later = [after[read.writer]]
-        elif key in facts.unseen:
-            later = facts.unseen[key][:_LATER]
+        if read.writer in next_writer:
+            later_writers = [next_writer[read.writer]]
+        elif key in facts.unseen:  # the read saw the last known version of a list
+            later_writers = facts.unseen[key][:_MAX_LATER_WRITERS]
+        elif read.writer == INITIAL:
+            later_writers = facts.writers[key][:_MAX_LATER_WRITERS]
         else:
-            later = (facts.writers[key] if read.writer == INITIAL else updates[read.writer])[:_LATER]
-        yield from (Step(read.transaction, t, RW, key, read.op) for t in later if t != read.transaction)
+            later_writers = updaters[read.writer][:_MAX_LATER_WRITERS]
+        for writer in later_writers:
+            if writer != read.transaction:
+                yield Step(read.transaction, writer, RW, key, read.op)
 
 
 def views(facts: Facts) -> Iterator[Step]:
@@ -398,15 +484,17 @@ def views(facts: Facts) -> Iterator[Step]:
     """
     if not facts.model.includes("monotonic-atomic-view"):
         return
-    by: dict[int, list[Read]] = defaultdict(list)
+    reads_by_transaction: dict[int, list[Read]] = defaultdict(list)
     for reads in facts.reads.values():
         for read in reads:
-            by[read.transaction].append(read)
-    wrote = {(key, t) for key, writers in facts.writers.items() for t in writers}
-    in_order = facts.model.rule == "monotonic-atomic-view"
-    for reads in by.values():
-        for one in reads:
+            reads_by_transaction[read.transaction].append(read)
+    writes = {(key, writer) for key, writers in facts.writers.items() for writer in writers}
+
+    # A monotonic atomic view need only show the writes of transactions that earlier reads have seen.
+    only_earlier_reads = facts.model.rule == "monotonic-atomic-view"
+    for reads in reads_by_transaction.values():
+        for read in reads:
             for other in reads:
-                missed = other.writer != one.writer and (one.key, other.writer) in wrote
-                if missed and (not in_order or other.op < one.op):
-                    yield Step(other.writer, one.writer, VIEW, one.key, one.op)
+                other_wrote_key = other.writer != read.writer and (read.key, other.writer) in writes
+                if other_wrote_key and (not only_earlier_reads or other.op < read.op):
+                    yield Step(other.writer, read.writer, VIEW, read.key, read.op)

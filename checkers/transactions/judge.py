@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
 from itertools import islice, product
 from math import prod
@@ -16,22 +17,22 @@ from crosswind.checkers.transactions.cycles import name_of
 from crosswind.checkers.transactions.facts import Facts, observe, steps
 from crosswind.checkers.transactions.order import Cycle
 from crosswind.checkers.transactions.repeated import search_serial_order
-from crosswind.checkers.transactions.search import Search
+from crosswind.checkers.transactions.search import OrderSearch
 from crosswind.checkers.transactions.serial import serial_order
 from crosswind.checkers.transactions.verify import WrongOrderError, verify
 from crosswind.checkers.transactions.words import cycle_in_words, dependencies, op_of
 from crosswind.checkers.verdict import Anomaly, Dependency, Validity
 
-# The most that judging needs besides the columns: that of plain Python, and that of compiled code for lists.
-_BYTES_A_TRANSACTION = 1500
-_COMPILED_BYTES_A_TRANSACTION = 200
+# The most memory that judging needs besides the columns: for the general search, and for the fast check of lists.
+_BYTES_PER_TRANSACTION = 1500
+_FAST_BYTES_PER_TRANSACTION = 200
 # The longest order that a verdict shows.
-_ORDER_SHOWN = 10_000
-# From this many transactions on, an order of lists is first looked for with compiled code.
-_MANY = 5_000
-# Where values repeat, there may be several ways to tell who wrote what was read. Of more than _WAYS, only the
-# likeliest are tried.
-_WAYS = 10_000
+_MAX_ORDER_SHOWN = 10_000
+# From this many transactions on, a history of lists first gets the fast check of serial.py.
+_MIN_TRANSACTIONS_FOR_FAST_CHECK = 5_000
+# If values repeat, there are several ways to assign a writer to each read. If there are more than _MAX_ASSIGNMENTS,
+# only the _GUESSES likeliest are tried.
+_MAX_ASSIGNMENTS = 10_000
 _GUESSES = 10
 
 
@@ -69,12 +70,19 @@ def judge_columns(
     if limits.left_s() <= 0:
         outcome.unknown.append("the time ran out before any transaction was looked at")
     else:
-        _Judge(columns, model, limits, outcome, prove).run()
+        _TransactionJudge(columns, model, limits, outcome, prove).run()
     return outcome
 
 
+def _starts_and_commits(serial: Iterable[int]) -> list[tuple[int, bool]]:
+    """Return a serial order as pairs (transaction, is_commit), in which each commit directly follows its start."""
+    return [(transaction, is_commit) for transaction in serial for is_commit in (False, True)]
+
+
 @dataclass
-class _Judge:
+class _TransactionJudge:
+    """Judges one history by one model, and records the result in `outcome`."""
+
     columns: TransactionColumns
     model: Model
     limits: Limits
@@ -82,55 +90,84 @@ class _Judge:
     prove: bool
 
     def run(self) -> None:
-        c = self.columns
-        many = c.kind == "list-append" and c.transactions >= _MANY and len(c.elements) > 0
-        if many and self._fits(_COMPILED_BYTES_A_TRANSACTION):
-            serial = serial_order(c, self.prove)
-            if serial is not None:
-                shown_order = serial[: _ORDER_SHOWN + 1].tolist()
-                self._certify([(t, committed) for t in shown_order for committed in (False, True)])
-                return
-        if not self._fits(_BYTES_A_TRANSACTION):
+        if self._is_decided_quickly() or not self._fits(_BYTES_PER_TRANSACTION):
             return
+
         facts = observe(self.columns, self.model)
         if facts.unknown:
-            self.outcome.found += [each for each in facts.anomalies if each.kind in ("garbage-read", "G1a")]
+            # These two kinds hold whichever append a read saw.
+            self.outcome.found += [
+                anomaly for anomaly in facts.anomalies if anomaly.kind in ("garbage-read", "G1a")
+            ]
             if self.outcome.found or not self._is_decided_serially(facts, []):
                 self.outcome.unknown.append(facts.unknown)
             return
-        # Only an intermediate read depends on who wrote what was read.
-        certain = [each for each in facts.anomalies if each.kind != "G1b"]
-        if certain:
-            self.outcome.found += facts.anomalies if not facts.unclear else certain
-            return
-        ways = prod(len(may) for may in facts.unclear.values())
-        first: list[Anomaly] = []
-        for writers in islice(product(*facts.unclear.values()), _WAYS if ways <= _WAYS else _GUESSES):
-            if first:
-                facts = observe(c, self.model, dict(zip(facts.unclear, writers, strict=True)))
-            found = self._judge(facts)
-            if found is None or (not first and ways > 1 and self._is_decided_serially(facts, found)):
-                return
-            first = first or found
-            if self.limits.left_s() <= 0:
-                break
-        else:
-            if ways <= _WAYS:
-                self.outcome.found += first
-                return
-        self.outcome.unknown.append(
-            "values were written more than once, and there are too many ways to tell who wrote what was read;"
-            " give every write a value of its own"
-        )
 
-    def _fits(self, bytes_a_transaction: int) -> bool:
+        # Only an intermediate read depends on which writer a read is assigned.
+        certain = [anomaly for anomaly in facts.anomalies if anomaly.kind != "G1b"]
+        if certain:
+            self.outcome.found += certain if facts.unclear else facts.anomalies
+        else:
+            self._try_assignments(facts)
+
+    def _is_decided_quickly(self) -> bool:
+        """Look for a serial order of a long history of lists with the fast check. Return whether one was found."""
+        columns = self.columns
+        is_long = (
+            columns.kind == "list-append"
+            and columns.transactions >= _MIN_TRANSACTIONS_FOR_FAST_CHECK
+            and len(columns.elements) > 0
+        )
+        if not is_long or not self._fits(_FAST_BYTES_PER_TRANSACTION):
+            return False
+        serial = serial_order(columns, self.prove)
+        if serial is None:
+            return False
+        # One more than can be shown is enough to tell that the order is too long.
+        self._certify(_starts_and_commits(serial[: _MAX_ORDER_SHOWN + 1].tolist()))
+        return True
+
+    def _try_assignments(self, facts: Facts) -> None:
+        """Judge the history for each way to assign writers to the unclear reads. One valid assignment is enough.
+
+        facts: the facts for the likeliest assignment, which is tried first. With unique values it is the only one
+        """
+        assignment_count = prod(len(writers) for writers in facts.unclear.values())
+        tries_all = assignment_count <= _MAX_ASSIGNMENTS
+        assignments = islice(product(*facts.unclear.values()), _MAX_ASSIGNMENTS if tries_all else _GUESSES)
+
+        first_anomalies: list[Anomaly] = []
+        for writers in assignments:
+            is_first = not first_anomalies
+            if not is_first:
+                facts = observe(self.columns, self.model, dict(zip(facts.unclear, writers, strict=True)))
+            anomalies = self._judge(facts)
+            if anomalies is None:
+                return
+            if is_first:
+                if assignment_count > 1 and self._is_decided_serially(facts, anomalies):
+                    return
+                first_anomalies = anomalies
+            if self.limits.left_s() <= 0:
+                tries_all = False
+                break
+
+        if tries_all:
+            self.outcome.found += first_anomalies
+        else:
+            self.outcome.unknown.append(
+                "values were written more than once, and there are too many ways to tell who wrote what was read;"
+                " give every write a value of its own"
+            )
+
+    def _fits(self, bytes_per_transaction: int) -> bool:
         """Return whether the history fits into the memory limit. If not, record a reason for an unknown verdict."""
-        c = self.columns
+        columns = self.columns
         limit = self.limits.memory_bytes
-        needed = c.nbytes + c.transactions * bytes_a_transaction
+        needed = columns.nbytes + columns.transactions * bytes_per_transaction
         if needed > limit:
             self.outcome.unknown = [
-                f"{c.transactions} transactions need up to {needed:,} bytes; the limit is {limit:,}"
+                f"{columns.transactions} transactions need up to {needed:,} bytes; the limit is {limit:,}"
             ]
         return needed <= limit
 
@@ -141,35 +178,43 @@ class _Judge:
         """
         if facts.anomalies:
             return facts.anomalies
+
         if self.model.rule == "consistent-view":
-            # An order of starts and commits is faster to find, and mostly there is one.
+            # An order that satisfies snapshot isolation is faster to find, and usually there is one.
             stronger = replace(facts, model=Model("snapshot-isolation"))
-            search = Search(stronger, Limits.of(self.limits.left_s() / 2).left_s)
+            search = OrderSearch(stronger, Limits.of(self.limits.left_s() / 2).left_s)
             if search.run() == []:
                 self._conclude(facts, search.order())
                 return None
-        search = Search(facts, self.limits.left_s)
+
+        search = OrderSearch(facts, self.limits.left_s)
         cycles = search.run()
         if cycles is None:
             self.outcome.unknown.append(
                 "the time ran out while the order of some writes was still open; a larger budget may help"
             )
             return None
+
         if not cycles and self.model.rule == "causal":
             causes = Causes(facts, search.sessions())
-            order = [t for t, committed in search.order() if committed]
+            order = [transaction for transaction, is_commit in search.order() if is_commit]
             try:
-                closed = search.require(causes.steps(order, self.limits.left_s, self.limits.memory_bytes))
+                causal_cycles = search.require(
+                    causes.steps(order, self.limits.left_s, self.limits.memory_bytes)
+                )
             except TooLargeError as error:
                 self.outcome.unknown.append(str(error))
                 return None
-            cycles = list(map(causes.explained, closed))
+            cycles = list(map(causes.explained, causal_cycles))
+
         if cycles:
             return [
                 Anomaly(
                     name_of(cycle, self.model.rule),
                     cycle_in_words(self.columns, cycle),
-                    tuple(op_of(self.columns, t) for t in self._concerned(cycle)),
+                    tuple(
+                        op_of(self.columns, transaction) for transaction in self._involved_transactions(cycle)
+                    ),
                     cycle=() if cycle.cases else dependencies(self.columns, cycle.steps),
                 )
                 for cycle in cycles
@@ -177,25 +222,27 @@ class _Judge:
         self._conclude(facts, search.order())
         return None
 
-    def _is_decided_serially(self, facts: Facts, found: list[Anomaly]) -> bool:
+    def _is_decided_serially(self, facts: Facts, anomalies: list[Anomaly]) -> bool:
         """Search for a serial order without assuming which write each read saw. Return whether this gave a verdict.
 
-        found: the anomalies that were found by assuming that each read saw its most likely writer, if there is one
+        anomalies: the anomalies that were found by assuming that each read saw its most likely writer, if there is one
         """
-        c = self.columns
-        if not self.model.includes("snapshot-isolation") or min(c.plain.invoked) < 0:
+        columns = self.columns
+        lacks_real_time = min(columns.plain.invoked, default=0) < 0
+        if not self.model.includes("snapshot-isolation") or lacks_real_time:
             return False
+
         limits = Limits.of(self.limits.left_s() / 2, self.limits.memory_bytes)
-        decision = search_serial_order(c, limits)
+        decision = search_serial_order(columns, limits)
         if decision.order is not None:
-            self._conclude(facts, [(t, committed) for t in decision.order for committed in (False, True)])
+            self._conclude(facts, _starts_and_commits(decision.order))
             return True
-        if found and decision.validity is Validity.NO and self.model == model_of("strict-serializable"):
-            self.outcome.found += found
+        if anomalies and decision.validity is Validity.NO and self.model == model_of("strict-serializable"):
+            self.outcome.found += anomalies
             return True
         return False
 
-    def _concerned(self, cycle: Cycle) -> list[int]:
+    def _involved_transactions(self, cycle: Cycle) -> list[int]:
         """Return the transactions to report for a cycle.
 
         These are the transactions on the cycle, the readers that caused its VIEW dependencies, and the transactions on
@@ -206,6 +253,7 @@ class _Judge:
         return list(dict.fromkeys([*cycle.transactions(), *causes, *readers]))
 
     def _conclude(self, facts: Facts, order: list[tuple[int, bool]]) -> None:
+        """Verify the order that was found and record it, unless the history is vacuous."""
         self.outcome.vacuous += self._vacuous()
         if self.outcome.vacuous:
             return
@@ -223,50 +271,49 @@ class _Judge:
 
         order: pairs (transaction, is_commit), where False stands for the transaction's start
         """
-        c = self.columns
+        columns = self.columns
         certificate: dict[str, Any] = {"verified": self.prove}
-        commits = [t for t, committed in order if committed]
-        if len(commits) > _ORDER_SHOWN:
+        commits = [transaction for transaction, is_commit in order if is_commit]
+        if len(commits) > _MAX_ORDER_SHOWN:
             certificate["order"] = "too long to be shown"
         elif self.model.rule == "snapshot-isolation":
             certificate["starts_and_commits"] = [
-                ["commit" if committed else "start", op_of(c, t)] for t, committed in order
+                ["commit" if is_commit else "start", op_of(columns, transaction)]
+                for transaction, is_commit in order
             ]
         elif self.model.rule == "serializable":
-            certificate["serial_order"] = [op_of(c, t) for t in commits]
+            certificate["serial_order"] = [op_of(columns, transaction) for transaction in commits]
         else:
             certificate["version_order"] = self._versions(commits)
         self.outcome.evidence["certificate"] = certificate
 
     def _versions(self, commits: list[int]) -> list[list[Any]]:
         """Return [key, values] for each key. The values are those written to the key, in the order of `commits`."""
-        c = self.columns
+        columns = self.columns
         written: dict[int, list[Any]] = {}
-        for t in commits:
-            for j in c.micro_ops(t):
-                if c.f[j] != READ:
-                    written.setdefault(int(c.key[j]), []).append(
-                        c.value_name(int(c.version[j]), int(c.key[j]))
-                    )
-        return [[c.key_name(key), values] for key, values in written.items()]
+        for transaction in commits:
+            for op in columns.micro_ops(transaction):
+                if columns.f[op] != READ:
+                    key = int(columns.key[op])
+                    written.setdefault(key, []).append(columns.value_name(int(columns.version[op]), key))
+        return [[columns.key_name(key), values] for key, values in written.items()]
 
     def _vacuous(self) -> list[str]:
-        c = self.columns.plain
-        written = {
-            c.key[j]
-            for t, status in enumerate(c.status)
-            for j in (self.columns.micro_ops(t) if status != FAIL else ())
-            if c.f[j] != READ
-        }
-        answered = False
-        for t, status in enumerate(c.status):
-            for j in self.columns.micro_ops(t) if status == OK else ():
-                if c.f[j] == READ:
-                    answered = True
-                    if c.key[j] in written:
-                        return []
-        if not answered:
+        """Return a list with the reason why the history could not have shown an anomaly, or an empty list."""
+        plain = self.columns.plain
+        written_keys: set[int] = set()
+        read_keys: set[int] = set()
+        for transaction, status in enumerate(plain.status):
+            for op in self.columns.micro_ops(transaction):
+                if plain.f[op] != READ and status != FAIL:
+                    written_keys.add(plain.key[op])
+                elif plain.f[op] == READ and status == OK:
+                    read_keys.add(plain.key[op])
+            if not read_keys.isdisjoint(written_keys):
+                return []
+
+        if not read_keys:
             return ["no read was answered, so nothing could have looked wrong"]
-        if self.model.time and min(c.returned) < max(c.invoked):
-            return []
+        if self.model.time and min(plain.returned) < max(plain.invoked):
+            return []  # some transaction returned before another was invoked
         return ["no committed transaction wrote a key that was read, so no order could be wrong"]

@@ -16,6 +16,7 @@ from crosswind.checkers.transactions.codes import FAIL, INFO, NEVER, OK, READ, W
 from crosswind.checkers.transactions.columns import Kind, TransactionColumns
 
 _WRITES = {"list-append": "append", "rw-register": "w"}
+_STATUSES = {"ok": OK, "fail": FAIL}
 
 
 def to_columns(history: History, kind: Kind, initial: Any = None) -> TransactionColumns:
@@ -27,7 +28,7 @@ def to_columns(history: History, kind: Kind, initial: Any = None) -> Transaction
     or if a process runs two transactions at once. A history that has only completions is accepted, but its real-time
     order is then unknown.
     """
-    table = _Table(kind, initial)
+    table = _ColumnBuilder(kind, initial)
     positions = {id(op): position for position, op in enumerate(history.ops)}
     for invoke, completion in _pairs(history):
         table.add(invoke, completion, positions)
@@ -36,56 +37,68 @@ def to_columns(history: History, kind: Kind, initial: Any = None) -> Transaction
 
 
 def _pairs(history: History) -> Iterator[tuple[Op | None, Op | None]]:
-    clients = [op for op in history.ops if op.process != NEMESIS]
-    if all(op.type != "invoke" for op in clients):
-        yield from ((None, op) for op in clients)
+    """Yield (invocation, completion) for each transaction, in order of invocation. Either may be None."""
+    client_ops = [op for op in history.ops if op.process != NEMESIS]
+    if all(op.type != "invoke" for op in client_ops):
+        yield from ((None, op) for op in client_ops)
         return
-    pairs: list[list[Op | None]] = []
-    pending: dict[object, list[Op | None]] = {}
-    for op in clients:
-        open_pair = pending.pop(op.process, None)
+
+    invocations: list[Op] = []
+    completions: list[Op | None] = []
+    pending: dict[object, int] = {}  # {process: the index of its open transaction in the two lists}
+    for op in client_ops:
+        open_index = pending.pop(op.process, None)
         if op.type != "invoke":
-            if open_pair is None:
+            if open_index is None:
                 raise HistoryError(
                     f"op {op.index}: process {op.process} completed a transaction that it had not invoked"
                 )
-            open_pair[1] = op
+            completions[open_index] = op
             continue
-        if open_pair is not None:
-            assert open_pair[0] is not None  # only invocations are pending
+        if open_index is not None:
             raise HistoryError(
-                f"op {op.index}: process {op.process} invoked a transaction while its op {open_pair[0].index}"
-                " was still open; a process has one transaction at a time"
+                f"op {op.index}: process {op.process} invoked a transaction while its op"
+                f" {invocations[open_index].index} was still open; a process has one transaction at a time"
             )
-        pending[op.process] = [op, None]
-        pairs.append(pending[op.process])
-    yield from ((invoke, completion) for invoke, completion in pairs)
+        pending[op.process] = len(invocations)
+        invocations.append(op)
+        completions.append(None)
+    yield from zip(invocations, completions, strict=True)
 
 
-class _Table:
+class _ColumnBuilder:
     """A builder that collects transactions one by one and produces TransactionColumns."""
 
     def __init__(self, kind: Kind, initial: Any) -> None:
         self.kind = kind
         self.write = _WRITES[kind]
         self.initial = initial
+
+        # The columns with an entry for each transaction.
         self.rows: dict[str, list[int]] = {
             name: [] for name in ("status", "process", "invoked", "returned", "index", "completed")
         }
         self.process_names: list[Any] = []
-        self._sessions: dict[object, int] = {}
-        self._interrupted: dict[str, int] = {}
+        self._sessions: dict[object, int] = {}  # by process
+        self._interrupted: dict[
+            str, int
+        ] = {}  # the sessions that a new process may continue, by process name
+
+        # The columns with an entry for each micro-operation, and their offsets.
         self.first = [0]
         self.element_first = [0]
         self.f: list[int] = []
         self.key: list[int] = []
         self.version: list[int] = []
         self.elements = array("i")
+
+        # The numbering of keys and versions.
         self.key_names: list[Any] = []
         self.initials: list[Any] = []
         self.value_names: list[Any] = []
         self.key_ids: dict[Hashable, int] = {}
         self.version_ids: list[dict[Hashable, int]] = []
+        # For each key: the elements of its longest read so far, and their version numbers.
         self.longest: list[tuple[list[Any], array[int]]] = []
 
     def _session(self, op: Op, *, timed_out: bool) -> int:
@@ -100,56 +113,68 @@ class _Table:
         return self._sessions[op.process]
 
     def add(self, invoke: Op | None, completion: Op | None, positions: dict[int, int]) -> None:
-        known = completion if completion is not None else invoke
-        assert known is not None  # a pair has at least one
-        status = OK if known.type == "ok" else FAIL if known.type == "fail" else INFO
+        """Add one transaction.
+
+        positions: maps the id() of each operation to its position in the history
+        """
+        source = completion if completion is not None else invoke  # the operation whose value is used
+        assert source is not None  # a pair has at least one
+        status = _STATUSES.get(source.type, INFO)
         if status != OK and invoke is not None and invoke.value is not None:
-            known = invoke  # the completion may lack what the client does not know
-        for micro_op in _micro_ops(known, self.write):
-            self._micro_op(known, micro_op, status)
+            source = invoke  # the completion may lack what the client does not know
+
+        for micro_op in _micro_ops(source, self.write):
+            self._add_micro_op(source, micro_op, status)
         if status == OK and invoke is not None and invoke.value is not None:
-            self._compare(invoke, known)
+            self._expect_same_micro_ops(invoke, source)
         self.first.append(len(self.f))
-        done = completion is not None and status != INFO
+
+        has_returned = completion is not None and status != INFO
+        timed_out = completion is not None and status == INFO
         self.rows["status"].append(status)
-        self.rows["process"].append(self._session(known, timed_out=status == INFO and completion is not None))
-        self.process_names.append(known.process)
+        self.rows["process"].append(self._session(source, timed_out=timed_out))
+        self.process_names.append(source.process)
         self.rows["invoked"].append(positions[id(invoke)] if invoke is not None else -1)
-        self.rows["returned"].append(positions[id(completion)] if done else NEVER)
+        self.rows["returned"].append(positions[id(completion)] if has_returned else NEVER)
         self.rows["index"].append(invoke.index if invoke is not None else -1)
         self.rows["completed"].append(completion.index if completion is not None else -1)
 
-    def _compare(self, invoke: Op, completion: Op) -> None:
+    def _expect_same_micro_ops(self, invoke: Op, completion: Op) -> None:
         """Raise HistoryError unless the completion has the same micro-operations as the invocation."""
-        asked = _micro_ops(invoke, self.write)
-        answered = completion.value
-        if len(asked) != len(answered):
+        requests = _micro_ops(invoke, self.write)
+        answers = completion.value
+        if len(requests) != len(answers):
             raise HistoryError(
-                f"op {completion.index}: the answer has {len(answered)} micro-operations; expected"
-                f" {len(asked)}, as op {invoke.index} asked for"
+                f"op {completion.index}: the answer has {len(answers)} micro-operations; expected"
+                f" {len(requests)}, as op {invoke.index} asked for"
             )
-        for number, (one, other) in enumerate(zip(asked, answered, strict=True), 1):
-            parts = 2 if other[0] == "r" else 3
-            if one is other:
+        for number, (request, answer) in enumerate(zip(requests, answers, strict=True), 1):
+            compared = (
+                2 if answer[0] == "r" else 3
+            )  # of [f, key, value]; only the answer to a read has its value
+            if request is answer:
                 continue
-            if not isinstance(one, list | tuple) or _atoms(one[:parts]) != _atoms(other[:parts]):
+            if not isinstance(request, list | tuple) or _atoms(request[:compared]) != _atoms(
+                answer[:compared]
+            ):
                 raise HistoryError(
-                    f"op {completion.index}: micro-operation {number} is {_shortened(other)}; expected"
-                    f" {_shortened(one)}, as op {invoke.index} asked for"
+                    f"op {completion.index}: micro-operation {number} is {_shortened(answer)}; expected"
+                    f" {_shortened(request)}, as op {invoke.index} asked for"
                 )
 
-    def _micro_op(self, op: Op, micro_op: Any, status: int) -> None:
+    def _add_micro_op(self, op: Op, micro_op: Any, status: int) -> None:
+        """Append one micro-operation of the transaction `op` to the columns. Raises HistoryError if it is malformed."""
         if not is_list(micro_op) or not 2 <= len(micro_op) <= 3:
             raise HistoryError(
                 f"op {op.index}: micro-operation {_shortened(micro_op)}; expected"
                 f' ["{self.write}", key, value] or ["r", key, value]'
             )
-        f, key, value = (*micro_op, None)[:3]
+        f, key, value = (*micro_op, None)[:3]  # the value may be left out
         key = self._key(key)
         self.key.append(key)
         if f == self.write:
             self.f.append(WRITE)
-            self.version.append(self._written(key, value))
+            self.version.append(self._register_version(key, value))
         elif f == "r":
             self.f.append(READ)
             self.version.append(self._read(op, key, value) if status == OK else -1)
@@ -159,14 +184,15 @@ class _Table:
             )
         self.element_first.append(len(self.elements))
 
-    def _written(self, key: int, value: Any) -> int:
+    def _register_version(self, key: int, value: Any) -> int:
+        """Return the version number of a value of the key; -1 for the initial value of a register."""
         if self.kind == "rw-register" and _atom(value) == _atom(self.initials[key]):
             return -1
         return self._version(key, value)
 
     def _read(self, op: Op, key: int, value: Any) -> int:
         if self.kind == "rw-register":
-            return self._written(key, value)
+            return self._register_version(key, value)
         if value is not None and not is_list(value):
             raise HistoryError(
                 f"op {op.index}: read {_shortened(value)}; expected the list's elements, or nil"
@@ -179,15 +205,16 @@ class _Table:
 
         Most reads share a prefix with the longest read so far, so the numbers of that read are reused.
         """
-        names, ids = self.longest[key]
-        common = min(len(names), len(value))
-        if value[:common] != names[:common] or not set(map(type, value)) <= {int, str}:
+        longest_values, longest_versions = self.longest[key]
+        common = min(len(longest_values), len(value))
+        # Other types than these may be equal although they are different values, such as 1 and True.
+        if value[:common] != longest_values[:common] or not set(map(type, value)) <= {int, str}:
             self.elements.extend(self._version(key, element) for element in value)
             return
         if len(value) > common:
-            ids.extend(self._version(key, element) for element in value[common:])
-            names += value[common:]
-        self.elements.extend(ids[: len(value)])
+            longest_versions.extend(self._version(key, element) for element in value[common:])
+            longest_values += value[common:]
+        self.elements.extend(longest_versions[: len(value)])
 
     def _key(self, key: Any) -> int:
         number = self.key_ids.setdefault(_atom(key), len(self.key_names))
@@ -210,26 +237,26 @@ class _Table:
         except OverflowError:
             raise HistoryError("a process number or an index does not fit in 64 bits") from None
         return TransactionColumns(
-            self.kind,
-            rows["status"].astype(np.uint8),
-            rows["process"],
-            rows["invoked"],
-            rows["returned"],
-            np.array(self.first, np.int64),
-            np.array(self.f, np.uint8),
-            np.array(self.key, np.int32),
-            np.array(self.version, np.int32),
-            np.array(self.element_first, np.int64),
-            np.array(self.elements, np.int32),
-            rows["index"],
-            rows["completed"],
-            len(self.key_names),
-            len(self.value_names),
-            events,
-            self.key_names,
-            self.value_names,
-            self.initials if self.initial is not None else (),
-            self.process_names,
+            kind=self.kind,
+            status=rows["status"].astype(np.uint8),
+            process=rows["process"],
+            invoked=rows["invoked"],
+            returned=rows["returned"],
+            first=np.array(self.first, np.int64),
+            f=np.array(self.f, np.uint8),
+            key=np.array(self.key, np.int32),
+            version=np.array(self.version, np.int32),
+            element_first=np.array(self.element_first, np.int64),
+            elements=np.array(self.elements, np.int32),
+            index=rows["index"],
+            completed=rows["completed"],
+            keys=len(self.key_names),
+            versions=len(self.value_names),
+            events=events,
+            key_names=self.key_names,
+            value_names=self.value_names,
+            initials=self.initials if self.initial is not None else (),
+            process_names=self.process_names,
         )
 
 

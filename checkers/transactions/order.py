@@ -31,6 +31,16 @@ class Step(NamedTuple):
     levels: frozenset[int] = NO_LEVELS
     via: tuple[Step, ...] = ()
 
+    def is_same_dependency(self, other: Step) -> bool:
+        """Return whether the two steps are equal, apart from their justifications."""
+        return (
+            self.source == other.source
+            and self.target == other.target
+            and self.relation == other.relation
+            and self.key == other.key
+            and self.read == other.read
+        )
+
 
 class Cycle(NamedTuple):
     """A cycle of dependencies, or a proof by cases that there must be one.
@@ -45,7 +55,7 @@ class Cycle(NamedTuple):
     def transactions(self) -> list[int]:
         """Return the transactions on the cycle. For a proof by cases, include the transactions of every case."""
         sources = [step.source for step in self.steps]
-        return sources + [t for _, cycle in self.cases for t in cycle.transactions()]
+        return sources + [transaction for _, cycle in self.cases for transaction in cycle.transactions()]
 
 
 class Graph:
@@ -54,6 +64,11 @@ class Graph:
     Each transaction has `width` consecutive nodes, and those of transaction t start at `t * width`. The nodes after
     the last transaction represent points in real time.
     An edge without a Step does not count toward the length of a path.
+
+    moment: the first node that represents a point in time
+    out, into: for each node, its outgoing links as (successor, step), and its predecessors
+    place:  each node's position in the topological order
+    trail:  all links in the order in which they were added, so that they can be undone
     """
 
     def __init__(self, transactions: int, width: int, moments: int) -> None:
@@ -82,32 +97,38 @@ class Graph:
 
         Return the nodes that cannot be sorted: those on a cycle, and those reachable from a cycle.
         """
-        waits = [len(before) for before in self.into]
-        ready = [(hint[node], node) for node, count in enumerate(waits) if not count]
+        predecessors_left = [len(predecessors) for predecessors in self.into]
+        ready = [(hint[node], node) for node, count in enumerate(predecessors_left) if not count]
         heapq.heapify(ready)
-        self.place = [-1] * len(waits)
-        placed = 0
+        self.place = [-1] * len(predecessors_left)
+        sorted_count = 0
         while ready:
             _, node = heapq.heappop(ready)
-            self.place[node] = placed
-            placed += 1
-            for after, _ in self.out[node]:
-                waits[after] -= 1
-                if not waits[after]:
-                    heapq.heappush(ready, (hint[after], after))
-        return [node for node, place in enumerate(self.place) if place < 0] if placed < len(waits) else []
+            self.place[node] = sorted_count
+            sorted_count += 1
+            for successor, _ in self.out[node]:
+                predecessors_left[successor] -= 1
+                if not predecessors_left[successor]:
+                    heapq.heappush(ready, (hint[successor], successor))
+        if sorted_count == len(predecessors_left):
+            return []
+        return [node for node, place in enumerate(self.place) if place < 0]
 
     def add(self, a: int, b: int, step: Step) -> None:
         """Add an edge from `a` to `b`, which must not create a cycle, and restore the topological order."""
         place = self.place
         if place[a] > place[b]:
+            # Only nodes between the two have to move. Those that lead to `a` go before those that follow from `b`,
+            # and together they keep the places that they had.
             low = place[b]
             high = place[a]
-            ahead = _reached(b, lambda v: (w for w, _ in self.out[v] if place[w] <= high))
-            behind = _reached(a, lambda v: (w for w in self.into[v] if place[w] >= low))
-            moved = sorted(behind, key=place.__getitem__) + sorted(ahead, key=place.__getitem__)
-            for node, free in zip(moved, sorted(place[node] for node in moved), strict=True):
-                place[node] = free
+            descendants = _reached(
+                b, lambda node: (other for other, _ in self.out[node] if place[other] <= high)
+            )
+            ancestors = _reached(a, lambda node: (other for other in self.into[node] if place[other] >= low))
+            moved = sorted(ancestors, key=place.__getitem__) + sorted(descendants, key=place.__getitem__)
+            for node, new_place in zip(moved, sorted(place[node] for node in moved), strict=True):
+                place[node] = new_place
         self.link(a, b, step)
 
     def path(self, a: int, b: int) -> tuple[Step, ...] | None:
@@ -115,7 +136,13 @@ class Graph:
         high = self.place[b]
         if self.place[a] > high:
             return None
-        return self.walk(a, b, lambda v: ((w, step) for w, step in self.out[v] if self.place[w] <= high))
+        return self.walk(
+            a,
+            b,
+            lambda node: (
+                (successor, step) for successor, step in self.out[node] if self.place[successor] <= high
+            ),
+        )
 
     def walk(
         self,
@@ -128,40 +155,46 @@ class Graph:
 
         links: a function that returns the outgoing links of a node
         """
-        length = {a: 0}
-        came: dict[int, tuple[int, Step | None]] = {}
+        # This is a breadth-first search. A link without a Step adds no length, so its end goes to the front.
+        distance = {a: 0}
+        came_from: dict[int, tuple[int, Step | None]] = {}
         queue = deque([a])
         while queue:
             node = queue.popleft()
             if node == b:
-                return self._steps(a, b, came)
-            for after, step in links(node):
-                far = length[node] + (step is not None)
-                if far < length.get(after, most + 1):
-                    length[after] = far
-                    came[after] = (node, step)
-                    (queue.appendleft if step is None else queue.append)(after)
+                return self._steps(a, b, came_from)
+            for successor, step in links(node):
+                new_distance = distance[node] if step is None else distance[node] + 1
+                if new_distance < distance.get(successor, most + 1):
+                    distance[successor] = new_distance
+                    came_from[successor] = (node, step)
+                    if step is None:
+                        queue.appendleft(successor)
+                    else:
+                        queue.append(successor)
         return None
 
-    def _steps(self, a: int, b: int, came: dict[int, tuple[int, Step | None]]) -> tuple[Step, ...]:
+    def _steps(self, a: int, b: int, came_from: dict[int, tuple[int, Step | None]]) -> tuple[Step, ...]:
+        """Return the steps of the path from `a` to `b`, by following `came_from` backwards from `b`."""
         steps: list[Step] = []
         node = b
-        target = -1  # the transaction that the moments passed on the way lead to
+        # A step into a point in time has no target. It gets the next transaction on the path.
+        target = -1
         while node != a:
             if node < self.moment:
                 target = node // self.width
-            node, step = came[node]
+            node, step = came_from[node]
             if step is not None:
                 steps.append(step if step.target >= 0 else step._replace(target=target))
         return tuple(reversed(steps))
 
 
-def _reached(start: int, near: Callable[[int], Iterable[int]]) -> set[int]:
+def _reached(start: int, neighbours: Callable[[int], Iterable[int]]) -> set[int]:
     reached = {start}
-    waiting = [start]
-    while waiting:
-        for node in near(waiting.pop()):
+    unvisited = [start]
+    while unvisited:
+        for node in neighbours(unvisited.pop()):
             if node not in reached:
                 reached.add(node)
-                waiting.append(node)
+                unvisited.append(node)
     return reached

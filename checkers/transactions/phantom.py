@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import math
 import re
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import Any
 
@@ -41,25 +41,34 @@ def phantom(
     limits = limits or Limits()
     for name in names:
         model_of(name)
-    found: dict[Anomaly, str] = {}
+
+    anomalies: dict[Anomaly, str] = {}  # {anomaly: the model that it violates}
     unknown: list[str] = []
-    transactions = judged = 0
+    transactions = 0
+    tested_groups = 0  # those in which a read covers a row that was inserted
     for group in groups(history):
         transactions += len(group.calls)
-        judged += any(group.within(*bounds) for _, _, bounds, _ in _reads(group))
-        for name in names if len(found) < ANOMALIES_NAMED and not unknown else ():
-            outcome = _Judge(group, name, limits).run()
-            found |= dict.fromkeys(outcome.found, name)
+        if any(group.within(*bounds) for _, _, bounds, _ in _reads(group)):
+            tested_groups += 1
+        if unknown or len(anomalies) >= ANOMALIES_NAMED:
+            continue  # the remaining groups are only counted
+        for name in names:
+            outcome = _GroupJudge(group, name, limits).run()
+            anomalies |= dict.fromkeys(outcome.found, name)
             unknown += outcome.unknown
+
     return conclude(
         NAME,
-        f"{count(transactions, 'transaction')} in {count(judged, 'group')} of ranges, each group {listed(names)}",
-        anomalies=list(found),
+        f"{count(transactions, 'transaction')} in {count(tested_groups, 'group')} of ranges,"
+        f" each group {listed(names)}",
+        anomalies=list(anomalies),
         unknown=unknown,
-        vacuous=[] if judged else ["no committed transaction read a range into which a row was inserted"],
+        vacuous=[]
+        if tested_groups
+        else ["no committed transaction read a range into which a row was inserted"],
         evidence={
             "transactions": transactions,
-            "consistency": listed(dict.fromkeys(found.values()) or names),
+            "consistency": listed(dict.fromkeys(anomalies.values()) or names),
         },
     )
 
@@ -67,12 +76,20 @@ def phantom(
 def _reads(group: Group) -> Iterator[tuple[int, int, Sequence[int], Sequence[Any]]]:
     """Yield (transaction, position, bounds, rows) for each read of a committed transaction."""
     for index, call in group.calls.items():
-        for at, (f, bounds, rows) in enumerate(micros_of(call) if call.type == "ok" else ()):
+        if call.type != "ok":
+            continue
+        for position, (f, bounds, rows) in enumerate(micros_of(call)):
             if f == "r":
-                yield index, at, bounds, rows or ()
+                yield index, position, bounds, rows or ()
 
 
-class _Judge:
+def _most_suspect(absences: Collection[_Absence], anomaly: Anomaly) -> _Absence:
+    """Return the first absence whose reader takes part in the anomaly, or else the first of all."""
+    suspects = [(reader, position, row) for reader, position, row in absences if reader in anomaly.ops]
+    return min(suspects or absences)
+
+
+class _GroupJudge:
     """Judges one group by one model."""
 
     def __init__(self, group: Group, consistency: str, limits: Limits) -> None:
@@ -84,187 +101,217 @@ class _Judge:
         self._allows_phantoms = ALIASES.get(consistency, consistency) == "repeatable-read"
 
     def run(self) -> Outcome:
-        if wrong := next(self._wrong_rows(), None) or next(self._changed_ranges(), None):
-            return Outcome([wrong])
-        known, guesses = self._absences()
-        likeliest = None
-        pending = [known]
+        anomaly = next(self._wrong_rows(), None) or next(self._changed_ranges(), None)
+        if anomaly:
+            return Outcome([anomaly])
+
+        # Search depth-first for an explanation of each absent row. Each item of `pending` fixes some of them.
+        certain, guesses = self._absences()
+        failure_to_report = None
+        pending = [certain]
         while pending:
             fixed = pending.pop()
-            guessed = self._judge(guesses | fixed)
-            if not guessed.found:
-                return guessed
-            likeliest = likeliest or guessed
-            certain = self._judge(fixed)
-            if certain.unknown:
-                return certain
-            if not certain.found:
-                suspects = guessed.found[0].ops
-                choice = min(guesses.keys() - fixed.keys(), key=lambda it: (it[0] not in suspects, it))
-                pending += [fixed | {choice: guesses[choice]}, fixed | {choice: not guesses[choice]}]
-            elif fixed is known:
-                likeliest = certain
-        assert likeliest is not None
-        return Outcome([self._reworded(likeliest.found[0])])
+            with_guesses = self._judge(guesses | fixed)
+            if not with_guesses.found:
+                return with_guesses
+            failure_to_report = failure_to_report or with_guesses
+
+            # If the fixed absences alone are valid, some guess may be wrong. Try both answers for one of them.
+            without_guesses = self._judge(fixed)
+            if without_guesses.unknown:
+                return without_guesses
+            if not without_guesses.found:
+                absence = _most_suspect(guesses.keys() - fixed.keys(), with_guesses.found[0])
+                pending += [fixed | {absence: guesses[absence]}, fixed | {absence: not guesses[absence]}]
+            elif fixed is certain:
+                failure_to_report = without_guesses  # it rests on no guess
+        assert failure_to_report is not None
+        return Outcome([self._reworded(failure_to_report.found[0])])
 
     def _wrong_rows(self) -> Iterator[Anomaly]:
-        """Yield the reads that return a row which no state of the table has in their range."""
+        """Yield an anomaly for each returned row that is impossible, repeated, or from a failed transaction."""
         group = self._group
         for index, _, (low, high), rows in _reads(group):
-            read = f"#{index} read {low}..{high} and got row"
-            seen = set()
+            message_start = f"#{index} read {low}..{high} and got row"
+            returned_rows = set()
             for row in rows:
                 is_within = isinstance(row, int) and low <= row <= high
                 if not is_within or not (row in group.inserts or row in group.aborted):
-                    yield Anomaly("garbage-read", f"{read} {row}, which no transaction put there", (index,))
-                elif row in seen:
-                    yield Anomaly("duplicate-elements", f"{read} {row} twice", (index,))
+                    yield Anomaly(
+                        "garbage-read", f"{message_start} {row}, which no transaction put there", (index,)
+                    )
+                elif row in returned_rows:
+                    yield Anomaly("duplicate-elements", f"{message_start} {row} twice", (index,))
                 elif row not in group.inserts and self._model.includes("read-committed"):
                     writer = group.aborted[row].invoke.index
-                    yield Anomaly("G1a", f"{read} {row} from #{writer}, which failed", (writer, index))
+                    yield Anomaly(
+                        "G1a", f"{message_start} {row} from #{writer}, which failed", (writer, index)
+                    )
                 else:
-                    seen.add(row)
+                    returned_rows.add(row)
 
     def _changed_ranges(self) -> Iterator[Anomaly]:
-        """Yield the transactions in which another's row appears or disappears between two reads."""
+        """Yield an anomaly where a row of another transaction appears or disappears between two reads."""
         if self._allows_phantoms or not self._model.includes("read-atomic"):
             return
         group = self._group
-        before = dict[tuple[int, int], bool]()
+        was_present: dict[
+            tuple[int, int], bool
+        ] = {}  # {(transaction, row): whether its latest read returned the row}
         for index, _, (low, high), rows in _reads(group):
             for row in group.within(low, high):
-                writer = (group.inserts if row in rows else group.removes).get(row)
-                has_changed = before.get((index, row), row in rows) != (row in rows)
-                before[index, row] = row in rows
-                if has_changed and writer and (other := writer.invoke.index) != index:
-                    change = "has appeared" if row in rows else "has gone"
+                is_present = row in rows
+                has_changed = was_present.get((index, row), is_present) != is_present
+                was_present[index, row] = is_present
+                writer = group.inserts.get(row) if is_present else group.removes.get(row)
+                if has_changed and writer and writer.invoke.index != index:
+                    change = "has appeared" if is_present else "has gone"
                     yield Anomaly(
                         "phantom-read",
                         f"#{index} read {low}..{high}, where row {row} {change} since its earlier read:"
-                        f" #{other} {_write(writer, row)}",
-                        (index, other),
+                        f" #{writer.invoke.index} {_describe_write(writer, row)}",
+                        (index, writer.invoke.index),
                     )
 
     def _absences(self) -> tuple[dict[_Absence, bool], dict[_Absence, bool]]:
         """Return {absence: whether the read saw the row's removal}, for the certain ones and for the guessed ones."""
-        group = self._group
-        known = {}
-        guesses = {}
         # Below read committed, the removal by a failed transaction may explain an absent row.
         if not self._model.includes("read-committed"):
             return {}, {}
-        returned: set[tuple[int, int]] = set()
-        for index, at, bounds, rows in _reads(group):
+
+        group = self._group
+        certain = {}
+        guesses = {}
+        returned: set[tuple[int, int]] = (
+            set()
+        )  # (transaction, a row that one of its reads so far has returned)
+        for index, position, bounds, rows in _reads(group):
             reader = group.calls[index]
             returned.update((index, row) for row in rows)
             snapshot_ns = self._snapshot_ns(reader, bounds, set(rows))
             for row in set(group.within(*bounds)).difference(rows):
-                remover = group.removes.get(row)
-                if (
-                    self._allows_phantoms
-                    and group.inserts[row] is not reader
-                    and (index, row) not in returned
-                ):
+                reader_knows_row = group.inserts[row] is reader or (index, row) in returned
+                if self._allows_phantoms and not reader_knows_row:
                     continue
+                remover = group.removes.get(row)
                 if remover is None or _end_ns(reader) < remover.invoke.time_ns:
-                    known[index, at, row] = False
+                    certain[index, position, row] = False
                 else:
-                    guesses[index, at, row] = _end_ns(group.inserts[row]) < snapshot_ns
-        return known, guesses
+                    # If the row's insert is in the snapshot, only its removal can explain that it is absent.
+                    guesses[index, position, row] = _end_ns(group.inserts[row]) < snapshot_ns
+        return certain, guesses
 
     def _snapshot_ns(self, reader: Call, bounds: Sequence[int], rows: set[int]) -> float:
-        """Guess up to when a read shows the commits. Each wrong guess about a stale read would cost a search."""
+        """Guess the time of the snapshot that a read saw. Each wrong guess about a stale read would cost a search."""
         inserts = self._group.inserts
         removes = self._group.removes
-        within = self._group.within(*bounds)
+        possible_rows = self._group.within(*bounds)
+
+        # The snapshot is older than each commit that the read certainly missed.
         missed = [removes[row] for row in rows if row in removes]
-        missed += [inserts[row] for row in within if row not in rows and row not in removes]
-        until_ns = min((_end_ns(it) for it in missed if it.type == "ok"), default=math.inf)
-        if until_ns >= reader.invoke.time_ns:
-            return reader.invoke.time_ns
-        for row in sorted(within, key=lambda it: -_end_ns(inserts[it])):
-            if row not in rows and row in removes and _end_ns(removes[row]) >= until_ns:
-                until_ns = min(until_ns, _end_ns(inserts[row]))
-        return until_ns
+        missed += [inserts[row] for row in possible_rows if row not in rows and row not in removes]
+        snapshot_ns = min((_end_ns(call) for call in missed if call.type == "ok"), default=math.inf)
+        if snapshot_ns >= reader.invoke.time_ns:
+            return reader.invoke.time_ns  # nothing shows that the read is stale
+
+        # If an absent row was removed only after the snapshot, the snapshot must be older than its insert too.
+        for row in sorted(possible_rows, key=lambda row: -_end_ns(inserts[row])):
+            if row not in rows and row in removes and _end_ns(removes[row]) >= snapshot_ns:
+                snapshot_ns = min(snapshot_ns, _end_ns(inserts[row]))
+        return snapshot_ns
 
     def _judge(self, absences: Mapping[_Absence, bool]) -> Outcome:
         """Judge the transactions as ones on registers. An absence that is not given constrains nothing."""
         ops: list[Op] = []
         for call in self._group.calls.values():
-            if done := list(self._on_registers(call, absences)):
-                asked = [[f, key, None if f == "r" else value] for f, key, value in done]
-                ops.append(replace(call.invoke, value=asked))
+            if micro_ops := list(self._on_registers(call, absences)):
+                requests = [[f, key, None if f == "r" else value] for f, key, value in micro_ops]
+                ops.append(replace(call.invoke, value=requests))
                 if call.completion is not None:
-                    ops.append(replace(call.completion, value=done))
+                    ops.append(replace(call.completion, value=micro_ops))
         if not ops:
             return Outcome()
         columns = to_columns(History(in_order(ops)), "rw-register", _MISSED)
         return judge_columns(columns, self._consistency, self._limits)
 
     def _on_registers(self, call: Call, absences: Mapping[_Absence, bool]) -> Iterator[list[str]]:
-        for at, (f, where, value) in enumerate(micros_of(call)):
+        """Yield the transaction's micro-operations, translated to reads and writes of registers."""
+        # `target` is a row, or the bounds of a read. `value` has the rows that a read returned, or a move's new row.
+        for position, (f, target, value) in enumerate(micros_of(call)):
             if f == "r" and call.type == "ok":
                 reads = []
-                for row in self._group.within(*where):
-                    saw_removal = absences.get((call.invoke.index, at, row))
+                for row in self._group.within(*target):
+                    saw_removal = absences.get((call.invoke.index, position, row))
                     if saw_removal or row in (value or ()):
                         reads.append(["r", f"{_INSERT}{row}", _SEEN])
                         if row in self._group.removes:
                             reads.append(["r", f"{_REMOVAL}{row}", _SEEN if saw_removal else _MISSED])
                     elif saw_removal is not None:
                         reads.append(["r", f"{_INSERT}{row}", _MISSED])
-                # The order of a scan is unknown. This one is the most lenient for a monotonic view.
-                yield from sorted(reads, key=lambda read: read[2] == _SEEN)
+                # The order of a scan is unknown. Missed writes first is the most lenient for a monotonic view.
+                yield from sorted(reads, key=lambda read: read[-1] == _SEEN)
             if f in ("delete", "move"):
-                if call.type == "ok":
-                    yield ["r", f"{_INSERT}{where}", _SEEN]
-                yield ["w", f"{_REMOVAL}{where}", _SEEN]
+                if call.type == "ok":  # it found the row
+                    yield ["r", f"{_INSERT}{target}", _SEEN]
+                yield ["w", f"{_REMOVAL}{target}", _SEEN]
             if f in ("insert", "move"):
-                yield ["w", f"{_INSERT}{where if f == 'insert' else value}", _SEEN]
+                new_row = target if f == "insert" else value
+                yield ["w", f"{_INSERT}{new_row}", _SEEN]
 
     def _reworded(self, anomaly: Anomaly) -> Anomaly:
-        """Tell an anomaly in terms of ranges and rows. Adya's names lose their "-item" if a new row was missed."""
+        """Describe an anomaly in terms of ranges and rows. Adya's names lose their "-item" if a new row was missed."""
         if not anomaly.cycle:
-            message = _ACCESS.sub(self._access, anomaly.message)
+            # Only the wording changes: the message names our registers, as in "read insert of row 3 = seen".
+            message = _ACCESS.sub(self._reword_access, anomaly.message)
             message = re.sub(rf"(written|writes|wrote) {_SEEN}", r"\1 that", message)
             return replace(anomaly, message=re.sub(rf"had read ({_SEEN}|{_MISSED})", r"had \1 that", message))
-        cycle = tuple(replace(step, why=self._why(step)) for step in anomaly.cycle)
+        cycle = tuple(replace(step, why=self._reword_reason(step)) for step in anomaly.cycle)
         is_phantom = any(step.relation.startswith(f"rw {_INSERT}") for step in cycle)
         reasons = "; ".join(f"#{step.source} comes before #{step.target}: {step.why}" for step in cycle)
         kind = anomaly.kind.replace("-item", "") if is_phantom else anomaly.kind
         return replace(anomaly, kind=kind, message=f"{reasons}. No order has all of these", cycle=cycle)
 
-    def _access(self, match: re.Match[str]) -> str:
-        verb, register, row, value = match.groups()
+    def _reword_access(self, match: re.Match[str]) -> str:
+        access, register, row, value = match.groups()
         writer = (self._group.inserts if register == _INSERT else self._group.removes).get(int(row))
         if writer is None:
             return f"found row {row}"
-        write = _write(writer, int(row))
+        write = _describe_write(writer, int(row))
         outcome = "saw" if value == _SEEN else "missed"
-        return write if verb == "wrote" else f"{outcome} that #{writer.invoke.index} {write}"
+        return write if access == "wrote" else f"{outcome} that #{writer.invoke.index} {write}"
 
-    def _why(self, step: Dependency) -> str:
+    def _reword_reason(self, step: Dependency) -> str:
+        """Explain a dependency by the range that was read and the row that was written."""
+        # A relation has the form "rw insert of row 3".
         relation = step.relation.partition(" ")[0]
-        calls = self._group.calls
         if relation not in ("rw", "wr"):
             return step.why
         row = int(step.relation.rpartition(" ")[2])
-        reader, writer = (step.source, step.target) if relation == "rw" else (step.target, step.source)
-        is_there = (relation == "wr") == (_INSERT in step.relation)
-        write = f"#{writer} {_write(calls[writer], row)}"
+        saw_write = relation == "wr"
+        reader, writer = (step.target, step.source) if saw_write else (step.source, step.target)
+
+        # A read returns the row if it saw the insert, or missed the removal.
+        is_insert = _INSERT in step.relation
+        returned_row = saw_write == is_insert
+        calls = self._group.calls
+        write = f"#{writer} {_describe_write(calls[writer], row)}"
         for f, bounds, rows in micros_of(calls[reader]):
-            if f == "r" and bounds[0] <= row <= bounds[1] and (row in (rows or ())) == is_there:
-                verb = "missed" if relation == "rw" else "saw"
-                return f"#{reader} read {bounds[0]}..{bounds[1]} and {verb} that {write}"
+            if f != "r":
+                continue
+            low, high = bounds
+            if low <= row <= high and (row in (rows or ())) == returned_row:
+                return f"#{reader} read {low}..{high} and {'saw' if saw_write else 'missed'} that {write}"
         return f"#{reader} made or saw the removal of row {row}, after {write}"
 
 
-def _write(call: Call, row: int) -> str:
+def _describe_write(call: Call, row: int) -> str:
     """Describe what a transaction did to a row."""
-    f, old, new = next(it for it in micros_of(call) if it[0] != "r" and row in it[1:])
-    return {"insert": f"inserted row {old}", "delete": f"deleted row {old}"}.get(
-        f, f"moved row {old} to {new}"
-    )
+    f, old, new = next((f, old, new) for f, old, new in micros_of(call) if f != "r" and row in (old, new))
+    if f == "insert":
+        return f"inserted row {old}"
+    if f == "delete":
+        return f"deleted row {old}"
+    return f"moved row {old} to {new}"
 
 
 def _end_ns(call: Call) -> float:

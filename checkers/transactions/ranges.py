@@ -53,14 +53,19 @@ class Group:
 
 def groups(history: History) -> Iterator[Group]:
     """Yield the groups, the lowest numbers first. Raises HistoryError."""
-    spans = [(min(numbers), max(numbers), call) for call in history.calls() if (numbers := _numbers(call))]
+    spans = []
+    for call in history.calls():
+        if numbers := _numbers(call):
+            spans.append((min(numbers), max(numbers), call))
+
+    # Transactions whose spans of numbers overlap belong to one group.
     calls: list[Call] = []
-    end = 0
+    group_high = 0
     for low, high, call in sorted(spans, key=lambda span: span[0]):
-        if calls and low > end:
+        if calls and low > group_high:
             yield Group(calls)
             calls = []
-        end = max(end, high) if calls else high
+        group_high = max(group_high, high) if calls else high
         calls.append(call)
     if calls:
         yield Group(calls)

@@ -12,49 +12,68 @@ from typing import Any
 
 from crosswind.checkers.linear.operations import IMPOSSIBLE, UNKNOWN, Decision, Limits, Model, Operation
 from crosswind.checkers.linear.wing_gong import wing_gong
-from crosswind.checkers.transactions.codes import FAIL, INFO, INITIAL, READ, WRITE
+from crosswind.checkers.transactions.codes import FAIL, INFO, INITIAL, WRITE
 from crosswind.checkers.transactions.columns import TransactionColumns
 
 
 def search_serial_order(c: TransactionColumns, limits: Limits) -> Decision:
     """Search for a serial order that respects real time. The returned Decision has it as transaction numbers."""
-    lists = c.kind == "list-append"
-    operations = [_operation(c, t, lists) for t, status in enumerate(c.plain.status) if status != FAIL]
+    has_lists = c.kind == "list-append"
+    operations = [
+        _operation(c, transaction, has_lists)
+        for transaction, status in enumerate(c.plain.status)
+        if status != FAIL
+    ]
     operations = [op for op in operations if op.f != "read" or not op.crashed]
+    # A state has an entry for each key: the versions in its list, or the version in its register.
+    initial_value = () if has_lists else INITIAL
     store = Model(
         "transactions",
         "a store that runs one transaction after another",
-        ((() if lists else INITIAL),) * c.keys,
-        partial(_step, lists),
+        (initial_value,) * c.keys,
+        partial(_step, has_lists),
         reads=frozenset({"read"}),
         blind=frozenset({"write"}),
     )
-    found = wing_gong(store, operations, limits)
-    order = None if found.order is None else [operations[at].index for at in found.order]
-    return Decision(found.validity, found.algorithm, order, reason=found.reason)
+    decision = wing_gong(store, operations, limits)
+    order = None if decision.order is None else [operations[position].index for position in decision.order]
+    return Decision(decision.validity, decision.algorithm, order, reason=decision.reason)
 
 
-def _operation(c: TransactionColumns, t: int, lists: bool) -> Operation:
-    """Convert transaction `t` to a single Operation on the whole store.
+def _operation(columns: TransactionColumns, transaction: int, has_lists: bool) -> Operation:
+    """Convert a transaction to a single Operation on the whole store.
 
     The argument has (key, version) for each write, and (key, None) for each read. The result has the values read.
     """
-    steps = [(c.plain.key[j], c.plain.version[j] if c.plain.f[j] == WRITE else None) for j in c.micro_ops(t)]
-    kinds = {version is None for _, version in steps}
-    f = "read" if kinds <= {True} else "write" if kinds == {False} else "txn"
-    reads = [j for j in c.micro_ops(t) if c.plain.f[j] == READ]
-    seen = tuple(tuple(c.read(j)) if lists else c.plain.version[j] for j in reads)
-    result = UNKNOWN if c.plain.status[t] == INFO else seen
-    return Operation(f, tuple(steps), result, c.plain.invoked[t], c.plain.returned[t], t)
+    plain = columns.plain
+    accesses: list[tuple[int, int | None]] = []
+    values_read = []
+    for op in columns.micro_ops(transaction):
+        if plain.f[op] == WRITE:
+            accesses.append((plain.key[op], plain.version[op]))
+        else:
+            accesses.append((plain.key[op], None))
+            values_read.append(tuple(columns.read(op)) if has_lists else plain.version[op])
+
+    if len(values_read) == len(accesses):
+        f = "read"
+    elif not values_read:
+        f = "write"
+    else:
+        f = "txn"
+    result = UNKNOWN if plain.status[transaction] == INFO else tuple(values_read)
+    return Operation(
+        f, tuple(accesses), result, plain.invoked[transaction], plain.returned[transaction], transaction
+    )
 
 
-def _step(lists: bool, state: Any, transaction: Operation) -> Any:
-    seen = None if transaction.crashed else iter(transaction.result)
-    now = state
+def _step(has_lists: bool, state: Any, transaction: Operation) -> Any:
+    """Run a transaction on the store. Return the new state, or IMPOSSIBLE if a read returned another value."""
+    values_read = None if transaction.crashed else iter(transaction.result)
     for key, version in transaction.argument:
         if version is not None:
-            after = (*now[key], version) if lists else version
-            now = (*now[:key], after, *now[key + 1 :])
-        elif seen is not None and next(seen) != now[key]:
+            new_value = (*state[key], version) if has_lists else version
+            state = (*state[:key], new_value, *state[key + 1 :])
+        elif values_read is not None and next(values_read) != state[key]:
             return IMPOSSIBLE
-    return now
+    return state

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
+from functools import partial
 from itertools import pairwise
 from typing import NamedTuple
 
@@ -27,8 +28,10 @@ from crosswind.checkers.transactions.facts import Facts, Read, steps, views
 from crosswind.checkers.transactions.order import NO_LEVELS, Cycle, Graph, Step
 
 Alternatives = tuple[Step, ...]
-# Of more reads it takes too long to look for the shortest cycle.
-_READS = 20_000
+# With more reads than this, it takes too long to look for the shortest cycle.
+_MAX_READS_TO_SHORTEN = 20_000
+# In the field `read`, marks a ww step that holds only in the current order, so that it can still be reversed.
+_TENTATIVE = -2
 
 
 class Clash(NamedTuple):
@@ -45,14 +48,21 @@ class Clash(NamedTuple):
     levels: frozenset[int] = NO_LEVELS
 
 
-class Decision(NamedTuple):
+class Choice(NamedTuple):
+    """A decision of the search between several alternatives of a clash.
+
+    refuted: {the index of an alternative that is ruled out: the cycle that it would create}
+    tried:   the index of the alternative that was chosen
+    size:    the number of links in the graph before the decision
+    """
+
     clash: Clash
     refuted: dict[int, Cycle]
     tried: int
     size: int
 
 
-class Search:
+class OrderSearch:
     """Looks for an order of the committed transactions, or for proof that there is none.
 
     Under snapshot isolation, each transaction has two nodes in the graph: its start and its commit. Under other models,
@@ -64,14 +74,19 @@ class Search:
         self.left_s = left_s
         self.rule = facts.model.rule
         self.width = 2 if self.rule == "snapshot-isolation" else 1
-        self.decisions: list[Decision] = []
+        self.decisions: list[Choice] = []
         self.keys = deque(facts.writers)
-        self.status, self.process, self.invoked, self.returned, *_ = facts.columns.plain
+        plain = facts.columns.plain
+        self.status = plain.status
+        self.process = plain.process
+        self.invoked = plain.invoked
+        self.returned = plain.returned
+
         self.times = self._times() if facts.model.time == REALTIME else []
         self.graph = Graph(len(self.status), self.width, len(self.times))
         self.missed_write = next((step for step in views(facts) if step.target == INITIAL), None)
         self._link_all()
-        self.hints = self._hints()
+        self.hints = self._estimate_times()
 
     # The graph.
 
@@ -91,20 +106,23 @@ class Search:
         return self.commit(step.source), self.start(step.target)
 
     def _link_all(self) -> None:
+        """Add the links that are certain: those from the reads, from each process' order, and from real time."""
         graph = self.graph
         facts = self.facts
         if self.width == 2:
-            for t in facts.committed:
-                graph.link(self.start(t), self.commit(t), None)
+            for transaction in facts.committed:
+                graph.link(self.start(transaction), self.commit(transaction), None)
         for step in (*steps(facts), *views(facts), *self.sessions()):
             if step.target != INITIAL:
                 graph.link(*self.ends(step), step)
+
+        # The points in time form a chain, so real time needs no link for each pair of transactions.
         for number, (returned, invoked) in enumerate(self.times):
             moment = graph.moment + number
-            for t in returned:
-                graph.link(self.commit(t), moment, Step(t, -1, REALTIME))
-            for t in invoked:
-                graph.link(moment, self.start(t), None)
+            for transaction in returned:
+                graph.link(self.commit(transaction), moment, Step(transaction, -1, REALTIME))
+            for transaction in invoked:
+                graph.link(moment, self.start(transaction), None)
             if number:
                 graph.link(moment - 1, moment, None)
 
@@ -113,47 +131,60 @@ class Search:
 
         Each point is a pair of lists: the transactions that returned just before it, and those invoked just after it.
         """
-        events = [(self.invoked[t], 1, t) for t in self.facts.committed if self.invoked[t] >= 0]
-        events += [(self.returned[t], 0, t) for t in self.facts.committed if self.returned[t] != NEVER]
+        committed = self.facts.committed
+        events = [(self.invoked[t], True, t) for t in committed if self.invoked[t] >= 0]
+        events += [(self.returned[t], False, t) for t in committed if self.returned[t] != NEVER]
+
         moments: list[tuple[list[int], list[int]]] = []
-        for _, is_invocation, t in sorted(events):
-            if not is_invocation:
-                if not moments or moments[-1][1]:
-                    moments.append(([], []))
-                moments[-1][0].append(t)
-            elif moments:
-                moments[-1][1].append(t)
+        # The two lists of the latest point. Invocations before the first return belong to no point.
+        returned: list[int] = []
+        invoked: list[int] = []
+        for _, is_invocation, transaction in sorted(events):
+            if is_invocation:
+                invoked.append(transaction)
+                continue
+            if invoked or not moments:
+                returned = []
+                invoked = []
+                moments.append((returned, invoked))
+            returned.append(transaction)
         return moments
 
     def sessions(self) -> Iterator[Step]:
         """Yield the dependencies that keep each process' transactions in order, unless real time implies them."""
         facts = self.facts
         time = facts.model.time
-        if time != PROCESS and not (time == REALTIME and min(self.invoked, default=0) < 0):
+        lacks_real_time = time == REALTIME and min(self.invoked, default=0) < 0
+        if time != PROCESS and not lacks_real_time:
             return
-        last: dict[int, int] = {}
-        for t in sorted(facts.committed, key=self._began):
-            before = last.get(self.process[t])
-            if before is not None:
-                yield Step(before, t, PROCESS)
-            if self.status[t] == OK:
-                last[self.process[t]] = t
+        last_acknowledged: dict[int, int] = {}
+        for transaction in sorted(facts.committed, key=self._began):
+            previous = last_acknowledged.get(self.process[transaction])
+            if previous is not None:
+                yield Step(previous, transaction, PROCESS)
+            if self.status[transaction] == OK:
+                last_acknowledged[self.process[transaction]] = transaction
 
     def _began(self, t: int) -> int:
         return self.invoked[t] if self.invoked[t] >= 0 else self.returned[t]
 
-    def _hints(self) -> list[int]:
+    def _estimate_times(self) -> list[int]:
         """Estimate when each graph node took effect, as the midpoint between its transaction's invocation and return.
 
         The estimates are positions in the history, doubled so that they stay integers.
         """
         hints = [0] * len(self.graph.out)
-        for t in self.facts.committed:
-            began = self._began(t)
-            ended = self.returned[t]
-            hints[self.start(t)] = hints[self.commit(t)] = began + (ended if ended != NEVER else began + 1)
+        for transaction in self.facts.committed:
+            began = self._began(transaction)
+            ended = self.returned[transaction]
+            if ended == NEVER:
+                ended = began + 1
+            hints[self.start(transaction)] = began + ended
+            hints[self.commit(transaction)] = began + ended
         for number, (returned, _) in enumerate(self.times):
-            hints[self.graph.moment + number] = 2 * max(self.returned[t] for t in returned)
+            hints[self.graph.moment + number] = 2 * max(
+                self.returned[transaction] for transaction in returned
+            )
         return hints
 
     # The search.
@@ -167,19 +198,22 @@ class Search:
             return [Cycle((self.missed_write,))]
         if stuck := self.graph.sort(self.hints):
             return worst_cycles(self.graph, stuck)
-        while (clash := self._clash()) is not None:
+
+        while (clash := self._find_clash()) is not None:
             if self.left_s() <= 0:
                 return None
             cycle = self._resolve(clash, {})
+
+            # While no alternative is possible, undo the newest decision that is to blame, and rule out its choice.
             while cycle is not None:
-                if not cycle.levels:
+                if not cycle.levels:  # the cycle relies on no decision, so it is a proof
                     return self._shortest(cycle)
-                newest = max(cycle.levels)
-                clash, refuted, tried, size = self.decisions[newest - 1]
-                del self.decisions[newest - 1 :]
-                self.graph.undo(size)
-                failed = cycle._replace(levels=cycle.levels - {newest})
-                cycle = self._resolve(clash, {**refuted, tried: failed})
+                level = max(cycle.levels)  # levels count from 1
+                decision = self.decisions[level - 1]
+                del self.decisions[level - 1 :]
+                self.graph.undo(decision.size)
+                refutation = cycle._replace(levels=cycle.levels - {level})
+                cycle = self._resolve(decision.clash, {**decision.refuted, decision.tried: refutation})
         return []
 
     def require(self, more: Iterable[Step]) -> list[Cycle]:
@@ -210,31 +244,33 @@ class Search:
 
         If every alternative creates a cycle, return a Cycle that proves it.
         """
-        left = []
+        possible = []
         for number, step in enumerate(clash.alternatives):
             if number not in refuted:
-                a, b = self.ends(step)
-                path = self.graph.path(b, a)
+                source_node, target_node = self.ends(step)
+                path = self.graph.path(target_node, source_node)
                 if path is None:
-                    left.append(number)
+                    possible.append(number)
                 else:
                     refuted[number] = Cycle((step, *path), _levels(path))
         levels = clash.levels.union(*(cycle.levels for cycle in refuted.values()))
-        if not left:
+        if not possible:
             return self._failure(clash, refuted, levels)
+
         # What real time suggests is tried first.
-        number = min(left, key=lambda number: self._against_time(clash.alternatives[number]))
+        number = min(possible, key=lambda number: self._against_time(clash.alternatives[number]))
         step = clash.alternatives[number]
-        if len(left) == 1:
+        if len(possible) == 1:  # the step is forced, and the refutations of the others are its proof
             since = tuple((clash.alternatives[other], cycle) for other, cycle in refuted.items())
         else:
-            self.decisions.append(Decision(clash, refuted, number, len(self.graph.trail)))
+            self.decisions.append(Choice(clash, refuted, number, len(self.graph.trail)))
             since = ()
             levels = frozenset([len(self.decisions)])
         self.graph.add(*self.ends(step), step._replace(since=since, levels=levels))
         return None
 
     def _against_time(self, step: Step) -> int:
+        """Return how far a dependency points backwards in estimated time."""
         a, b = self.ends(step)
         return self.hints[a] - self.hints[b]
 
@@ -242,54 +278,60 @@ class Search:
         """Combine the cycles of all refuted alternatives into one Cycle, which proves that none of them can hold."""
         cases = [(clash.alternatives[number], refuted[number]) for number in sorted(refuted)]
         if clash.shown:
-            told = (
-                step._replace(since=(cases[number],) if number >= 0 else step.since)
-                for step, number in clash.shown
-            )
-            return Cycle(tuple(told), levels)
-        last, cycle = cases[-1]
-        if cycle.cases or cycle.steps[0][:5] != last[:5]:
+            # Each step of the forbidden cycle holds because the alternative that would remove it is refuted.
+            steps = []
+            for step, number in clash.shown:
+                steps.append(step._replace(since=(cases[number],)) if number >= 0 else step)
+            return Cycle(tuple(steps), levels)
+
+        # If the last alternative's cycle is a plain one that starts with it, the other cases justify that step.
+        last_alternative, cycle = cases[-1]
+        if cycle.cases or not cycle.steps[0].is_same_dependency(last_alternative):
             return Cycle((), levels, tuple(cases))
-        return Cycle((last._replace(since=tuple(cases[:-1])), *cycle.steps[1:]), levels)
+        return Cycle((last_alternative._replace(since=tuple(cases[:-1])), *cycle.steps[1:]), levels)
 
     def _shortest(self, cycle: Cycle) -> list[Cycle]:
         """Return shorter cycles than `cycle` if the certain dependencies contain any; otherwise return [cycle]."""
-        reads = sum(map(len, self.facts.reads.values()))
-        if len(cycle.steps) == 2 or reads > _READS or not self.facts.model.includes("snapshot-isolation"):
+        read_count = sum(map(len, self.facts.reads.values()))
+        if (
+            len(cycle.steps) == 2
+            or read_count > _MAX_READS_TO_SHORTEN
+            or not self.facts.model.includes("snapshot-isolation")
+        ):
             return [cycle]
         if self.decisions:
             self.graph.undo(self.decisions[0].size)
-        for step in list(self._missed()):
+        for step in list(self._certain_rw_steps()):
             self.graph.link(*self.ends(step), step)
         stuck = self.graph.sort(self.hints)
         shorter = worst_cycles(self.graph, stuck) if stuck else []
-        return shorter if any(len(each.steps) < len(cycle.steps) for each in shorter) else [cycle]
+        return shorter if any(len(other.steps) < len(cycle.steps) for other in shorter) else [cycle]
 
-    def _missed(self) -> Iterator[Step]:
+    def _certain_rw_steps(self) -> Iterator[Step]:
         """Yield an rw dependency from each reader to the next writer of the key.
 
         A read is skipped unless that writer certainly comes after the version that was read.
         """
         for key in self.facts.writers:
-            after = dict(pairwise([INITIAL, *self.in_order(key)]))
+            next_writer = dict(pairwise([INITIAL, *self.in_order(key)]))
             for read in self.facts.reads[key]:
-                later = after.get(read.writer, read.transaction)
-                if later == read.transaction:
+                overwriter = next_writer.get(read.writer)
+                if overwriter is None or overwriter == read.transaction:
                     continue
-                step = Step(read.transaction, later, RW, key, read.op)
+                step = Step(read.transaction, overwriter, RW, key, read.op)
                 if read.writer == INITIAL:
                     yield step
-                elif path := self.graph.path(self.commit(read.writer), self.start(later)):
-                    other = Step(later, read.writer, WW, key)
-                    yield step._replace(since=((other, Cycle((other, *path))),))
+                elif path := self.graph.path(self.commit(read.writer), self.start(overwriter)):
+                    reversed_order = Step(overwriter, read.writer, WW, key)
+                    yield step._replace(since=((reversed_order, Cycle((reversed_order, *path))),))
 
     # Where an order breaks the model.
 
-    def _clash(self) -> Clash | None:
+    def _find_clash(self) -> Clash | None:
         if self.rule == "consistent-view":
             return self._missed_in_view()
         if self.rule in ("cursor-stability", "snapshot-isolation", "serializable"):
-            # Most keys stay as they are, so the next look begins where the last one ended.
+            # Most keys stay as they are, so the next check begins with the key at which the last one ended.
             for _ in range(len(self.keys)):
                 clash = self._clash_on(self.keys[0])
                 if clash is not None:
@@ -302,24 +344,31 @@ class Search:
         return sorted(self.facts.writers[key], key=lambda t: self.graph.place[self.commit(t)])
 
     def _clash_on(self, key: int) -> Clash | None:
+        """Return a Clash if the current order lets two writers of the key overlap, or lets a read miss a write."""
         place = self.graph.place
         writers = self.in_order(key)
-        if self.width == 2:
-            for a, b in pairwise(writers):
-                if place[self.start(b)] < place[self.commit(a)]:
-                    return Clash((Step(b, a, WW, key), Step(a, b, WW, key)))
-        after = dict(pairwise([INITIAL, *writers]))
+        if (
+            self.width == 2
+        ):  # under snapshot isolation, a writer must start after the previous one has committed
+            for first, second in pairwise(writers):
+                if place[self.start(second)] < place[self.commit(first)]:
+                    return Clash((Step(second, first, WW, key), Step(first, second, WW, key)))
+
+        next_writer = dict(pairwise([INITIAL, *writers]))
         for read in self.facts.reads[key]:
-            later = after.get(read.writer)
+            overwriter = next_writer.get(read.writer)
             reader = read.transaction
-            if later is None or later == reader:
+            if overwriter is None or overwriter == reader:
                 continue
             if self.rule == "cursor-stability":
-                wrong = read.updates
+                is_forbidden = read.updates
             else:
-                wrong = place[self.commit(later)] < place[self.start(reader)]
-            if wrong:
-                return Clash((*_earlier(read, later), Step(reader, later, RW, key, read.op)))
+                is_forbidden = place[self.commit(overwriter)] < place[self.start(reader)]
+            if is_forbidden:
+                # The overwriter must come either before the version that was read, or after the reader.
+                return Clash(
+                    (*_swapped_writers(read, overwriter), Step(reader, overwriter, RW, key, read.op))
+                )
         return None
 
     def _missed_in_view(self) -> Clash | None:
@@ -329,29 +378,28 @@ class Search:
         """
         place = self.graph.place
         orders = {key: self.in_order(key) for key in self.facts.writers}
-        following: dict[int, list[tuple[int, Step]]] = {}
+        tentative_links: dict[int, list[tuple[int, Step]]] = {}
         for key, writers in orders.items():
-            for a, b in pairwise(writers):
-                following.setdefault(a, []).append((b, Step(a, b, WW, key, -2)))
-        for key, writers in orders.items():
-            after = dict(pairwise([INITIAL, *writers]))
-            for read in self.facts.reads[key]:
-                later = after.get(read.writer)
-                reader = read.transaction
-                if later is None or later == reader or place[later] > place[reader]:
-                    continue
-                high = place[reader]
-                path = self.graph.walk(
-                    later,
-                    reader,
-                    lambda v: (
-                        link
-                        for link in (*self.graph.out[v], *following.get(v, ()))
-                        if place[link[0]] <= high  # noqa: B023 — used at once
-                    ),
+            for first, second in pairwise(writers):
+                tentative_links.setdefault(first, []).append(
+                    (second, Step(first, second, WW, key, _TENTATIVE))
                 )
+
+        def links_up_to(max_place: int, node: int) -> Iterator[tuple[int, Step | None]]:
+            for successor, step in (*self.graph.out[node], *tentative_links.get(node, ())):
+                if place[successor] <= max_place:
+                    yield successor, step
+
+        for key, writers in orders.items():
+            next_writer = dict(pairwise([INITIAL, *writers]))
+            for read in self.facts.reads[key]:
+                overwriter = next_writer.get(read.writer)
+                reader = read.transaction
+                if overwriter is None or overwriter == reader or place[overwriter] > place[reader]:
+                    continue
+                path = self.graph.walk(overwriter, reader, partial(links_up_to, place[reader]))
                 if path is not None:
-                    return _view_clash(read, later, path)
+                    return _view_clash(read, overwriter, path)
         return None
 
 
@@ -359,7 +407,7 @@ def _levels(path: tuple[Step, ...]) -> frozenset[int]:
     return NO_LEVELS.union(*(step.levels for step in path))
 
 
-def _earlier(read: Read, later: int) -> Alternatives:
+def _swapped_writers(read: Read, later: int) -> Alternatives:
     """Return the ww dependency from the transaction `later` to the writer of the version that `read` saw.
 
     The dependency is wrapped in a tuple. The tuple is empty if the read saw the initial value.
@@ -373,10 +421,10 @@ def _view_clash(read: Read, later: int, path: tuple[Step, ...]) -> Clash:
     Each alternative reverses the order of two versions of one key. This is the key that was read, or a key on `path`
     whose version order the graph does not fix yet.
     """
-    alternatives = list(_earlier(read, later))
+    alternatives = list(_swapped_writers(read, later))
     shown = [(Step(read.transaction, later, RW, read.key, read.op), 0 if alternatives else -1)]
     for step in path:
-        if step.read == -2:
+        if step.read == _TENTATIVE:
             shown.append((step._replace(read=-1), len(alternatives)))
             alternatives.append(Step(step.target, step.source, WW, step.key))
         else:

@@ -18,41 +18,54 @@ def serial_order(c: TransactionColumns, prove: bool) -> Longs | None:
     """
     from crosswind.checkers.transactions.serial_kernels import find_serial_order, replay_lists
 
-    if not c.transactions or c.invoked.min() < 0:
-        return None  # nothing is known of time
-    of_op = np.repeat(np.arange(c.transactions), np.diff(c.first))
-    length, full, position = _lengths(c, of_op)
-    committed = c.status == OK
-    seen = (c.f == WRITE) & (c.status[of_op] == INFO) & (position[c.version] >= 0)
-    committed[of_op[seen]] = True
+    columns = c
+    if not columns.transactions or columns.invoked.min() < 0:
+        return None  # the real-time order is unknown
+
+    transaction_of = np.repeat(np.arange(columns.transactions), np.diff(columns.first))  # by micro-operation
+    lengths, longest_lengths, positions = _lengths(columns, transaction_of)
+
+    # A crashed transaction counts as committed if a read saw one of its appends.
+    committed = columns.status == OK
+    is_crashed_append = (columns.f == WRITE) & (columns.status[transaction_of] == INFO)
+    committed[transaction_of[is_crashed_append & (positions[columns.version] >= 0)]] = True
+
+    transactions = (columns.status, columns.invoked, columns.returned, columns.first)
     order: Longs = find_serial_order(
-        committed, c.status, c.invoked, c.returned, c.first, c.f, c.key, length, full
+        committed, *transactions, columns.f, columns.key, lengths, longest_lengths
     )
     if len(order) < np.count_nonzero(committed):
         return None
-    times = (c.status, c.invoked, c.returned)
-    ops = (c.first, c.f, c.key, c.version, c.element_first, c.elements)
-    if prove and (np.any(c.status[order] == FAIL) or not replay_lists(order, *times, *ops, c.keys)):
-        return None
+
+    if prove:
+        micro_ops = (columns.f, columns.key, columns.version, columns.element_first, columns.elements)
+        if np.any(columns.status[order] == FAIL) or not replay_lists(
+            order, *transactions, *micro_ops, columns.keys
+        ):
+            return None
     return order
 
 
-def _lengths(c: TransactionColumns, of_op: Longs) -> tuple[Longs, Longs, Longs]:
+def _lengths(columns: TransactionColumns, transaction_of: Longs) -> tuple[Longs, Longs, Longs]:
     """Return three arrays that describe the lengths of the lists.
 
     1. For each micro-operation, the length of the list that it read or appended to; -1 for an append that no read saw.
     2. For each key, the length of its longest read.
     3. For each element, its position in the longest read of its list, or -1.
     """
-    length = np.diff(c.element_first)
-    reads = np.flatnonzero((c.f == READ) & (c.status[of_op] == OK))
-    reads = reads[np.lexsort((length[reads], c.key[reads]))]
-    longest = reads[np.append(np.diff(c.key[reads]) != 0, True)] if len(reads) else reads
-    full = np.zeros(c.keys, np.int64)
-    full[c.key[longest]] = length[longest]
-    position = np.full(c.versions, -1, np.int64)
-    for j in longest:
-        position[c.elements[c.element_first[j] : c.element_first[j + 1]]] = np.arange(length[j])
-    writes = c.f == WRITE
-    length[writes] = position[c.version[writes]]
-    return length, full, position
+    lengths = np.diff(columns.element_first)
+    reads = np.flatnonzero((columns.f == READ) & (columns.status[transaction_of] == OK))
+    # Sort the reads by key and then by length, so that the last read of each key is its longest.
+    reads = reads[np.lexsort((lengths[reads], columns.key[reads]))]
+    longest_reads = reads[np.append(np.diff(columns.key[reads]) != 0, True)] if len(reads) else reads
+    longest_lengths = np.zeros(columns.keys, np.int64)
+    longest_lengths[columns.key[longest_reads]] = lengths[longest_reads]
+
+    positions = np.full(columns.versions, -1, np.int64)
+    for read in longest_reads:
+        positions[columns.elements[columns.element_first[read] : columns.element_first[read + 1]]] = (
+            np.arange(lengths[read])
+        )
+    writes = columns.f == WRITE
+    lengths[writes] = positions[columns.version[writes]]
+    return lengths, longest_lengths, positions

@@ -15,6 +15,9 @@ from crosswind.checkers.transactions.codes import OK, WRITE
 
 Array = Any
 
+# What the transaction that is being tried has done to a key so far.
+_UNTOUCHED, _ONLY_READ, _WRITTEN = range(3)
+
 
 def _views(*arrays: Array) -> list[Array]:
     return [memoryview(array) for array in arrays]
@@ -42,76 +45,95 @@ def find_serial_order(  # noqa: PLR0912, PLR0915 — one loop over the transacti
     committed, status, invoked, returned = _views(committed, status, invoked, returned)
     first, f, key, length, full = _views(first, f, key, length, full)
     keys = len(full)
-    start = [0, *accumulate(longest + 1 for longest in full)]
-    # Reads of each state of a list that did not run yet. A write must wait for those of the state before it.
-    waiting = [0] * start[keys]
-    now = [0] * keys
-    own = [-1] * keys
-    reads = [0] * keys
-    size = [0] * keys
-    for t in range(len(status)):
-        for j in range(first[t], first[t + 1]):
-            if f[j] == WRITE:
-                own[key[j]] = t
-            elif status[t] == OK and own[key[j]] != t:
-                waiting[start[key[j]] + length[j]] += 1
-    own = [-1] * keys
+
+    # Count the reads of each state of each list that are not in the order yet. An append must wait for the reads of
+    # the state before it. The count for the list k at length n is waiting_reads[offset[k] + n].
+    offset = [0, *accumulate(longest + 1 for longest in full)]
+    waiting_reads = [0] * offset[keys]
+    last_writer = [-1] * keys
+    for transaction in range(len(status)):
+        for op in range(first[transaction], first[transaction + 1]):
+            if f[op] == WRITE:
+                last_writer[key[op]] = transaction
+            elif (
+                status[transaction] == OK and last_writer[key[op]] != transaction
+            ):  # not after its own append
+                waiting_reads[offset[key[op]] + length[op]] += 1
+
     order = np.empty(len(status), np.int64)
-    placed = 0
-    opened = [0] * len(status)
-    many = 0
-    following = 0
+    order_length = 0
+    list_length = [0] * keys  # after the transactions in `order`
+    # For the transaction that is being tried, by key: how it used the list, its reads before its first append, and
+    # the list's length with its appends.
+    use = [_UNTOUCHED] * keys
+    own_reads = [0] * keys
+    new_length = [0] * keys
+
+    # The candidates are the transactions that were invoked before any of them returned.
+    candidates = [0] * len(status)
+    candidate_count = 0
+    next_invoked = 0
     while True:
-        # Those that were invoked before any open transaction returned.
-        earliest = 1 << 62
-        for i in range(many):
-            earliest = min(earliest, returned[opened[i]])
-        while following < len(status) and invoked[following] < earliest:
-            if committed[following]:
-                opened[many] = following
-                earliest = min(earliest, returned[following])
-                many += 1
-            following += 1
-        if many == 0:
-            return order[:placed]
-        left = 0
-        for i in range(many):
-            t = opened[i]
+        first_return = 1 << 62
+        for i in range(candidate_count):
+            first_return = min(first_return, returned[candidates[i]])
+        while next_invoked < len(status) and invoked[next_invoked] < first_return:
+            if committed[next_invoked]:
+                candidates[candidate_count] = next_invoked
+                first_return = min(first_return, returned[next_invoked])
+                candidate_count += 1
+            next_invoked += 1
+        if candidate_count == 0:
+            return order[:order_length]
+
+        blocked_count = 0
+        for i in range(candidate_count):
+            transaction = candidates[i]
+            ops = range(first[transaction], first[transaction + 1])
+
+            # Try the transaction: each of its reads and appends must find its list at the right length.
             fits = True
-            for j in range(first[t], first[t + 1]):
-                own[key[j]] = -1
-            for j in range(first[t], first[t + 1]):
-                k = key[j]
-                if own[k] < 0:
-                    own[k], reads[k], size[k] = 0, 0, now[k]
-                if f[j] == WRITE:
-                    at = length[j] if length[j] >= 0 else max(full[k], size[k])
-                    others = waiting[start[k] + at] - reads[k] if own[k] == 0 and at <= full[k] else 0
-                    fits = size[k] == at and others == 0
-                    own[k] = 1
-                    size[k] += 1
-                elif status[t] == OK:
-                    fits = size[k] == length[j]
-                    if own[k] == 0:
-                        reads[k] += 1
+            for op in ops:
+                use[key[op]] = _UNTOUCHED
+            for op in ops:
+                k = key[op]
+                if use[k] == _UNTOUCHED:
+                    use[k] = _ONLY_READ
+                    own_reads[k] = 0
+                    new_length[k] = list_length[k]
+                if f[op] == WRITE:
+                    position = length[op] if length[op] >= 0 else max(full[k], new_length[k])
+                    reads_of_others = 0
+                    if use[k] == _ONLY_READ and position <= full[k]:
+                        reads_of_others = waiting_reads[offset[k] + position] - own_reads[k]
+                    fits = new_length[k] == position and reads_of_others == 0
+                    use[k] = _WRITTEN
+                    new_length[k] += 1
+                elif status[transaction] == OK:
+                    fits = new_length[k] == length[op]
+                    if use[k] == _ONLY_READ:
+                        own_reads[k] += 1
                 if not fits:
                     break
             if not fits:
-                opened[left] = t
-                left += 1
+                candidates[blocked_count] = transaction
+                blocked_count += 1
                 continue
-            order[placed] = t
-            placed += 1
-            for j in range(first[t], first[t + 1]):
-                k = key[j]
-                if own[k] >= 0:
-                    if now[k] <= full[k]:
-                        waiting[start[k] + now[k]] -= reads[k]
-                    now[k] = size[k]
-                    own[k] = -1
-        if left == many:
-            return order[:placed]
-        many = left
+
+            # Add it to the order, and apply its effects once for each key.
+            order[order_length] = transaction
+            order_length += 1
+            for op in ops:
+                k = key[op]
+                if use[k] != _UNTOUCHED:
+                    if list_length[k] <= full[k]:
+                        waiting_reads[offset[k] + list_length[k]] -= own_reads[k]
+                    list_length[k] = new_length[k]
+                    use[k] = _UNTOUCHED
+
+        if blocked_count == candidate_count:
+            return order[:order_length]
+        candidate_count = blocked_count
 
 
 def replay_lists(
@@ -135,18 +157,22 @@ def replay_lists(
     acknowledged = status == OK
     order, status, invoked, returned, first = _views(order, status, invoked, returned, first)
     f, key, version, element_first, elements = _views(f, key, version, element_first, elements)
+
     lists: list[list[int]] = [[] for _ in range(keys)]
-    ran = np.zeros(len(status), np.bool_)
-    latest = -1
-    for t in order:
-        if ran[t] or returned[t] < latest:
+    has_run = np.zeros(len(status), np.bool_)
+    last_invocation = -1
+    for transaction in order:
+        if has_run[transaction] or returned[transaction] < last_invocation:
             return False
-        ran[t] = True
-        latest = max(latest, invoked[t])
-        for j in range(first[t], first[t + 1]):
-            k = key[j]
-            if f[j] == WRITE:
-                lists[k].append(version[j])
-            elif status[t] == OK and elements[element_first[j] : element_first[j + 1]].tolist() != lists[k]:
+        has_run[transaction] = True
+        last_invocation = max(last_invocation, invoked[transaction])
+        for op in range(first[transaction], first[transaction + 1]):
+            k = key[op]
+            if f[op] == WRITE:
+                lists[k].append(version[op])
+            elif (
+                status[transaction] == OK
+                and elements[element_first[op] : element_first[op + 1]].tolist() != lists[k]
+            ):
                 return False
-    return bool(ran[acknowledged].all())
+    return bool(has_run[acknowledged].all())

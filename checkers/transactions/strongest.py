@@ -45,27 +45,30 @@ def strongest(columns: TransactionColumns, known: Iterable[str], limits: Limits)
     still be checked, because `known` may be incomplete: a check stops at the first anomalies that it finds. The
     strongest models are checked first.
     """
-    found = {kind for kind in known if kind in ANOMALIES}
+    anomaly_kinds = {kind for kind in known if kind in ANOMALIES}
     names = [name for name in MODELS if name not in _SYNONYMS]
-    holding: list[str] = []
+    satisfied: list[str] = []
     complete = True
-    for name in sorted(names, key=lambda name: -sum(_implies(name, other) for other in names)):
-        if any(forbids(name, kind) for kind in found) or any(_implies(held, name) for held in holding):
+    strongest_first = sorted(names, key=lambda name: -sum(_implies(name, other) for other in names))
+    for name in strongest_first:
+        if any(forbids(name, kind) for kind in anomaly_kinds) or any(
+            _implies(stronger, name) for stronger in satisfied
+        ):
             continue
         outcome = judge_columns(columns, name, Limits.of(limits.left_s() / 2, limits.memory_bytes))
         if outcome.found:
-            found.update(anomaly.kind for anomaly in outcome.found)
+            anomaly_kinds.update(anomaly.kind for anomaly in outcome.found)
         elif outcome.unknown or outcome.vacuous:
             complete = False
         else:
-            holding.append(name)
-    return Strongest(holding, complete)
+            satisfied.append(name)
+    return Strongest(satisfied, complete)
 
 
 def _implies(one: str, other: str) -> bool:
-    a = model_of(one)
-    b = model_of(other)
-    return a.time >= b.time and a.includes(b.rule)
+    model = model_of(one)
+    other_model = model_of(other)
+    return model.time >= other_model.time and model.includes(other_model.rule)
 
 
 def common_name(anomaly: Anomaly) -> str:

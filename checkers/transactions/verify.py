@@ -25,82 +25,92 @@ def verify(
                snapshot isolation, only the order of the commits matters. It defines the version order of every key
     writer_of: maps each register read (a micro-operation) to the transaction that wrote the value
     """
-    acknowledged = {t for t in range(c.transactions) if c.plain.status[t] == OK}
-    commits = [t for t, committed in order if committed]
-    starts = [t for t, committed in order if not committed]
+    acknowledged = {transaction for transaction in range(c.transactions) if c.plain.status[transaction] == OK}
+    commits = [transaction for transaction, is_commit in order if is_commit]
+    starts = [transaction for transaction, is_commit in order if not is_commit]
     if len(set(commits)) < len(commits) or set(commits) != set(starts) or not acknowledged <= set(commits):
         raise WrongOrderError("the order does not contain every acknowledged transaction exactly once")
     if model.time:
         _check_time(c, model.time, order)
     if model.includes("snapshot-isolation"):
-        _run(c, order, alone=model.rule == "serializable")
+        _replay(c, order, is_serial=model.rule == "serializable")
     else:
-        _Versions(c, model, commits, writer_of).check()
+        _VersionOrder(c, model, commits, writer_of).check()
 
 
-def _check_time(c: TransactionColumns, time: int, order: Sequence[tuple[int, bool]]) -> None:
+def _check_time(columns: TransactionColumns, time: int, order: Sequence[tuple[int, bool]]) -> None:
     """Check that `order` keeps each process' transactions in sequence. If `time` is REALTIME, also check real time.
 
     If A returned before B was invoked, A must commit before B starts.
     """
-    latest: dict[int | None, int] = defaultdict(lambda: -1)
-    for t, committed in order:
-        process = c.plain.process[t]
-        invoked = c.plain.invoked[t]
-        returned = c.plain.returned[t]
-        if not committed:
-            latest[process] = max(latest[process], invoked if invoked >= 0 else returned)
-            latest[None] = max(latest[None], invoked)
-        elif returned < max(latest[process], latest[None] if time == REALTIME else -1):
+    # The latest invocation among the transactions that have started so far: overall, and by process.
+    latest = -1
+    latest_by_process: dict[int, int] = defaultdict(lambda: -1)
+    for transaction, is_commit in order:
+        process = columns.plain.process[transaction]
+        invoked = columns.plain.invoked[transaction]
+        returned = columns.plain.returned[transaction]
+        if not is_commit:
+            began = invoked if invoked >= 0 else returned  # a history may have only completions
+            latest_by_process[process] = max(latest_by_process[process], began)
+            latest = max(latest, invoked)
+        elif returned < latest_by_process[process] or (time == REALTIME and returned < latest):
             raise WrongOrderError(
-                f"{named(c, t)} is ordered after another transaction,"
+                f"{named(columns, transaction)} is ordered after another transaction,"
                 " but returned before that transaction was invoked"
             )
 
 
-def _run(c: TransactionColumns, order: Sequence[tuple[int, bool]], *, alone: bool) -> None:
+def _replay(columns: TransactionColumns, order: Sequence[tuple[int, bool]], *, is_serial: bool) -> None:
     """Replay the transactions in `order`. Each transaction reads the data that was committed when it started.
 
-    alone: whether each transaction must commit before the next one starts
+    is_serial: whether each transaction must commit before the next one starts
     """
-    written: dict[int, list[int]] = defaultdict(list)
-    # Each commit that wrote a key: its number, and how much was written by then.
+    written: dict[int, list[int]] = defaultdict(list)  # {key: its committed versions, in order}
+    # {key: (the number of a commit that wrote it, how many versions it had after that commit)}
     commits: dict[int, list[tuple[int, int]]] = defaultdict(lambda: [(0, 0)])
-    snapshots: dict[int, int] = {}
-    now = 0
-    for t, committed in order:
-        if not committed:
-            if alone and snapshots:
-                raise WrongOrderError(f"{named(c, t)} starts before the previous transaction has committed")
-            snapshots[t] = now
+    snapshots: dict[int, int] = {}  # {running transaction: the number of commits before its start}
+    commit_count = 0
+    for transaction, is_commit in order:
+        if not is_commit:
+            if is_serial and snapshots:
+                raise WrongOrderError(
+                    f"{named(columns, transaction)} starts before the previous transaction has committed"
+                )
+            snapshots[transaction] = commit_count
             continue
-        if t not in snapshots:
-            raise WrongOrderError(f"{named(c, t)} commits before it starts")
-        snapshot = snapshots.pop(t)
-        own: dict[int, list[int]] = {}
-        for j in c.micro_ops(t):
-            key = c.plain.key[j]
-            if c.plain.f[j] == WRITE:
-                own.setdefault(key, []).append(c.plain.version[j])
-            elif c.plain.status[t] == OK:
-                size = next(size for at, size in reversed(commits[key]) if at <= snapshot)
-                _check_read(c, j, written[key][:size] + own.get(key, []))
-        now += 1
-        for key, versions in own.items():
-            if commits[key][-1][0] > snapshot:
-                raise WrongOrderError(f"{named(c, t)} overwrote a version that it had not seen")
+        if transaction not in snapshots:
+            raise WrongOrderError(f"{named(columns, transaction)} commits before it starts")
+
+        snapshot = snapshots.pop(transaction)
+        own_writes: dict[int, list[int]] = {}
+        for op in columns.micro_ops(transaction):
+            key = columns.plain.key[op]
+            if columns.plain.f[op] == WRITE:
+                own_writes.setdefault(key, []).append(columns.plain.version[op])
+            elif columns.plain.status[transaction] == OK:
+                visible = next(size for commit, size in reversed(commits[key]) if commit <= snapshot)
+                _check_read(columns, op, written[key][:visible] + own_writes.get(key, []))
+
+        commit_count += 1
+        for key, versions in own_writes.items():
+            last_commit, _ = commits[key][-1]
+            if last_commit > snapshot:
+                raise WrongOrderError(
+                    f"{named(columns, transaction)} overwrote a version that it had not seen"
+                )
             written[key] += versions
-            commits[key].append((now, len(written[key])))
+            commits[key].append((commit_count, len(written[key])))
 
 
-def _check_read(c: TransactionColumns, j: int, written: Sequence[int]) -> None:
-    if c.kind == "list-append":
-        right = c.read(j) == written
+def _check_read(columns: TransactionColumns, op: int, written: Sequence[int]) -> None:
+    if columns.kind == "list-append":
+        is_correct = columns.read(op) == written
     else:
-        right = c.plain.version[j] == (written[-1] if written else INITIAL)
-    if not right:
+        is_correct = columns.plain.version[op] == (written[-1] if written else INITIAL)
+    if not is_correct:
         raise WrongOrderError(
-            f"{read_in_words(c, j)}, which differs from the key's value at that point of the order"
+            f"{read_in_words(columns, op)}, which differs from the key's value at that point of the order"
         )
 
 
@@ -112,54 +122,66 @@ class _Read(NamedTuple):
     seen: int
 
 
-class _Versions:
-    """Checks a version order against Adya's isolation levels, and against the models that require atomic views."""
+class _VersionOrder:
+    """Checks a version order against Adya's isolation levels, and against the models that require atomic views.
+
+    commit_index:  {transaction: its position in the order of commits}
+    writers:       {key: the transactions that wrote it, in order}
+    writer_index:  {(key, transaction): its position in that list}
+    written:       {key: all versions that were written to it, in order}
+    writer_counts: {key: {a number of versions: the number of writers that wrote exactly that many}}
+    last_written:  {(key, transaction): the last version of the key that it wrote}
+    predecessors:  {transaction: those from which it has a ww or wr dependency}
+    """
 
     def __init__(
-        self, c: TransactionColumns, model: Model, commits: Sequence[int], writer_of: Mapping[int, int]
+        self, columns: TransactionColumns, model: Model, commits: Sequence[int], writer_of: Mapping[int, int]
     ) -> None:
-        self.c = c
+        self.columns = columns
         self.model = model
         self.writer_of = writer_of
-        self.place = {t: place for place, t in enumerate(commits)}
-        # Of each key: its writers, the place of each among them, the last value of each, all they wrote,
-        # and how much of it there was after each.
+        self.commit_index = {transaction: index for index, transaction in enumerate(commits)}
         self.writers: dict[int, list[int]] = defaultdict(list)
-        self.number: dict[tuple[int, int], int] = {}
+        self.writer_index: dict[tuple[int, int], int] = {}
         self.written: dict[int, list[int]] = defaultdict(list)
-        self.sizes: dict[int, dict[int, int]] = defaultdict(lambda: {0: 0})
-        self.last: dict[tuple[int, int], int] = {}
-        self.before: dict[int, set[int]] = defaultdict(set)
-        for t in commits:
-            own: dict[int, list[int]] = defaultdict(list)
-            for j in c.micro_ops(t):
-                if c.plain.f[j] == WRITE:
-                    own[c.plain.key[j]].append(c.plain.version[j])
-            for key, versions in own.items():
-                self.before[t].update(self.writers[key][-1:])
-                self.number[key, t] = len(self.writers[key])
-                self.writers[key].append(t)
+        self.writer_counts: dict[int, dict[int, int]] = defaultdict(lambda: {0: 0})
+        self.last_written: dict[tuple[int, int], int] = {}
+        self.predecessors: dict[int, set[int]] = defaultdict(set)
+
+        for transaction in commits:
+            own_writes: dict[int, list[int]] = defaultdict(list)
+            for op in columns.micro_ops(transaction):
+                if columns.plain.f[op] == WRITE:
+                    own_writes[columns.plain.key[op]].append(columns.plain.version[op])
+            for key, versions in own_writes.items():
+                self.predecessors[transaction].update(self.writers[key][-1:])
+                self.writer_index[key, transaction] = len(self.writers[key])
+                self.writers[key].append(transaction)
                 self.written[key] += versions
-                self.sizes[key][len(self.written[key])] = len(self.writers[key])
-                self.last[key, t] = versions[-1]
+                self.writer_counts[key][len(self.written[key])] = len(self.writers[key])
+                self.last_written[key, transaction] = versions[-1]
 
     def check(self) -> None:
-        reads = {t: list(self._reads(t)) for t in self.place if self.c.plain.status[t] == OK}
-        for t, seen in reads.items():
-            for read in seen:
-                self._check_view(t, read, seen)
+        reads = {
+            transaction: list(self._reads(transaction))
+            for transaction in self.commit_index
+            if self.columns.plain.status[transaction] == OK
+        }
+        for transaction, its_reads in reads.items():
+            for read in its_reads:
+                self._check_view(transaction, read, its_reads)
         if self.model.rule == "causal":
             self._check_causal(reads)
 
     def _check_causal(self, reads: Mapping[int, Sequence[_Read]]) -> None:
         """Check that no read misses a write in its transaction's causal past."""
-        sessions: dict[int, list[int]] = defaultdict(list)
-        previous: dict[int, list[int]] = {}
-        for t in sorted(self.place):
-            session = sessions[self.c.plain.process[t]]
-            previous[t] = session[-1:]
-            if t in reads:
-                session.append(t)
+        sessions: dict[int, list[int]] = defaultdict(list)  # {process: its acknowledged transactions}
+        previous: dict[int, list[int]] = {}  # {transaction: the previous one of its session, if any}
+        for transaction in sorted(self.commit_index):
+            session = sessions[self.columns.plain.process[transaction]]
+            previous[transaction] = session[-1:]
+            if transaction in reads:
+                session.append(transaction)
         for session in sessions.values():
             self._check_session(session, previous, reads)
 
@@ -171,104 +193,151 @@ class _Versions:
         The causal past only grows within a session, so each transaction in it is visited once. The traversal goes no
         further back than the earliest write that one of the session's reads missed.
         """
-        c = self.c
-        missed = (w for t in session for r in reads[t] for w in self.writers[r.key][r.seen : r.seen + 1])
-        first = min(map(self.place.__getitem__, missed), default=len(self.place))
-        # Of each key: how many writers a read must see, and how many of a list's were walked.
-        due: dict[int, int] = defaultdict(int)
-        walked: dict[int, int] = defaultdict(int)
-        reached: set[int] = set()
+        columns = self.columns
+        earliest_missed = len(self.commit_index)
+        for transaction in session:
+            for read in reads[transaction]:
+                missed = self._first_missed(read)
+                if missed is not None:
+                    earliest_missed = min(earliest_missed, self.commit_index[missed])
 
-        def causes(t: int) -> Iterator[int]:
-            yield from previous[t]
-            for _, key, seen in reads.get(t, ()):
-                yield from self.writers[key][
-                    walked[key] if c.kind == "list-append" else max(seen - 1, 0) : seen
-                ]
-                walked[key] = max(walked[key], seen)
+        # By key: how many of its writers a read must see, and how many writers of a list were yielded as causes.
+        must_see: dict[int, int] = defaultdict(int)
+        yielded: dict[int, int] = defaultdict(int)
 
-        for t in session:
-            waiting = list(causes(t))
-            while waiting:
-                cause = waiting.pop()
-                if cause not in reached and self.place[cause] >= first:
-                    reached.add(cause)
-                    waiting += causes(cause)
-                    for key in map(c.plain.key.__getitem__, c.micro_ops(cause)):
-                        due[key] = max(due[key], self.number.get((key, cause), -1) + 1)
-            if any(read.seen < due[read.key] for read in reads[t]):
-                raise WrongOrderError(f"{named(c, t)} missed a write that causally precedes it")
+        def causes(transaction: int) -> Iterator[int]:
+            """Yield the direct causes: for a list all writers that a read saw, and for a register the last."""
+            yield from previous[transaction]
+            for _, key, seen in reads.get(transaction, ()):
+                start = yielded[key] if columns.kind == "list-append" else max(seen - 1, 0)
+                yield from self.writers[key][start:seen]
+                yielded[key] = max(yielded[key], seen)
 
-    def _reads(self, t: int) -> Iterator[_Read]:
-        c = self.c
-        own: dict[int, list[int]] = defaultdict(list)
-        for j in c.micro_ops(t):
-            key = c.plain.key[j]
-            if c.plain.f[j] == WRITE:
-                own[key].append(c.plain.version[j])
-                continue
-            seen = self._seen(j, key, own[key])
-            if seen is None or (seen and self.place[self.writers[key][seen - 1]] > self.place[t]):
-                raise WrongOrderError(f"{read_in_words(c, j)}, which no transaction before it had committed")
-            if seen and self.model.includes("read-committed"):
-                self.before[t].add(self.writers[key][seen - 1])
-            if c.kind == "list-append" or not own[key]:
-                yield _Read(j, key, seen)
+        causal_past: set[int] = set()
+        for transaction in session:
+            unvisited = list(causes(transaction))
+            while unvisited:
+                cause = unvisited.pop()
+                if cause not in causal_past and self.commit_index[cause] >= earliest_missed:
+                    causal_past.add(cause)
+                    unvisited += causes(cause)
+                    for op in columns.micro_ops(cause):
+                        key = columns.plain.key[op]
+                        must_see[key] = max(must_see[key], self.writer_index.get((key, cause), -1) + 1)
+            if any(read.seen < must_see[read.key] for read in reads[transaction]):
+                raise WrongOrderError(
+                    f"{named(columns, transaction)} missed a write that causally precedes it"
+                )
 
-    def _seen(self, j: int, key: int, own: list[int]) -> int | None:
-        """Return how many of the key's writers the read `j` saw; None if the version order cannot explain it."""
-        c = self.c
-        dirty = not self.model.includes("read-committed")
-        if c.kind == "list-append":
-            elements = c.read(j)
-            if dirty:
-                elements = [version for version in elements if version in self.written[key]]
-            size = len(elements) - len(own)
-            if size < 0 or elements != self.written[key][:size] + own:
-                return 0 if dirty and elements == self.written[key][: len(elements)] else None
-            return 0 if dirty else self.sizes[key].get(size)
-        version = c.plain.version[j]
-        if own or dirty:
-            return 0 if not own or version == own[-1] else None
-        writer = self.writer_of.get(j, INITIAL)
-        if version != self.last.get((key, writer), INITIAL):
-            return None
-        return 0 if writer == INITIAL else self.number[key, writer] + 1
-
-    def _check_view(self, t: int, read: _Read, reads: Collection[_Read]) -> None:
-        """Raise WrongOrderError if `read` missed a write that the model requires transaction `t` to see."""
-        c = self.c
-        model = self.model
+    def _first_missed(self, read: _Read) -> int | None:
+        """Return the first writer of the key that the read did not see, or None if it saw them all."""
         writers = self.writers[read.key]
-        missed = next(iter(writers[read.seen : read.seen + 1]), t)
-        following = (
-            c.plain.f[i] for i in range(read.op + 1, c.plain.first[t + 1]) if c.plain.key[i] == read.key
-        )
-        if model.includes("cursor-stability") and next(following, READ) == WRITE and missed != t:
-            raise WrongOrderError(f"{named(c, t)} overwrote a version that it had not seen")
-        if model.includes("read-atomic") and any(
-            each.key == read.key and each.seen != read.seen for each in reads
-        ):
-            raise WrongOrderError(f"{named(c, t)} saw two different versions of the same key")
+        return writers[read.seen] if read.seen < len(writers) else None
+
+    def _reads(self, transaction: int) -> Iterator[_Read]:
+        """Yield the transaction's reads of other transactions' data, and record their wr dependencies.
+
+        Raises WrongOrderError if a read does not match the versions that were committed before the transaction.
+        """
+        columns = self.columns
+        own_writes: dict[int, list[int]] = defaultdict(list)
+        for op in columns.micro_ops(transaction):
+            key = columns.plain.key[op]
+            if columns.plain.f[op] == WRITE:
+                own_writes[key].append(columns.plain.version[op])
+                continue
+
+            seen = self._writers_seen(op, key, own_writes[key])
+            writer = self.writers[key][seen - 1] if seen else None
+            if seen is None or (
+                writer is not None and self.commit_index[writer] > self.commit_index[transaction]
+            ):
+                raise WrongOrderError(
+                    f"{read_in_words(columns, op)}, which no transaction before it had committed"
+                )
+            if writer is not None and self.model.includes("read-committed"):
+                self.predecessors[transaction].add(writer)
+            if columns.kind == "list-append" or not own_writes[key]:
+                yield _Read(op, key, seen)
+
+    def _writers_seen(self, op: int, key: int, own_writes: list[int]) -> int | None:
+        """Return how many of the key's writers the read `op` saw; None if the version order cannot explain it.
+
+        Return 0 for a valid read that says nothing about other writers: it may be dirty, or shows only an own write.
+        """
+        allows_dirty_reads = not self.model.includes("read-committed")
+        if self.columns.kind == "list-append":
+            elements = self.columns.read(op)
+            written = self.written[key]
+            if allows_dirty_reads:
+                elements = [version for version in elements if version in written]
+            # The read must show a prefix of the committed list, followed by the transaction's own appends.
+            prefix_length = len(elements) - len(own_writes)
+            is_explained = prefix_length >= 0 and elements == written[:prefix_length] + own_writes
+            if allows_dirty_reads:
+                return 0 if is_explained or elements == written[: len(elements)] else None
+            return self.writer_counts[key].get(prefix_length) if is_explained else None
+
+        version = self.columns.plain.version[op]
+        if own_writes:
+            return 0 if version == own_writes[-1] else None
+        if allows_dirty_reads:
+            return 0
+        writer = self.writer_of.get(op, INITIAL)
+        if version != self.last_written.get((key, writer), INITIAL):
+            return None
+        return 0 if writer == INITIAL else self.writer_index[key, writer] + 1
+
+    def _check_view(self, transaction: int, read: _Read, reads: Collection[_Read]) -> None:
+        """Raise WrongOrderError if `read` missed a write that the model requires its transaction to see.
+
+        reads: all reads of that transaction
+        """
+        columns = self.columns
+        plain = columns.plain
+        model = self.model
+        missed = self._first_missed(read)
+        if missed == transaction:
+            missed = None  # the transaction itself wrote the next version
+
+        if model.includes("cursor-stability") and missed is not None:
+            later_accesses = (
+                plain.f[i]
+                for i in range(read.op + 1, plain.first[transaction + 1])
+                if plain.key[i] == read.key
+            )
+            if next(later_accesses, READ) == WRITE:
+                raise WrongOrderError(
+                    f"{named(columns, transaction)} overwrote a version that it had not seen"
+                )
+
+        is_atomic = model.includes("read-atomic")
+        if is_atomic and any(other.key == read.key and other.seen != read.seen for other in reads):
+            raise WrongOrderError(f"{named(columns, transaction)} saw two different versions of the same key")
+
         if model.includes("monotonic-atomic-view"):
             for other in reads:
-                if other.seen and (model.includes("read-atomic") or other.op < read.op):
+                if other.seen and (is_atomic or other.op < read.op):
                     writer = self.writers[other.key][other.seen - 1]
-                    if writer != t and self.number.get((read.key, writer), -1) >= read.seen:
+                    if writer != transaction and self.writer_index.get((read.key, writer), -1) >= read.seen:
                         raise WrongOrderError(
-                            f"{named(c, t)} saw one write of a transaction, but missed another of its writes"
+                            f"{named(columns, transaction)} saw one write of a transaction,"
+                            " but missed another of its writes"
                         )
-        if model.includes("consistent-view") and missed != t and self._follows(t, missed):
-            raise WrongOrderError(f"{named(c, t)} missed a write of a transaction that it depends on")
 
-    def _follows(self, t: int, missed: int) -> bool:
-        """Return whether a path of ww and wr dependencies leads from the transaction `missed` to transaction `t`."""
-        first = self.place[missed]
-        reached = {t}
-        waiting = [t]
-        while waiting and missed not in reached:
-            for before in self.before[waiting.pop()]:
-                if before not in reached and self.place[before] >= first:
-                    reached.add(before)
-                    waiting.append(before)
-        return missed in reached
+        if model.includes("consistent-view") and missed is not None and self._depends_on(transaction, missed):
+            raise WrongOrderError(
+                f"{named(columns, transaction)} missed a write of a transaction that it depends on"
+            )
+
+    def _depends_on(self, transaction: int, other: int) -> bool:
+        """Return whether a path of ww and wr dependencies leads from `other` to `transaction`."""
+        min_index = self.commit_index[other]
+        reached = {transaction}
+        unvisited = [transaction]
+        while unvisited and other not in reached:
+            for predecessor in self.predecessors[unvisited.pop()]:
+                if predecessor not in reached and self.commit_index[predecessor] >= min_index:
+                    reached.add(predecessor)
+                    unvisited.append(predecessor)
+        return other in reached

@@ -31,13 +31,13 @@ def test_an_early_read_of_a_set_does_not_replace_the_final_one(read, valid):
     ("method", "broken", "reason"),
     [
         ("run", lambda search: None, "the time ran out"),
-        ("order", lambda search, order=judge.Search.order: order(search)[::-1], "its check failed"),
+        ("order", lambda search, order=judge.OrderSearch.order: order(search)[::-1], "its check failed"),
     ],
 )
 def test_transactions_need_an_order_that_is_checked(method, broken, reason, monkeypatch):
     serial = history(serial_events(20, 3, Random(3)))
     assert transactions(serial, "list-append").valid is Validity.YES
-    monkeypatch.setattr(judge.Search, method, broken)
+    monkeypatch.setattr(judge.OrderSearch, method, broken)
     verdict = transactions(serial, "list-append")
     assert verdict.valid is Validity.UNKNOWN
     assert reason in verdict.summary

@@ -11,18 +11,27 @@ from collections.abc import Collection, Iterator, Sequence
 from itertools import accumulate, combinations, pairwise
 from typing import Any
 
-from crosswind.checkers.linear.contradictions.telling import Scene, Told, all_named, before, by, did, said
+from crosswind.checkers.linear.contradictions.telling import (
+    Explanation,
+    Scene,
+    all_named,
+    outcome,
+    precedes,
+    value_text,
+    with_process,
+)
 from crosswind.checkers.linear.operations import Operation
 
 
-def lists(scene: Scene) -> Iterator[Told]:
+def lists(scene: Scene) -> Iterator[Explanation]:
+    """Yield the contradictions in the history of an append-only list."""
     appends: defaultdict[Any, list[Operation]] = defaultdict(list)
     for op in sorted(scene.operations, key=lambda op: op.invoked):
         if op.f == "append":
             appends[op.argument].append(op)
     reads = scene.returned("read")
     for read in reads:
-        yield from _out_of_nowhere(read, appends)
+        yield from _impossible_elements(read, appends)
         yield from _lost(scene, read)
         yield from _misplaced(read, appends)
     yield from _diverging(reads)
@@ -34,56 +43,65 @@ def _elements(read: Operation) -> tuple[Any, ...]:
 
 def _repeated(element: Any, elements: tuple[Any, ...]) -> str:
     """Describe how often and where an element occurs in a list, because a message may show only part of the list."""
-    first, second, *more = (at for at, it in enumerate(elements, 1) if it == element)
-    often = f"in {2 + len(more)} places, first" if more else "twice,"
-    return f"element {said(element)} {often} at positions {first} and {second}"
+    first, second, *more = (position for position, other in enumerate(elements, 1) if other == element)
+    how_often = f"in {2 + len(more)} places, first" if more else "twice,"
+    return f"element {value_text(element)} {how_often} at positions {first} and {second}"
 
 
-def _out_of_nowhere(read: Operation, appends: dict[Any, list[Operation]]) -> Iterator[Told]:
+def _impossible_elements(read: Operation, appends: dict[Any, list[Operation]]) -> Iterator[Explanation]:
+    """Yield a contradiction for each element that a read shows although it was not appended, or not that often."""
     for element, times in Counter(_elements(read)).items():
-        mine = appends.get(element, [])
-        if not mine:
-            yield Told(
-                "never-appended", f"{did(read)}, but no successful append of {said(element)} is recorded"
+        its_appends = appends.get(element, [])
+        if not its_appends:
+            yield Explanation(
+                "never-appended",
+                f"{outcome(read)}, but no successful append of {value_text(element)} is recorded",
             )
-        elif mine[0].invoked > read.returned:
-            yield Told(
+        elif its_appends[0].invoked > read.returned:
+            yield Explanation(
                 "read-before-append",
-                f"{did(read)}, but {by(mine[0])}, the first of {said(element)}, began only after it had"
+                f"{outcome(read)}, but {with_process(its_appends[0])}, the first of {value_text(element)},"
+                " began only after it had"
                 " ended",
             )
-        elif times > len(mine):
-            yield Told(
+        elif times > len(its_appends):
+            yield Explanation(
                 "duplicate-element",
-                f"{did(read)}, which has {_repeated(element, read.result)}, but it was appended only by"
-                f" {all_named(mine, by)}",
+                f"{outcome(read)}, which has {_repeated(element, read.result)}, but it was appended only by"
+                f" {all_named(its_appends, with_process)}",
             )
 
 
-def _lost(scene: Scene, read: Operation) -> Iterator[Told]:
-    there = set(_elements(read))
-    for op in scene.returned("append"):
-        if before(op, read) and op.argument not in there:
-            shown = any(op.argument in _elements(other) for other in scene.operations if other.f == "read")
-            yield Told(
-                "stale-read" if shown else "lost-append",
-                f"{did(read)} without {said(op.argument)}, but {by(op)} completed before it started",
+def _lost(scene: Scene, read: Operation) -> Iterator[Explanation]:
+    returned_elements = set(_elements(read))
+    for append in scene.returned("append"):
+        if precedes(append, read) and append.argument not in returned_elements:
+            was_ever_read = any(
+                append.argument in _elements(other) for other in scene.operations if other.f == "read"
+            )
+            yield Explanation(
+                "stale-read" if was_ever_read else "lost-append",
+                f"{outcome(read)} without {value_text(append.argument)},"
+                f" but {with_process(append)} completed before it started",
             )
 
 
-def _misplaced(read: Operation, appends: dict[Any, list[Operation]]) -> Iterator[Told]:
+def _misplaced(read: Operation, appends: dict[Any, list[Operation]]) -> Iterator[Explanation]:
     """Yield a contradiction if a read shows elements in an order that contradicts the real-time order of appends.
 
     Only elements that were appended exactly once are compared.
     """
-    single = [appends[e][0] for e in _elements(read) if len(appends.get(e, ())) == 1]
-    latest = list(accumulate(single, _later))
-    for (earlier, _), op in zip(pairwise(latest), single[1:], strict=True):
-        if before(op, earlier):
-            yield Told(
+    appends_in_list_order = [
+        appends[element][0] for element in _elements(read) if len(appends.get(element, ())) == 1
+    ]
+    latest_so_far = list(accumulate(appends_in_list_order, _later))
+    for earlier, op in zip(latest_so_far[:-1], appends_in_list_order[1:], strict=True):
+        if precedes(op, earlier):
+            yield Explanation(
                 "append-order",
-                f"{did(read)}, which has {said(earlier.argument)} before {said(op.argument)}, but {by(op)}"
-                f" completed before {by(earlier)} started",
+                f"{outcome(read)}, which has {value_text(earlier.argument)} before {value_text(op.argument)},"
+                f" but {with_process(op)}"
+                f" completed before {with_process(earlier)} started",
             )
 
 
@@ -95,57 +113,68 @@ def _longer(one: Operation, two: Operation) -> Operation:
     return max(one, two, key=lambda op: len(_elements(op)))
 
 
-def _diverging(reads: Sequence[Operation]) -> Iterator[Told]:
+def _diverging(reads: Sequence[Operation]) -> Iterator[Explanation]:
+    """Yield a contradiction if one read is no prefix of a longer one, or if a later read is shorter."""
     ordered = sorted(reads, key=lambda op: len(_elements(op)))
     for short, long in pairwise(ordered):
         if _elements(long)[: len(_elements(short))] != _elements(short):
-            yield Told(
+            yield Explanation(
                 "reads-diverge",
-                f"{did(short)}, and {did(long)}: neither is the beginning of the other",
+                f"{outcome(short)}, and {outcome(long)}: neither is the beginning of the other",
             )
-    by_end = sorted(reads, key=lambda op: op.returned)
-    ends = [op.returned for op in by_end]
-    longest = list(accumulate(by_end, _longer))
-    for late in by_end:
-        earlier = bisect_left(ends, late.invoked)
-        if earlier and len(_elements(longest[earlier - 1])) > len(_elements(late)):
-            early = longest[earlier - 1]
-            yield Told(
+
+    by_return = sorted(reads, key=lambda op: op.returned)
+    returns = [op.returned for op in by_return]
+    longest_so_far = list(accumulate(by_return, _longer))
+    for late in by_return:
+        completed_before = bisect_left(returns, late.invoked)
+        if not completed_before:
+            continue
+        early = longest_so_far[completed_before - 1]
+        if len(_elements(early)) > len(_elements(late)):
+            yield Explanation(
                 "reads-go-back",
-                f"{did(late)}, but {did(early)} before it started, and nothing is ever removed",
+                f"{outcome(late)}, but {outcome(early)} before it started, and nothing is ever removed",
             )
 
 
-def sets(scene: Scene) -> Iterator[Told]:
+def sets(scene: Scene) -> Iterator[Explanation]:
+    """Yield the contradictions in the history of a set."""
     adds: defaultdict[Any, list[Operation]] = defaultdict(list)
     removes: defaultdict[Any, list[Operation]] = defaultdict(list)
     for op in sorted(scene.operations, key=lambda op: op.invoked):
-        if op.f in ("add", "remove"):
-            (adds if op.f == "add" else removes)[op.argument].append(op)
+        if op.f == "add":
+            adds[op.argument].append(op)
+        elif op.f == "remove":
+            removes[op.argument].append(op)
+
     for op in scene.returned("read"):
-        if isinstance(op.result, tuple):
+        if isinstance(op.result, tuple):  # a result stays a tuple only if it has duplicates
             element, _ = Counter(op.result).most_common(1)[0]
-            told = f"{did(op)}, which has {_repeated(element, op.result)}; a set has an element once"
-            yield Told("duplicate-element", told)
-    looks = [_Look(op) for op in scene.returned("read", "contains")]
-    touched = dict.fromkeys(op.argument for op in scene.core if op.f in ("add", "remove"))
-    for look in looks:
-        for element in dict.fromkeys([*touched, *look.named()]):
-            has = look.has(element)
-            if has is not None:
-                tell = _there if has else _missing
-                yield from tell(look.op, element, adds.get(element, []), removes.get(element, []))
-    for one, two in combinations(looks, 2):
-        yield from _two_looks(one, two, removes)
+            message = f"{outcome(op)}, which has {_repeated(element, op.result)}; a set has an element once"
+            yield Explanation("duplicate-element", message)
+
+    observations = [_Observation(op) for op in scene.returned("read", "contains")]
+    changed_elements = dict.fromkeys(op.argument for op in scene.core if op.f in ("add", "remove"))
+    for observation in observations:
+        for element in dict.fromkeys([*changed_elements, *observation.elements()]):
+            is_present = observation.has(element)
+            if is_present is not None:
+                check = _wrongly_present if is_present else _wrongly_missing
+                yield from check(observation.op, element, adds.get(element, []), removes.get(element, []))
+
+    for first, second in combinations(observations, 2):
+        yield from _compare_observations(first, second, removes)
 
 
-class _Look:
+class _Observation:
     """The result of a `read` or a `contains` operation on a set."""
 
     def __init__(self, op: Operation) -> None:
         self.op = op
 
-    def named(self) -> Sequence[Any]:
+    def elements(self) -> Sequence[Any]:
+        """Return the elements that the operation returned or asked about."""
         if self.op.f == "contains":
             return (self.op.argument,)
         return sorted(self.op.result, key=repr)
@@ -157,82 +186,95 @@ class _Look:
         return bool(self.op.result == (element, True)) if self.op.argument == element else None
 
 
-def _there(look: Operation, element: Any, adds: list[Operation], removes: list[Operation]) -> Iterator[Told]:
-    begun = [op for op in adds if op.invoked < look.returned]
+def _wrongly_present(
+    read: Operation, element: Any, adds: list[Operation], removes: list[Operation]
+) -> Iterator[Explanation]:
+    """Yield a contradiction if a read saw an element that was not added yet, or was removed after its last add."""
+    possible_adds = [op for op in adds if op.invoked < read.returned]
     if not adds:
-        yield Told("never-added", f"{did(look)}, but no successful add of {said(element)} is recorded")
-    elif not begun:
-        yield Told(
+        yield Explanation(
+            "never-added", f"{outcome(read)}, but no successful add of {value_text(element)} is recorded"
+        )
+    elif not possible_adds:
+        yield Explanation(
             "read-before-add",
-            f"{did(look)}, but {by(adds[0])}, the first of {said(element)}, started only after it completed",
+            f"{outcome(read)}, but {with_process(adds[0])}, the first of {value_text(element)},"
+            " started only after it completed",
         )
     else:
-        last = max(op.returned for op in begun)
+        last_add_returned = max(op.returned for op in possible_adds)
         for op in removes:
-            if op.invoked > last and before(op, look):
-                yield Told(
+            if op.invoked > last_add_returned and precedes(op, read):
+                yield Explanation(
                     "removed-yet-there",
-                    f"{did(look)}, but {by(op)} completed before it started, and {all_named(begun)}"
-                    f" completed before the remove started, so {said(element)} was gone",
+                    f"{outcome(read)}, but {with_process(op)} completed before it started,"
+                    f" and {all_named(possible_adds)}"
+                    f" completed before the remove started, so {value_text(element)} was gone",
                 )
 
 
-def _missing(
-    look: Operation, element: Any, adds: list[Operation], removes: list[Operation]
-) -> Iterator[Told]:
-    begun = [op for op in removes if op.invoked < look.returned]
-    last = max((op.returned for op in begun), default=-1)
+def _wrongly_missing(
+    read: Operation, element: Any, adds: list[Operation], removes: list[Operation]
+) -> Iterator[Explanation]:
+    """Yield a contradiction if a read lacks an element that was added before the read, and after its last remove."""
+    possible_removes = [op for op in removes if op.invoked < read.returned]
+    last_remove_returned = max((op.returned for op in possible_removes), default=-1)
     for op in adds:
-        if op.invoked > last and before(op, look):
-            gone = (
-                f"{all_named(begun)} completed before that started"
-                if begun
-                else ("no remove of it had started")
-            )
-            yield Told(
+        if op.invoked > last_remove_returned and precedes(op, read):
+            if possible_removes:
+                gone = f"{all_named(possible_removes)} completed before that started"
+            else:
+                gone = "no remove of it had started"
+            yield Explanation(
                 "lost-element",
-                f"{did(look)} without {said(element)}, but {by(op)} completed before it started, and {gone}",
+                f"{outcome(read)} without {value_text(element)},"
+                f" but {with_process(op)} completed before it started, and {gone}",
             )
 
 
-def _two_looks(one: _Look, two: _Look, removes: dict[Any, list[Operation]]) -> Iterator[Told]:
+def _compare_observations(
+    first: _Observation, second: _Observation, removes: dict[Any, list[Operation]]
+) -> Iterator[Explanation]:
     """Yield a contradiction if the later read lost an element, or if each read has an element that the other lacks.
 
     An element is ignored if its removal started before both reads had returned.
     """
-    until = max(one.op.returned, two.op.returned)
-    only: list[Any] = []
-    for look, other in ((one, two), (two, one)):
-        lasting = (
-            element
-            for element in look.named()
-            if look.has(element)
-            and other.has(element) is False
-            and not any(op.invoked < until for op in removes.get(element, ()))
-        )
-        element = next(lasting, None)
-        if element is not None and before(look.op, other.op):
-            yield Told(
+    both_returned = max(first.op.returned, second.op.returned)
+
+    def only_in(observation: _Observation, other: _Observation) -> Any:
+        """Return an element that `observation` has and `other` lacks, or None."""
+        for element in observation.elements():
+            differs = observation.has(element) and other.has(element) is False
+            if differs and not any(op.invoked < both_returned for op in removes.get(element, ())):
+                return element
+        return None
+
+    only_first = only_in(first, second)
+    only_second = only_in(second, first)
+    for element, early, late in ((only_first, first.op, second.op), (only_second, second.op, first.op)):
+        if element is not None and precedes(early, late):
+            yield Explanation(
                 "reads-go-back",
-                f"{did(other.op)} without {said(element)}, but {did(look.op)} before it started, and no"
+                f"{outcome(late)} without {value_text(element)}, but {outcome(early)} before it started, and no"
                 " remove of it had started",
             )
-        only.append(element)
-    if None not in only:
-        yield Told(
+    if only_first is not None and only_second is not None:
+        yield Explanation(
             "reads-diverge",
-            f"{did(one.op)}, with {said(only[0])} and without {said(only[1])}, and {did(two.op)}, with"
-            f" {said(only[1])} and without {said(only[0])}, though no remove of either had started",
+            f"{outcome(first.op)}, with {value_text(only_first)} and without {value_text(only_second)},"
+            f" and {outcome(second.op)}, with"
+            f" {value_text(only_second)} and without {value_text(only_first)}, though no remove of either had started",
         )
 
 
-def texts(scene: Scene) -> Iterator[Told]:
+def texts(scene: Scene) -> Iterator[Explanation]:
     """Yield contradictions for a string in a key-value store: a part is missing, or was never written."""
-    parts = {text for op in scene.operations if isinstance(text := _written(op), str) and text}
+    parts = {text for text in map(_written, scene.operations) if isinstance(text, str) and text}
     for get in scene.returned("get", "read"):
         if isinstance(get.result, str) and not _adds_up(get.result, parts):
-            yield Told(
-                "never-written", f"{did(get)}, but no texts that were ever written or appended add up to that"
+            yield Explanation(
+                "never-written",
+                f"{outcome(get)}, but no texts that were ever written or appended add up to that",
             )
     yield from _only_appended(scene)
 
@@ -244,8 +286,9 @@ def _written(op: Operation) -> Any:
 
 
 def _adds_up(text: str, parts: Collection[str]) -> bool:
+    """Return whether `text` is a concatenation of parts. A part may be used any number of times."""
     lengths = {len(part) for part in parts}
-    reached = [True, *[False] * len(text)]
+    reached = [True] + [False] * len(text)  # reached[i] says whether text[:i] is such a concatenation
     for end in range(1, len(text) + 1):
         reached[end] = any(
             length <= end and reached[end - length] and text[end - length : end] in parts
@@ -254,26 +297,30 @@ def _adds_up(text: str, parts: Collection[str]) -> bool:
     return reached[-1]
 
 
-def _only_appended(scene: Scene) -> Iterator[Told]:
+def _only_appended(scene: Scene) -> Iterator[Explanation]:
+    """Yield the contradictions for a string that only grew: a get lacks an append, or two gets disagree."""
     if any(op.f in ("put", "write", "cas") for op in scene.operations):
         return
     gets = [op for op in scene.returned("get") if isinstance(op.result or "", str)]
     for get in gets:
         for op in scene.returned("append"):
-            if before(op, get) and op.argument not in (get.result or ""):
-                yield Told(
+            if precedes(op, get) and op.argument not in (get.result or ""):
+                yield Explanation(
                     "lost-append",
-                    f"{did(get)}, which lacks {said(op.argument)}, but {by(op)} completed before it started,"
+                    f"{outcome(get)}, which lacks {value_text(op.argument)},"
+                    f" but {with_process(op)} completed before it started,"
                     " and there were only appends",
                 )
-    for one, two in combinations(gets, 2):
-        short, long = sorted((one, two), key=lambda op: len(op.result or ""))
+
+    for first, second in combinations(gets, 2):
+        short, long = sorted((first, second), key=lambda op: len(op.result or ""))
         if not (long.result or "").startswith(short.result or ""):
-            yield Told(
-                "reads-diverge", f"{did(short)}, and {did(long)}: neither is the beginning of the other"
+            yield Explanation(
+                "reads-diverge",
+                f"{outcome(short)}, and {outcome(long)}: neither is the beginning of the other",
             )
-        elif before(long, short) and long.result != short.result:
-            yield Told(
+        elif precedes(long, short) and long.result != short.result:
+            yield Explanation(
                 "reads-go-back",
-                f"{did(short)}, but {did(long)} before it started, and there were only appends",
+                f"{outcome(short)}, but {outcome(long)} before it started, and there were only appends",
             )

@@ -10,56 +10,72 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Any
 
-from crosswind.checkers.linear.contradictions.telling import Scene, Told, all_named, before, by, did, said
+from crosswind.checkers.linear.contradictions.telling import (
+    Explanation,
+    Scene,
+    all_named,
+    outcome,
+    precedes,
+    value_text,
+    with_process,
+)
 from crosswind.checkers.linear.operations import NEVER, Operation
 
 
 @dataclass(frozen=True)
-class _Words:
+class _Vocabulary:
+    """The name of a container, and the names of its two operations, also as participles."""
+
     name: str
-    bring: str
-    take: str
-    brought: str
-    taken: str
+    insert: str
+    remove: str
+    inserted: str
+    removed: str
 
 
-_QUEUE = _Words("queue", "enqueue", "dequeue", "enqueued", "dequeued")
-_STACK = _Words("stack", "push", "pop", "pushed", "popped")
+_QUEUE = _Vocabulary("queue", "enqueue", "dequeue", "enqueued", "dequeued")
+_STACK = _Vocabulary("stack", "push", "pop", "pushed", "popped")
 
 
-def queue(scene: Scene) -> Iterator[Told]:
+def queue(scene: Scene) -> Iterator[Explanation]:
     container = _Container(scene, _QUEUE)
-    yield from _taken(container)
-    yield from _empty(container)
+    yield from _impossible_removals(container)
+    yield from _wrongly_empty(container)
     yield from _overtaken(container)
 
 
-def stack(scene: Scene) -> Iterator[Told]:
+def stack(scene: Scene) -> Iterator[Explanation]:
     container = _Container(scene, _STACK)
-    yield from _taken(container)
-    yield from _empty(container)
+    yield from _impossible_removals(container)
+    yield from _wrongly_empty(container)
     yield from _from_below(container)
 
 
 class _Container:
-    def __init__(self, scene: Scene, words: _Words) -> None:
-        self.words = words
-        self.bringers: defaultdict[Any, list[Operation]] = defaultdict(list)
-        self.takers: defaultdict[Any, list[Operation]] = defaultdict(list)
-        self._crashed_since = NEVER
+    """An index of the operations of a queue or stack.
+
+    insertions, removals: {element: the operations that inserted it, or returned it, in order of invocation}
+    core_removals:        the completed dequeues or pops of the counterexample
+    unique_insertions:    the completed enqueues or pushes of the counterexample whose element was inserted only once
+    """
+
+    def __init__(self, scene: Scene, vocabulary: _Vocabulary) -> None:
+        self.vocabulary = vocabulary
+        self.insertions: defaultdict[Any, list[Operation]] = defaultdict(list)
+        self.removals: defaultdict[Any, list[Operation]] = defaultdict(list)
+        self._first_crashed_removal = NEVER
         for op in sorted(scene.operations, key=lambda op: op.invoked):
-            if op.f == words.bring:
-                self.bringers[op.argument].append(op)
+            if op.f == vocabulary.insert:
+                self.insertions[op.argument].append(op)
             elif op.crashed:
-                self._crashed_since = min(self._crashed_since, op.invoked)
+                self._first_crashed_removal = min(self._first_crashed_removal, op.invoked)
             else:
-                self.takers[op.result].append(op)
-        self.takes = scene.returned(words.take)
-        # Elements that were brought once and whose bringing returned.
-        self.single = [
+                self.removals[op.result].append(op)
+        self.core_removals = scene.returned(vocabulary.remove)
+        self.unique_insertions = [
             op
-            for op in scene.returned(words.bring)
-            if len(self.bringers[op.argument]) == 1 and op.argument is not None
+            for op in scene.returned(vocabulary.insert)
+            if len(self.insertions[op.argument]) == 1 and op.argument is not None
         ]
 
     def still_there(self, element: Any, rank: int) -> str:
@@ -67,82 +83,92 @@ class _Container:
 
         Return "" if it may have been removed by then.
         """
-        takers = self.takers.get(element, [])
-        if takers:
-            first = takers[0]
+        removals = self.removals.get(element, [])
+        if removals:
+            first = removals[0]
             return (
-                f"was {self.words.taken} only by {by(first)}, which started later"
+                f"was {self.vocabulary.removed} only by {with_process(first)}, which started later"
                 if first.invoked > rank
                 else ""
             )
-        return f"was not {self.words.taken} by anyone" if self._crashed_since > rank else ""
+        return f"was not {self.vocabulary.removed} by anyone" if self._first_crashed_removal > rank else ""
 
 
-def _taken(container: _Container) -> Iterator[Told]:
-    words = container.words
-    for op in container.takes:
+def _impossible_removals(container: _Container) -> Iterator[Explanation]:
+    """Yield a contradiction for each element that was removed without an insertion, before it, or too often."""
+    vocabulary = container.vocabulary
+    for op in container.core_removals:
         if op.result is None:
             continue
-        bringers = container.bringers.get(op.result, [])
-        takers = container.takers[op.result]
-        if not bringers:
-            yield Told(
-                f"never-{words.brought}", f"{did(op)}, but no successful {words.bring} of it is recorded"
+        insertions = container.insertions.get(op.result, [])
+        removals = container.removals[op.result]
+        if not insertions:
+            yield Explanation(
+                f"never-{vocabulary.inserted}",
+                f"{outcome(op)}, but no successful {vocabulary.insert} of it is recorded",
             )
-        elif bringers[0].invoked > op.returned:
-            yield Told(
-                f"{words.taken}-before-{words.brought}",
-                f"{did(op)}, but {by(bringers[0])}, the first of that element, started only after it"
+        elif insertions[0].invoked > op.returned:
+            yield Explanation(
+                f"{vocabulary.removed}-before-{vocabulary.inserted}",
+                f"{outcome(op)}, but {with_process(insertions[0])}, the first of that element, started only after it"
                 " completed",
             )
-        elif len(takers) > len(bringers):
-            times = "once" if len(bringers) == 1 else f"{len(bringers)} times"
-            yield Told(
-                f"{words.taken}-twice" if len(bringers) == 1 else f"{words.taken}-too-often",
-                f"{said(op.result)} was {words.taken} {len(takers)} times, by {all_named(takers, by)}, but"
-                f" {words.brought} only {times}, by {all_named(bringers, by)}",
+        elif len(removals) > len(insertions):
+            times = "once" if len(insertions) == 1 else f"{len(insertions)} times"
+            yield Explanation(
+                f"{vocabulary.removed}-twice" if len(insertions) == 1 else f"{vocabulary.removed}-too-often",
+                f"{value_text(op.result)} was {vocabulary.removed} {len(removals)} times,"
+                f" by {all_named(removals, with_process)}, but"
+                f" {vocabulary.inserted} only {times}, by {all_named(insertions, with_process)}",
             )
 
 
-def _empty(container: _Container) -> Iterator[Told]:
-    words = container.words
-    if None in container.bringers:
-        return
-    for op in container.takes:
+def _wrongly_empty(container: _Container) -> Iterator[Explanation]:
+    """Yield a contradiction where a dequeue or pop returned nothing, although an element was certainly stored."""
+    vocabulary = container.vocabulary
+    if None in container.insertions:
+        return  # nil is an element, so a result of nil need not mean "empty"
+    for op in container.core_removals:
         if op.result is not None:
             continue
-        for bringer in container.single:
-            there = container.still_there(bringer.argument, op.returned)
-            if before(bringer, op) and there:
-                yield Told(
-                    f"{words.name}-not-empty",
-                    f"{by(op)} found the {words.name} empty, but {by(bringer)} completed before it started,"
-                    f" and {said(bringer.argument)} {there}",
+        for insertion in container.unique_insertions:
+            why_still_there = container.still_there(insertion.argument, op.returned)
+            if precedes(insertion, op) and why_still_there:
+                yield Explanation(
+                    f"{vocabulary.name}-not-empty",
+                    f"{with_process(op)} found the {vocabulary.name} empty,"
+                    f" but {with_process(insertion)} completed before it started,"
+                    f" and {value_text(insertion.argument)} {why_still_there}",
                 )
 
 
-def _overtaken(container: _Container) -> Iterator[Told]:
-    for second in container.single:
-        for taker in container.takers.get(second.argument, []):
-            for first in container.single:
-                there = container.still_there(first.argument, taker.returned)
-                if before(first, second) and there:
-                    yield Told(
+def _overtaken(container: _Container) -> Iterator[Explanation]:
+    """Yield a contradiction where an element left a queue while an earlier element was still in it."""
+    for second in container.unique_insertions:
+        for removal in container.removals.get(second.argument, []):
+            for first in container.unique_insertions:
+                why_still_there = container.still_there(first.argument, removal.returned)
+                if precedes(first, second) and why_still_there:
+                    yield Explanation(
                         "fifo-order",
-                        f"{did(taker)}, but {by(first)} completed before {by(second)} started, so"
-                        f" {said(first.argument)} was ahead of it, and {said(first.argument)} {there}",
+                        f"{outcome(removal)}, but {with_process(first)} completed before"
+                        f" {with_process(second)} started, so"
+                        f" {value_text(first.argument)} was ahead of it,"
+                        f" and {value_text(first.argument)} {why_still_there}",
                     )
 
 
-def _from_below(container: _Container) -> Iterator[Told]:
-    for low in container.single:
-        for taker in container.takers.get(low.argument, []):
-            for high in container.single:
-                there = container.still_there(high.argument, taker.returned)
-                if before(low, high) and before(high, taker) and there:
-                    yield Told(
+def _from_below(container: _Container) -> Iterator[Explanation]:
+    """Yield a contradiction where an element left a stack while a later element was still above it."""
+    for low in container.unique_insertions:
+        for removal in container.removals.get(low.argument, []):
+            for high in container.unique_insertions:
+                why_still_there = container.still_there(high.argument, removal.returned)
+                if precedes(low, high) and precedes(high, removal) and why_still_there:
+                    yield Explanation(
                         "lifo-order",
-                        f"{did(taker)}, but {by(high)} started after {by(low)} completed, and completed"
-                        f" before this pop started, so {said(high.argument)} was above it, and"
-                        f" {said(high.argument)} {there}",
+                        f"{outcome(removal)}, but {with_process(high)} started after {with_process(low)} completed,"
+                        " and completed"
+                        f" before this pop started, so {value_text(high.argument)} was above it, and"
+                        f" {value_text(high.argument)} {why_still_there}",
                     )

@@ -9,13 +9,19 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from crosswind.checkers.linear.contradictions.telling import Scene, Told, all_named, did, said
+from crosswind.checkers.linear.contradictions.telling import (
+    Explanation,
+    Scene,
+    all_named,
+    outcome,
+    value_text,
+)
 from crosswind.checkers.linear.operations import IMPOSSIBLE, Model, Operation
 
-# Configurations, and operations, that are looked at before it is only said that there is no order.
-_MOST_CONFIGURATIONS = 20_000
-_MOST_OPERATIONS = 200
-_STATES_TOLD = 6
+# Beyond these numbers of configurations or operations, the message says only that there is no order.
+_MAX_CONFIGURATIONS = 20_000
+_MAX_OPERATIONS = 200
+_MAX_STATES_SHOWN = 6
 KIND = "not-linearizable"
 
 
@@ -31,39 +37,41 @@ class Impasse:
     states: Sequence[Any]
 
 
-def told(scene: Scene, operations: Sequence[Operation]) -> Told:
+def explain_impasse(scene: Scene, operations: Sequence[Operation]) -> Explanation:
     """Explain a violation by naming the first operation that cannot be linearized.
 
     operations: the whole counterexample, in order of invocation
     """
     impasse = find(scene.model, operations)
     if impasse is None:
-        return Told(
-            KIND, f"no order explains these {len(operations)} operations: {all_named(operations, did)}"
+        return Explanation(
+            KIND, f"no order explains these {len(operations)} operations: {all_named(operations, outcome)}"
         )
     others = [op for op in operations if op is not impasse.blocked]
-    given = f", given that {all_named(others, did)}" if others else ""
-    states = [_state(scene.model, state) for state in impasse.states[:_STATES_TOLD]]
-    if len(impasse.states) > _STATES_TOLD:
-        states.append(f"{len(impasse.states) - _STATES_TOLD} more")
-    return Told(
+    given = f", given that {all_named(others, outcome)}" if others else ""
+    states = [_describe_state(scene.model, state) for state in impasse.states[:_MAX_STATES_SHOWN]]
+    if len(impasse.states) > _MAX_STATES_SHOWN:
+        states.append(f"{len(impasse.states) - _MAX_STATES_SHOWN} more")
+    return Explanation(
         KIND,
-        f"no order explains that {did(impasse.blocked)}{given}: whatever order of these agrees with"
+        f"no order explains that {outcome(impasse.blocked)}{given}: whatever order of these agrees with"
         f" everything that had returned before, the {scene.model.name} can only have been"
         f" {' or '.join(states)} when it took effect",
     )
 
 
-def _state(model: Model, state: Any) -> str:
+def _describe_state(model: Model, state: Any) -> str:
     if model.name == "mutex":
         return "held" if state else "free"
     if model.name == "reentrant-mutex":
-        return "free" if state[0] is None else f"held by process {state[0]}"
+        holder, _ = state
+        return "free" if holder is None else f"held by process {holder}"
     if model.name == "fenced-mutex":
         holder, token = state
         held = "free" if holder is None else f"held by process {holder}"
-        return f"{held} with {'no token' if token < 0 else f'the token {token}'} given out last"
-    return said(state)
+        last_token = "no token" if token < 0 else f"the token {token}"
+        return f"{held} with {last_token} given out last"
+    return value_text(state)
 
 
 def find(model: Model, operations: Sequence[Operation]) -> Impasse | None:
@@ -74,37 +82,42 @@ def find(model: Model, operations: Sequence[Operation]) -> Impasse | None:
     This is a breadth-first search with just-in-time linearization (Lowe, "Testing for linearizability", 2017).
     At each return it keeps all configurations in which the returning operation has taken effect.
     """
-    if len(operations) > _MOST_OPERATIONS:
+    if len(operations) > _MAX_OPERATIONS:
         return None
-    budget = _MOST_CONFIGURATIONS
-    # A configuration is a state, and which of the operations begun have taken effect.
+    budget = _MAX_CONFIGURATIONS
+    # A configuration is a state, and the positions of the operations that have taken effect.
+    # The dicts serve as ordered sets.
     frontier: dict[tuple[Any, frozenset[int]], None] = {(model.initial, frozenset()): None}
-    for at, begun in _returns(operations):
-        seen = dict(frontier)
-        waiting = list(frontier)
-        after: dict[tuple[Any, frozenset[int]], None] = {}
-        while waiting:
-            state, done = waiting.pop()
-            if at in done:
-                after[state, done] = None
+    for returning, invoked in _returns(operations):
+        visited = dict(frontier)
+        unexplored = list(frontier)
+        next_frontier: dict[tuple[Any, frozenset[int]], None] = {}
+        while unexplored:
+            state, linearized = unexplored.pop()
+            if returning in linearized:
+                next_frontier[state, linearized] = None
                 continue
             budget -= 1
             if budget < 0:
                 return None
-            for other in begun:
-                following = model.step(state, operations[other]) if other not in done else IMPOSSIBLE
-                configuration = (following, done | {other})
-                if following is not IMPOSSIBLE and configuration not in seen:
-                    seen[configuration] = None
-                    waiting.append(configuration)
-        if not after:
-            return Impasse(operations[at], list(dict.fromkeys(state for state, _ in seen)))
-        frontier = after
+            for position in invoked:
+                if position in linearized:
+                    continue
+                next_state = model.step(state, operations[position])
+                configuration = (next_state, linearized | {position})
+                if next_state is not IMPOSSIBLE and configuration not in visited:
+                    visited[configuration] = None
+                    unexplored.append(configuration)
+
+        if not next_frontier:
+            possible_states = list(dict.fromkeys(state for state, _ in visited))
+            return Impasse(operations[returning], possible_states)
+        frontier = next_frontier
     return None
 
 
 def _returns(operations: Sequence[Operation]) -> Iterator[tuple[int, list[int]]]:
     """Yield the position of each returning operation in order of time, with all operations invoked by then."""
-    returned = sorted((op.returned, at) for at, op in enumerate(operations) if not op.crashed)
-    for rank, at in returned:
-        yield at, [other for other, op in enumerate(operations) if op.invoked < rank]
+    returned = sorted((op.returned, position) for position, op in enumerate(operations) if not op.crashed)
+    for rank, position in returned:
+        yield position, [other for other, op in enumerate(operations) if op.invoked < rank]

@@ -10,102 +10,123 @@ from collections import defaultdict
 from collections.abc import Callable, Iterator
 from itertools import combinations, permutations
 
-from crosswind.checkers.linear.contradictions.telling import Scene, Told, before, by, did, named, said
+from crosswind.checkers.linear.contradictions.telling import (
+    Explanation,
+    Scene,
+    named,
+    outcome,
+    precedes,
+    value_text,
+    with_process,
+)
 from crosswind.checkers.linear.operations import NEVER, Operation
 
 
-def mutex(scene: Scene) -> Iterator[Told]:
+def mutex(scene: Scene) -> Iterator[Explanation]:
+    """Yield the contradictions in the history of a plain lock, which any process may release."""
     releases = [op for op in scene.operations if op.f == "release"]
     acquires = scene.returned("acquire")
     for one, two in combinations(acquires, 2):
-        latest = max(one.returned, two.returned)
-        if not any(op.returned > min(one.invoked, two.invoked) and op.invoked < latest for op in releases):
-            yield Told(
+        start = min(one.invoked, two.invoked)
+        end = max(one.returned, two.returned)
+        if not any(release.returned > start and release.invoked < end for release in releases):
+            yield Explanation(
                 "two-holders",
-                f"{by(one)} and {by(two)} both completed, and no release was in progress between the start"
+                f"{with_process(one)} and {with_process(two)} both completed,"
+                " and no release was in progress between the start"
                 " of the first and the end of the last, so both held the lock at the same time",
             )
-    yield from _counted(scene)
+    yield from _unbalanced(scene)
 
 
-def _counted(scene: Scene) -> Iterator[Told]:
+def _unbalanced(scene: Scene) -> Iterator[Explanation]:
     """Yield a contradiction if, at some point, there were more releases than acquires, or at least two fewer."""
     functions = ("acquire", "release")
-    begins = {f: sorted(op.invoked for op in scene.operations if op.f == f) for f in functions}
-    ends = {f: sorted(op.returned for op in scene.operations if op.f == f) for f in functions}
+    invocations = {f: sorted(op.invoked for op in scene.operations if op.f == f) for f in functions}
+    returns = {f: sorted(op.returned for op in scene.operations if op.f == f) for f in functions}
     for op in sorted(scene.returned(*functions), key=lambda op: op.returned):
-        ended = bisect_right(ends[op.f], op.returned)
-        begun = bisect_right(begins["release" if op.f == "acquire" else "acquire"], op.returned)
-        if op.f == "acquire" and ended > begun + 1:
-            yield Told(
+        completed = bisect_right(returns[op.f], op.returned)
+        opposite = "release" if op.f == "acquire" else "acquire"
+        started = bisect_right(invocations[opposite], op.returned)
+        if op.f == "acquire" and completed > started + 1:
+            yield Explanation(
                 "two-holders",
-                f"when {by(op)} completed, {ended} acquires had completed, but only {begun} releases had"
-                f" started, so two held the lock at the same time{_holder(scene, op)}",
+                f"when {with_process(op)} completed, {completed} acquires had completed,"
+                f" but only {started} releases had"
+                f" started, so two held the lock at the same time{_describe_holder(scene, op)}",
             )
-        elif op.f == "release" and ended > begun:
-            yield Told(
+        elif op.f == "release" and completed > started:
+            yield Explanation(
                 "released-while-free",
-                f"when {by(op)} completed, {ended} releases had completed, but only {begun} acquires had"
+                f"when {with_process(op)} completed, {completed} releases had completed,"
+                f" but only {started} acquires had"
                 " started, so the lock was free",
             )
 
 
-def _holder(scene: Scene, late: Operation) -> str:
+def _describe_holder(scene: Scene, late: Operation) -> str:
+    """Return a clause that names the acquire which still held the lock when `late` completed; "" if that is unclear."""
     early = [op for op in scene.returned("acquire") if op.returned < late.returned]
     if not early:
         return ""
     holder = max(early, key=lambda op: op.returned)
     if any(op.f == "release" and holder.returned < op.invoked < late.returned for op in scene.operations):
         return ""
-    return f": after {by(holder)} completed, no release had started"
+    return f": after {with_process(holder)} completed, no release had started"
 
 
-def fenced_mutex(scene: Scene) -> Iterator[Told]:
+def fenced_mutex(scene: Scene) -> Iterator[Explanation]:
+    """Yield the contradictions in the history of a lock whose holders get growing tokens."""
     acquires = scene.returned("acquire")
     for one, two in combinations(acquires, 2):
         early, late = (one, two) if one.returned < two.returned else (two, one)
         if one.result == two.result:
-            yield Told(
+            yield Explanation(
                 "token-not-growing",
-                f"{by(one)} and {by(two)} were both given the token {said(one.result)}",
+                f"{with_process(one)} and {with_process(two)} were both given the token {value_text(one.result)}",
             )
-        elif before(early, late) and late.result < early.result:
-            yield Told(
+        elif precedes(early, late) and late.result < early.result:
+            yield Explanation(
                 "token-not-growing",
-                f"{did(late)}, but {by(early)}, which completed before it started, had been given"
-                f" {said(early.result)}: tokens grow",
+                f"{outcome(late)}, but {with_process(early)}, which completed before it started, had been given"
+                f" {value_text(early.result)}: tokens grow",
             )
-    yield from _tokens(scene, acquires)
-    yield from _unheld(scene)
+    yield from _across_processes(scene, acquires)
+    yield from _released_unheld(scene)
 
 
-def reentrant_mutex(scene: Scene) -> Iterator[Told]:
+def reentrant_mutex(scene: Scene) -> Iterator[Explanation]:
     held_until = _held_until(scene)
     for one, two in combinations(scene.returned("acquire"), 2):
         if one.process != two.process:
             yield from _two_holders(one, two, held_until)
 
 
-def _tokens(scene: Scene, acquires: list[Operation]) -> Iterator[Told]:
+def _across_processes(scene: Scene, acquires: list[Operation]) -> Iterator[Explanation]:
+    """Yield the contradictions between acquires of different processes: they overlap, or their tokens do not grow."""
     held_until = _held_until(scene)
     for one, two in permutations(acquires, 2):
         if one.process == two.process:
             continue
-        if told := list(_two_holders(one, two, held_until)):
-            yield from told
+        if overlaps := list(_two_holders(one, two, held_until)):
+            yield from overlaps
         elif two.result <= one.result and one.returned < held_until(two):
-            yield Told(
+            yield Explanation(
                 "token-not-growing",
-                f"{did(two)}, but {by(one)}, which returned {said(one.result)}, completed before process"
+                f"{outcome(two)}, but {with_process(one)}, which returned {value_text(one.result)},"
+                " completed before process"
                 f" {two.process} started to release the lock, so it came first: tokens grow",
             )
 
 
-def _two_holders(one: Operation, two: Operation, held_until: Callable[[Operation], int]) -> Iterator[Told]:
+def _two_holders(
+    one: Operation, two: Operation, held_until: Callable[[Operation], int]
+) -> Iterator[Explanation]:
     if max(one.returned, two.returned) < min(held_until(one), held_until(two)):
-        yield Told(
+        yield Explanation(
             "two-holders",
-            f"{by(one)} and {by(two)} both completed before either process started to release the lock,"
+            f"{with_process(one)} and {with_process(two)} both completed before either process started to"
+            " release the lock,"
             " so both held it at the same time",
         )
 
@@ -118,26 +139,28 @@ def _held_until(scene: Scene) -> Callable[[Operation], int]:
             releases[op.process].append(op)
 
     def held_until(acquire: Operation) -> int:
-        mine = (op.invoked for op in releases[acquire.process] if op.returned > acquire.invoked)
-        return min(mine, default=NEVER)
+        release_ranks = (op.invoked for op in releases[acquire.process] if op.returned > acquire.invoked)
+        return min(release_ranks, default=NEVER)
 
     return held_until
 
 
-def _unheld(scene: Scene) -> Iterator[Told]:
+def _released_unheld(scene: Scene) -> Iterator[Explanation]:
+    """Yield a contradiction where a process released a lock that it had not acquired, or had released already."""
     for release in scene.returned("release"):
-        mine = [op for op in scene.operations if op.process == release.process and op is not release]
-        acquires = [op for op in mine if op.f == "acquire" and op.invoked < release.returned]
+        same_process = [op for op in scene.operations if op.process == release.process and op is not release]
+        acquires = [op for op in same_process if op.f == "acquire" and op.invoked < release.returned]
         if not acquires:
-            yield Told(
-                "released-unheld", f"{did(release)}, but its process had never started to acquire the lock"
+            yield Explanation(
+                "released-unheld",
+                f"{outcome(release)}, but its process had never started to acquire the lock",
             )
             continue
-        ended = max(op.returned for op in acquires)
-        for other in mine:
-            if other.f == "release" and ended < other.invoked and before(other, release):
-                yield Told(
+        last_acquired = max(op.returned for op in acquires)
+        for other in same_process:
+            if other.f == "release" and last_acquired < other.invoked and precedes(other, release):
+                yield Explanation(
                     "released-unheld",
-                    f"{did(release)}, but {named(other)} of the same process had given up the lock before,"
+                    f"{outcome(release)}, but {named(other)} of the same process had given up the lock before,"
                     " and it had not started to acquire it again",
                 )

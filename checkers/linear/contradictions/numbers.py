@@ -10,14 +10,25 @@ from collections.abc import Iterator, Sequence
 from itertools import accumulate
 from typing import Any
 
-from crosswind.checkers.linear.contradictions.telling import Scene, Told, by, did, said
+from crosswind.checkers.linear.contradictions.telling import (
+    Explanation,
+    Scene,
+    outcome,
+    value_text,
+    with_process,
+)
 from crosswind.checkers.linear.operations import Operation
 
+_STARTED = "started before it completed"
+_COMPLETED = "completed before it started"
 
-def numbers(scene: Scene) -> Iterator[Told]:
-    if nil := next((op for op in scene.returned("read") if op.result is None), None):
-        yield Told("out-of-bounds", f"{did(nil)}, but a counter always holds a number")
-        return
+
+def numbers(scene: Scene) -> Iterator[Explanation]:
+    """Yield the contradictions in the history of a counter."""
+    for read in scene.returned("read"):
+        if read.result is None:
+            yield Explanation("out-of-bounds", f"{outcome(read)}, but a counter always holds a number")
+            return
     adds = [op for op in scene.operations if op.f in ("add", "fetch-add")]
     yield from _out_of_bounds(scene, adds)
     if all(op.argument > 0 for op in adds):
@@ -26,7 +37,7 @@ def numbers(scene: Scene) -> Iterator[Told]:
         yield from _going_back(scene)
 
 
-def _seen(op: Operation) -> Any:
+def _value_before(op: Operation) -> Any:
     """Return the counter value that a read or a fetch-add observed."""
     return op.result[1] if op.f == "fetch-add" else op.result
 
@@ -43,63 +54,71 @@ class _Sums:
         return self._sums[bisect_left(self._ranks, rank)]
 
 
-def _out_of_bounds(scene: Scene, adds: Sequence[Operation]) -> Iterator[Told]:
-    up = [op for op in adds if op.argument > 0]
-    down = [op for op in adds if op.argument < 0]
-    begun_up, begun_down = (_Sums([(op.invoked, op.argument) for op in ops]) for ops in (up, down))
-    ended_up, ended_down = (_Sums([(op.returned, op.argument) for op in ops]) for ops in (up, down))
+def _out_of_bounds(scene: Scene, adds: Sequence[Operation]) -> Iterator[Explanation]:
+    """Yield a contradiction for each observed value that is below or above all sums that were possible then."""
+    increments = [op for op in adds if op.argument > 0]
+    decrements = [op for op in adds if op.argument < 0]
+    started_increments = _Sums([(op.invoked, op.argument) for op in increments])
+    started_decrements = _Sums([(op.invoked, op.argument) for op in decrements])
+    completed_increments = _Sums([(op.returned, op.argument) for op in increments])
+    completed_decrements = _Sums([(op.returned, op.argument) for op in decrements])
+
     for op in scene.returned("read", "fetch-add"):
-        # A fetch-add finds the number without its own amount.
-        own = op.argument if op.f == "fetch-add" else 0
-        most = begun_up.below(op.returned) - max(own, 0) + ended_down.below(op.invoked)
-        least = ended_up.below(op.invoked) + begun_down.below(op.returned) - min(own, 0)
-        if not least <= _seen(op) <= most:
-            few = _seen(op) < least
-            yield Told(
-                "out-of-bounds",
-                f"{did(op)}, but it was {'at least' if few else 'at most'} {least if few else most}, which"
-                " is the sum of all additions that"
-                f" {'completed before it started' if few else _BEGUN}{_SUBTRACTED[few] if down else ''}",
-            )
+        # A fetch-add sees the number without its own amount.
+        amount = op.argument if op.f == "fetch-add" else 0
+        highest = (
+            started_increments.below(op.returned) - max(amount, 0) + completed_decrements.below(op.invoked)
+        )
+        lowest = (
+            completed_increments.below(op.invoked) + started_decrements.below(op.returned) - min(amount, 0)
+        )
+        if lowest <= _value_before(op) <= highest:
+            continue
+
+        if _value_before(op) < lowest:
+            bound, added, subtracted = f"at least {lowest}", _COMPLETED, _STARTED
+        else:
+            bound, added, subtracted = f"at most {highest}", _STARTED, _COMPLETED
+        message = f"{outcome(op)}, but it was {bound}, which is the sum of all additions that {added}"
+        if decrements:
+            message += f", less all subtractions that {subtracted}"
+        yield Explanation("out-of-bounds", message)
 
 
-_BEGUN = "started before it completed"
-# By whether too little was found, or too much.
-_SUBTRACTED = {
-    True: ", less all subtractions that started before it completed",
-    False: ", less all subtractions that completed before it started",
-}
-
-
-def _same_number(scene: Scene) -> Iterator[Told]:
-    first: dict[Any, Operation] = {}
+def _same_number(scene: Scene) -> Iterator[Explanation]:
+    first_by_value: dict[Any, Operation] = {}
     for op in scene.returned("fetch-add"):
-        other = first.setdefault(_seen(op), op)
+        other = first_by_value.setdefault(_value_before(op), op)
         if other is not op:
-            yield Told(
+            yield Explanation(
                 "same-number-twice",
-                f"{by(other)} and {by(op)} both found {said(_seen(op))}, though each addition makes the"
+                f"{with_process(other)} and {with_process(op)} both found {value_text(_value_before(op))},"
+                " though each addition makes the"
                 " number greater",
             )
 
 
-def _going_back(scene: Scene) -> Iterator[Told]:
-    looks = sorted(scene.returned("read", "fetch-add"), key=lambda op: op.returned)
-    ends = [op.returned for op in looks]
-    greatest = list(accumulate(looks, _greater))
-    for late in looks:
-        earlier = bisect_left(ends, late.invoked)
-        if earlier and _seen(late) < _left(early := greatest[earlier - 1]):
-            yield Told(
+def _going_back(scene: Scene) -> Iterator[Explanation]:
+    """Yield a contradiction where an operation saw a lower number than an earlier one left. Nothing was subtracted."""
+    observers = sorted(scene.returned("read", "fetch-add"), key=lambda op: op.returned)
+    returns = [op.returned for op in observers]
+    greatest_so_far = list(accumulate(observers, _greater))
+    for late in observers:
+        completed_before = bisect_left(returns, late.invoked)
+        if not completed_before:
+            continue
+        early = greatest_so_far[completed_before - 1]
+        if _value_before(late) < _value_after(early):
+            yield Explanation(
                 "reads-go-back",
-                f"{did(late)}, but {by(early)}, which completed before it started, had left the number at"
-                f" {said(_left(early))}, and nothing was ever subtracted",
+                f"{outcome(late)}, but {with_process(early)}, which completed before it started, had left the number at"
+                f" {value_text(_value_after(early))}, and nothing was ever subtracted",
             )
 
 
-def _left(op: Operation) -> Any:
-    return _seen(op) + (op.argument if op.f == "fetch-add" else 0)
+def _value_after(op: Operation) -> Any:
+    return _value_before(op) + (op.argument if op.f == "fetch-add" else 0)
 
 
 def _greater(one: Operation, two: Operation) -> Operation:
-    return max(one, two, key=_left)
+    return max(one, two, key=_value_after)

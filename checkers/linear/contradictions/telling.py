@@ -10,18 +10,18 @@ from crosswind.checkers.linear.operations import Model, Operation
 from crosswind.checkers.words import listed, literal
 
 
-class Told(NamedTuple):
+class Explanation(NamedTuple):
     """A contradiction, described by its kind (a short, stable name) and a message in plain English."""
 
     kind: str
     message: str
 
 
-# Longer values are told by their beginning.
-_ELEMENTS_TOLD = 8
-_CHARACTERS_TOLD = 80
-_OPERATIONS_TOLD = 12
-# Of a larger core only the end, which is where it fails, is looked through for the operations to tell of.
+# A message shows only the beginning of what is longer than this.
+_MAX_ELEMENTS = 8
+_MAX_CHARACTERS = 80
+_MAX_OPERATIONS = 12
+# Of a counterexample with more operations than this, only the end is examined, since that is where it fails.
 FEW = 500
 
 
@@ -40,7 +40,7 @@ class Scene:
 
     @classmethod
     def of(cls, model: Model, operations: Sequence[Operation], positions: Sequence[int]) -> Scene:
-        core = sorted((operations[at] for at in positions), key=lambda op: op.invoked)
+        core = sorted((operations[position] for position in positions), key=lambda op: op.invoked)
         return cls(model, operations, core[-FEW:])
 
     def returned(self, *functions: str) -> list[Operation]:
@@ -48,24 +48,26 @@ class Scene:
         return [op for op in self.core if op.f in functions and not op.crashed]
 
 
-def before(one: Operation, other: Operation) -> bool:
+def precedes(one: Operation, other: Operation) -> bool:
+    """Return whether `one` returned before `other` was invoked."""
     return one.returned < other.invoked
 
 
-def said(value: Any) -> str:
+def value_text(value: Any) -> str:
     """Format a value for a message, and shorten it if it is long."""
     if isinstance(value, tuple):
         return f"[{_elements(value)}]"
     if isinstance(value, frozenset):
         return f"{{{_elements(sorted(value, key=repr))}}}"
     text = literal(value)
-    return text if len(text) <= _CHARACTERS_TOLD else f"{text[:_CHARACTERS_TOLD]}…"
+    return text if len(text) <= _MAX_CHARACTERS else f"{text[:_MAX_CHARACTERS]}…"
 
 
 def _elements(values: Collection[Any]) -> str:
-    told = [said(value) for value in list(values)[:_ELEMENTS_TOLD]]
-    more = [f"… {len(values)} in all"] if len(values) > _ELEMENTS_TOLD else []
-    return ", ".join(told + more)
+    parts = [value_text(value) for value in list(values)[:_MAX_ELEMENTS]]
+    if len(values) > _MAX_ELEMENTS:
+        parts.append(f"… {len(values)} in all")
+    return ", ".join(parts)
 
 
 def named(op: Operation) -> str:
@@ -73,42 +75,44 @@ def named(op: Operation) -> str:
     return _named(op, [])
 
 
-def by(op: Operation) -> str:
+def with_process(op: Operation) -> str:
     """Name an operation and its process, such as "write #8 (value 2, process 3)"."""
     return _named(op, [f"process {op.process}"] if op.index >= 0 else [])
 
 
-def _named(op: Operation, about: list[str]) -> str:
+def _named(op: Operation, details: list[str]) -> str:
     if op.f in ("cas", "miss") and isinstance(op.argument, tuple) and len(op.argument) == 2:
-        about = [f"from {said(op.argument[0])} to {said(op.argument[1])}", *about]
+        details = [f"from {value_text(op.argument[0])} to {value_text(op.argument[1])}", *details]
     elif op.argument is not None:
-        about = [f"value {said(op.argument)}", *about]
+        details = [f"value {value_text(op.argument)}", *details]
     f = "cas" if op.f == "miss" else op.called or op.f
-    # What is below 0 stands for the initial state (beginnings.begun).
+    # An operation with a negative index stands for the initial state (beginnings.begun).
     name = f"{f} #{op.index}" if op.index >= 0 else f"the initial {f}"
-    return f"{name} ({', '.join(about)})" if about else name
+    return f"{name} ({', '.join(details)})" if details else name
 
 
-def did(op: Operation) -> str:
+def outcome(op: Operation) -> str:
     """Describe an operation and its result, such as "read #12 (process 3) returned 1"."""
     if op.crashed:
-        return f"{by(op)} never returned"
+        return f"{with_process(op)} never returned"
     if op.f == "miss":
-        return f"{by(op)} found something else"
+        return f"{with_process(op)} found something else"
     if op.f == "cas":
-        return f"{by(op)} succeeded"
+        return f"{with_process(op)} succeeded"
     if op.f in ("fetch-add", "contains") and isinstance(op.result, tuple):
-        return f"{by(op)} returned {said(op.result[1])}"
-    silent = op.f in ("acquire", "release") or op.called or op.argument is not None
-    if silent and op.result in (None, op.argument):
-        return f"{by(op)} completed"
-    return f"{by(op)} returned {said(op.result)}"
+        return f"{with_process(op)} returned {value_text(op.result[1])}"
+    may_have_no_result = op.f in ("acquire", "release") or op.called or op.argument is not None
+    if may_have_no_result and op.result in (None, op.argument):
+        return f"{with_process(op)} completed"
+    return f"{with_process(op)} returned {value_text(op.result)}"
 
 
 def all_named(operations: Sequence[Operation], how: Any = named) -> str:
-    more = len(operations) - _OPERATIONS_TOLD
-    names = [how(op) for op in operations[:_OPERATIONS_TOLD]]
-    return listed([*names, *([f"{more} more"] if more > 0 else [])])
+    """List the operations in a sentence, each described by the function `how`. Only the first few are named."""
+    names = [how(op) for op in operations[:_MAX_OPERATIONS]]
+    if len(operations) > _MAX_OPERATIONS:
+        names.append(f"{len(operations) - _MAX_OPERATIONS} more")
+    return listed(names)
 
 
 def sentence(text: str) -> str:

@@ -138,7 +138,7 @@ def test_usual_calls_mean_what_the_general_rules_say(model, monkeypatch):
         for completed in (invoked, None, 2, False, [1, 1.0])
     ]
     short = [outcome(objects.objects, model, [call], keyed=False) for call in calls]
-    monkeypatch.setattr(objects, "_usual", lambda model, name: (name, 0))
+    monkeypatch.setattr(objects, "_fast_path", lambda model, name: (name, 0))
     assert short == [outcome(objects.objects, model, [call], keyed=False) for call in calls]
 
 

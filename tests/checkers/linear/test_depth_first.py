@@ -10,7 +10,7 @@ import pytest
 
 from crosswind.checkers.linear.certificate import verify
 from crosswind.checkers.linear.depth_first import depth_first
-from crosswind.checkers.linear.depth_first_layout import COUNTS, EFFECTS, NONE, POSITION, SLOTS, STATE
+from crosswind.checkers.linear.depth_first_layout import COUNTS, LINEARIZED, NONE, POSITION, SLOTS, STATE
 from crosswind.checkers.linear.depth_first_tables_kernels import find, room
 from crosswind.checkers.linear.operations import Decision, Limits, Operation
 from crosswind.checkers.linear.search import search
@@ -85,7 +85,7 @@ def test_as_many_at_once_as_there_are_slots_and_not_one_more() -> None:
         assert search(CAS_REGISTER, operations, Limits.of(30)).validity is Validity.YES
 
 
-@pytest.mark.parametrize("field", [POSITION, STATE, EFFECTS])
+@pytest.mark.parametrize("field", [POSITION, STATE, LINEARIZED])
 def test_configurations_that_differ_in_anything_are_kept_apart(field: int) -> None:
     rows, heads = room(8, COUNTS + 1)
     rows[:] = 0

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 import pytest
 
-from crosswind.checkers.linear.core import _LONG, BREADTH, BRUTE_FORCE, Core, core
+from crosswind.checkers.linear.core import _LONG_HISTORY, BREADTH, BRUTE_FORCE, Core, core
 from crosswind.checkers.linear.operations import NEVER, UNKNOWN, Decision, Limits, Operation
 from crosswind.checkers.linear.removals import Removals, cut
 from crosswind.checkers.models import LINEAR_MODELS
@@ -44,7 +44,7 @@ def test_of_two_contradictions_the_first_is_shown_whatever_the_hint() -> None:
 
 
 def test_in_a_long_history_the_hint_says_which() -> None:
-    writes = [("write", at, at, 2 * at, 2 * at + 1, 0) for at in range(_LONG)]
+    writes = [("write", at, at, 2 * at, 2 * at + 1, 0) for at in range(_LONG_HISTORY)]
     operations = history(("read", None, -9, -2, -1, 1), *writes, ("read", None, -8, 9999, 10_000, 1))
     found = register_core(operations, (len(writes) + 1,))
     assert (found.positions, found.widened) == ((len(writes) + 1,), False)

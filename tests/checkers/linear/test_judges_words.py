@@ -12,18 +12,25 @@ from crosswind.checkers.linear.brute_force import brute_force
 from crosswind.checkers.linear.contradiction import explain
 from crosswind.checkers.linear.contradictions.contents import lists, sets, texts
 from crosswind.checkers.linear.contradictions.elements import queue, stack
-from crosswind.checkers.linear.contradictions.impasse import Impasse, find, told
+from crosswind.checkers.linear.contradictions.impasse import Impasse, explain_impasse, find
 from crosswind.checkers.linear.contradictions.locks import fenced_mutex, mutex
 from crosswind.checkers.linear.contradictions.numbers import numbers
 from crosswind.checkers.linear.contradictions.registers import registers
-from crosswind.checkers.linear.contradictions.telling import Scene, Told, all_named, did, said, sentence
+from crosswind.checkers.linear.contradictions.telling import (
+    Explanation,
+    Scene,
+    all_named,
+    outcome,
+    sentence,
+    value_text,
+)
 from crosswind.checkers.linear.operations import NEVER, UNKNOWN, Operation
 from crosswind.checkers.models import LINEAR_MODELS
 from crosswind.checkers.models.register import ANYTHING
 from tests.checkers.linear.random_histories import simulated
 from tests.checkers.linear.test_core import history
 
-PATTERNS: dict[str, tuple[Callable[[Scene], Iterator[Told]], ...]] = {
+PATTERNS: dict[str, tuple[Callable[[Scene], Iterator[Explanation]], ...]] = {
     "register": (registers,),
     "cas-register": (registers,),
     "kv": (registers, texts),
@@ -57,7 +64,7 @@ GET = "get"
     ],
 )
 def test_values_are_told_as_a_reader_would_write_them(value: Any, words: str) -> None:
-    assert said(value) == words
+    assert value_text(value) == words
 
 
 @pytest.mark.parametrize(
@@ -76,8 +83,8 @@ def test_values_are_told_as_a_reader_would_write_them(value: Any, words: str) ->
     ],
 )
 def test_what_an_operation_did_is_told(f: str, argument: Any, result: Any, words: str) -> None:
-    assert did(Operation(f, argument, result, 0, 1, index=7, process=3)) == words
-    crashed = did(Operation(f, argument, UNKNOWN, 0, NEVER, index=7, process=3))
+    assert outcome(Operation(f, argument, result, 0, 1, index=7, process=3)) == words
+    crashed = outcome(Operation(f, argument, UNKNOWN, 0, NEVER, index=7, process=3))
     assert crashed.startswith(words[: words.index(")") + 1])
     assert crashed.endswith("never returned")
 
@@ -360,11 +367,11 @@ def test_an_impasse_is_told_with_its_states(name: str, rows: Rows, words: str) -
     model = LINEAR_MODELS[name]
     operations = history(*rows)
     scene = Scene.of(model, operations, range(len(operations)))
-    assert words in sentence(told(scene, operations).message)
+    assert words in sentence(explain_impasse(scene, operations).message)
 
 
 def test_an_impasse_is_not_looked_for_for_ever(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("crosswind.checkers.linear.contradictions.impasse._MOST_CONFIGURATIONS", 10)
+    monkeypatch.setattr("crosswind.checkers.linear.contradictions.impasse._MAX_CONFIGURATIONS", 10)
     counter = LINEAR_MODELS["counter"]
     assert find(counter, history(*[(ADD, 2**at, 2**at, at, 20 + at, at) for at in range(8)])) is None
     operations = history(*[(ADD, 2**at, 2**at, at, 20 + at, at) for at in range(8)], (R, None, -1, 40, 41, 9))
@@ -380,7 +387,7 @@ def test_a_state_is_told_once_and_crashed_operations_need_not_return() -> None:
     assert sorted(impasse.states) == [0, 1, 2]
     waiting = history(("acquire", None, None, 0, 1, 0), ("acquire", None, None, 2, None, 1))
     assert find(LINEAR_MODELS["mutex"], waiting) is None
-    text = told(Scene.of(counter, history(*adds_of_three(), (R, None, 9, 10, 11, 9)), range(4)), history(
+    text = explain_impasse(Scene.of(counter, history(*adds_of_three(), (R, None, 9, 10, 11, 9)), range(4)), history(
         *adds_of_three(), (R, None, 9, 10, 11, 9))).message  # fmt: skip
     assert text.count(" or ") == 6
 
