@@ -18,7 +18,8 @@ from crosswind import _moved
 
 _moved.install()
 
-# For this command, Python imports the package and its libraries before any line of its __main__.py runs.
+# With `python -m crosswind.checkers`, Python imports that package and its libraries before any line of its __main__.py
+# runs. An error in these imports must be reported as an internal error too.
 if sys.argv[:1] == ["-m"] and "crosswind.checkers" in getattr(sys, "orig_argv", ()):
     sys.excepthook = import_module("crosswind._bugs").end_process
 
@@ -140,13 +141,14 @@ _HOMES = {
 
 
 def _find(name: str) -> object:
+    """Import a public name when it is first used."""
     for module, names in _HOMES.items():
         if name in names:
             return getattr(import_module(f"crosswind.{module}"), name)
     raise AttributeError(f"module 'crosswind' has no attribute {name!r}")
 
 
-if not TYPE_CHECKING:  # type checkers would accept any name
+if not TYPE_CHECKING:  # A type checker that saw `__getattr__` would accept any name.
     __getattr__ = _find
 
 

@@ -10,11 +10,12 @@ import sys
 from collections.abc import Callable
 from contextlib import suppress
 
-# EX_SOFTWARE of sysexits.h, as 64 for bad input is its EX_USAGE.
+# This is EX_SOFTWARE of sysexits.h, just as the exit code 64 for bad input is its EX_USAGE.
 EXIT_INTERNAL = 70
+_EXIT_INTERRUPTED = 130
 # The key in a verdict's evidence that says that its checker has failed.
 FAILED_CHECKER = "internal_error"
-_LINE_CHARACTERS = 300
+_MAX_MESSAGE_CHARACTERS = 300
 
 
 class InternalError(Exception):
@@ -22,7 +23,10 @@ class InternalError(Exception):
 
     @classmethod
     def of(cls, error: BaseException) -> InternalError:
-        """Write the traceback of an error to a file, unless that has been done."""
+        """Write an error's traceback to a file, and return an InternalError that names the file.
+
+        An InternalError is returned as it is, because its file has been written already.
+        """
         import tempfile
         import traceback
 
@@ -32,12 +36,13 @@ class InternalError(Exception):
             handle, path = tempfile.mkstemp(".txt", "crosswind-error-")
             with os.fdopen(handle, "w", encoding="utf-8", errors="backslashreplace") as file:
                 file.write(_hidden("".join(traceback.format_exception(error))))
-            where = f"please report it with the traceback in {path}"
-        except OSError as unsaved:
-            where = f"its traceback cannot be saved: {unsaved.strerror}"
-        said = " ".join(_hidden(f"{type(error).__name__}: {error}").split()).removesuffix(":")
-        shown = "".join(it if it.isprintable() else "?" for it in said[:_LINE_CHARACTERS])
-        return cls(f"internal error: {shown}; {where}")
+            advice = f"please report it with the traceback in {path}"
+        except OSError as write_error:
+            advice = f"its traceback cannot be saved: {write_error.strerror}"
+
+        one_line = " ".join(_hidden(f"{type(error).__name__}: {error}").split()).removesuffix(":")
+        message = "".join(char if char.isprintable() else "?" for char in one_line[:_MAX_MESSAGE_CHARACTERS])
+        return cls(f"internal error: {message}; {advice}")
 
 
 def guarded(command: Callable[[], int]) -> int:
@@ -45,10 +50,10 @@ def guarded(command: Callable[[], int]) -> int:
     try:
         return command()
     except KeyboardInterrupt:
-        return 130
+        return _EXIT_INTERRUPTED
     except SystemExit:
         raise
-    except BaseException as error:  # such as asyncio's CancelledError
+    except BaseException as error:  # For example, asyncio's CancelledError.
         return tell(error)
 
 
@@ -61,7 +66,7 @@ def tell(error: BaseException) -> int:
 
 def end_process(kind: object, error: BaseException, trace: object) -> None:
     """Print the line of an error and end the process, as `sys.excepthook`."""
-    os._exit(130 if isinstance(error, KeyboardInterrupt) else tell(error))
+    os._exit(_EXIT_INTERRUPTED if isinstance(error, KeyboardInterrupt) else tell(error))
 
 
 def child_command(module: str, *arguments: object, report_fd: int | None = None) -> list[str]:
@@ -86,7 +91,7 @@ def run_child(module: str, report_fd: int | None) -> None:
             else:
                 os.write(report_fd, os.fsencode(str(InternalError.of(error))))
         finally:
-            os._exit(EXIT_INTERNAL)  # a client's thread may never end
+            os._exit(EXIT_INTERNAL)  # A normal exit would wait for the clients' threads, which may never end.
 
 
 def raise_reported(report_fd: int) -> None:

@@ -18,13 +18,16 @@ class _Finder:
     def find_spec(name: str, path: object = None, target: object = None) -> "ModuleSpec | None":
         if name not in ("checkers", "harness"):
             return None
-        # A finder that was added later, such as that of an editable install, wins too.
-        for finder in sys.meta_path[sys.meta_path.index(_Finder) + 1 :]:
-            if hasattr(finder, "find_spec") and (spec := finder.find_spec(name, None)):
+        # This finder is the last resort, so it also gives way to those that were added after it, such as the finder
+        # of an editable install.
+        later_finders = sys.meta_path[sys.meta_path.index(_Finder) + 1 :]
+        for finder in later_finders:
+            spec = finder.find_spec(name, None) if hasattr(finder, "find_spec") else None
+            if spec:
                 return spec
         try:
             from crosswind._moved import spec_without_prefix
-        except ImportError:  # another `crosswind` hides ours
+        except ImportError:  # Another package named `crosswind` hides ours.
             return None
         return spec_without_prefix(name)
 

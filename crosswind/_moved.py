@@ -120,10 +120,10 @@ MOVED = {
     "harness.inside": "harness.on_hosts",
     "harness.ways": "harness.adapters.fault_matrix",
     **{
-        f"nemesis.{it}": "nemesis.network.packets"
-        for it in ("corrupt", "duplicate", "loss", "rate", "reorder")
+        f"nemesis.{module}": "nemesis.network.packets"
+        for module in ("corrupt", "duplicate", "loss", "rate", "reorder")
     },
-    **{f"nemesis.{it}": "nemesis.process.services" for it in ("gateway", "minio")},
+    **{f"nemesis.{module}": "nemesis.process.services" for module in ("gateway", "minio")},
     **{
         old: f"{home}:{old.partition(':')[2]}"
         for home, names in {
@@ -144,6 +144,8 @@ MOVED = {
     },
     "harness.hunt.capacity:CGROUP": "clusters.machine.usage:CGROUP",
     "harness.plugin.live:CLEAR": "harness.status_line:CLEAR",
+    "harness.search.kill_score:Search": "harness.search.kill_score:BugSearch",
+    "harness.cli.fault:Asked": "harness.cli.fault:FaultRequest",
     "nemesis.disk:*": "nemesis.disk.errors:*",
     "nemesis.evidence:shown": "nemesis.evidence:proven_by_commands",
     "nemesis.evidence:doubted": "nemesis.evidence:inconclusive_reasons",
@@ -223,9 +225,10 @@ MOVED = {
     "clusters.user.layout:has_leaders": "system._released:has_leaders",
     "clusters.user.layout:parts_of": "system._released:parts_of",
     "harness.planning.network:external_roles": "system._released:external_roles",
-    **{f"system.postgres:{it}": f"system._released:{it}" for it in ("APPEND", "WRITE")},
+    **{f"system.postgres:{name}": f"system._released:{name}" for name in ("APPEND", "WRITE")},
     "harness.planning.network:is_local": "system._released:is_local",
     "harness.adapters.system:lacks": "system.description:lacks",
+    "harness.adapters.system:Subject": "harness.adapters.system:UserSystem",
     "clusters.user.backends.local:EMPTY": "clusters.user.members:EMPTY",
     "clusters.user.backends.running:COMMAND_TIMEOUT_S": "clusters.user.backends.fault_commands:COMMAND_TIMEOUT_S",
     "clusters.user.backends.running:EFFECT_TIMEOUT_S": "clusters.user.backends.fault_commands:EFFECT_TIMEOUT_S",
@@ -256,15 +259,18 @@ class _Remembering(ModuleType):
     """A module that still provides its old names, by importing each one from its new location."""
 
     def __getattr__(self, name: str) -> object:
-        home = self.__name__.removeprefix("crosswind.")
-        new = MOVED.get(f"{home}:{name}") or MOVED.get(f"{home}.{name}")
-        if f"{home}:*" in MOVED and not name.startswith("__") and not find_spec(f"{self.__name__}.{name}"):
-            new = MOVED[f"{home}:*"].replace("*", name)
-        if not new:
+        old_module = self.__name__.removeprefix("crosswind.")
+        new_name = MOVED.get(f"{old_module}:{name}") or MOVED.get(f"{old_module}.{name}")
+        # If all names of a module have moved, that does not include Python's own names, nor real submodules.
+        wildcard = MOVED.get(f"{old_module}:*")
+        if wildcard and not name.startswith("__") and not find_spec(f"{self.__name__}.{name}"):
+            new_name = wildcard.replace("*", name)
+        if not new_name:
             raise AttributeError(f"module {self.__name__!r} has no attribute {name!r}")
-        module, _, attribute = new.partition(":")
-        found = import_module(f"crosswind.{module}")
-        return getattr(found, attribute) if attribute else found
+
+        module_name, _, attribute = new_name.partition(":")
+        module = import_module(f"crosswind.{module_name}")
+        return getattr(module, attribute) if attribute else module
 
     def __reduce__(self) -> tuple[object, ...]:
         return import_module, (self.__name__,)
@@ -276,6 +282,8 @@ class _Remembering(ModuleType):
 
 
 class _KeepsNames(SourceFileLoader):
+    """An import loader for a module that has lost names. It gives the module the class `_Remembering`."""
+
     def create_module(self, spec: ModuleSpec) -> ModuleType:
         return _Remembering(spec.name)
 
@@ -319,25 +327,29 @@ class _WithoutPrefix(ModuleType):
 
 def spec_without_prefix(name: str) -> ModuleSpec | None:
     """Return the spec of a name such as checkers.judging; None if there is no such module."""
-    new = find_spec(f"crosswind.{MOVED.get(name, name)}")
-    if new is None:
+    real_spec = find_spec(f"crosswind.{MOVED.get(name, name)}")
+    if real_spec is None:
         return None
-    loader: Any = _Alias(new.name)
-    return ModuleSpec(name, loader, origin=new.origin, is_package=new.submodule_search_locations is not None)
+    loader: Any = _Alias(real_spec.name)
+    return ModuleSpec(
+        name, loader, origin=real_spec.origin, is_package=real_spec.submodule_search_locations is not None
+    )
 
 
 class _Finder:
+    """An import finder for the old names of modules, and for the modules that must remember old names."""
+
     @staticmethod
     def find_spec(name: str, path: Sequence[str] | None = None, target: object = None) -> ModuleSpec | None:
-        package, _, rest = name.partition(".")
+        package, _, inner_name = name.partition(".")
         if isinstance(sys.modules.get(package), _WithoutPrefix):
             return spec_without_prefix(name)
         if package != "crosswind":
             return None
-        if rest in MOVED:
-            loader: Any = _Alias(f"crosswind.{MOVED[rest]}")
+        if inner_name in MOVED:  # The whole module has moved.
+            loader: Any = _Alias(f"crosswind.{MOVED[inner_name]}")
             return ModuleSpec(name, loader, origin=name)
-        spec = PathFinder.find_spec(name, path) if rest in _LOST_NAMES else None
+        spec = PathFinder.find_spec(name, path) if inner_name in _LOST_NAMES else None
         if spec is not None and isinstance(spec.loader, SourceFileLoader):
             spec.loader = _KeepsNames(name, spec.loader.path)
         return spec
@@ -350,6 +362,9 @@ def install(package: str = "crosswind") -> None:
     """
     if _Finder not in sys.meta_path:
         sys.meta_path.insert(0, _Finder)
-    if not package.startswith("crosswind") and (spec := spec_without_prefix(package)):
-        sys.modules[package] = alias = module_from_spec(spec)
+    if package.startswith("crosswind"):
+        return
+    if spec := spec_without_prefix(package):
+        alias = module_from_spec(spec)
+        sys.modules[package] = alias
         alias.__class__ = _WithoutPrefix

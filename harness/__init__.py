@@ -1,4 +1,17 @@
-"""Plans, executes and reports runs, and provides the related tools. This package may import every other package."""
+"""Plans, executes and reports runs, and provides the related tools. This package may import every other package.
+
+Start with run.py, which carries out one run and saves it, and with trial.py, which has the phases of a run.
+
+planning/   checks a user's options, and turns them into a `Plan`
+adapters/   gives each kind of system under test the interface that a run needs
+clients/    generates the load, and records the history
+injection/  injects and heals the faults
+judging/    passes the history to the checkers, during the run and after it
+search/     makes many runs: hunts, sweeps, replays and shrinking
+explore/    tries the faults and the orders of an application's requests one by one
+plugin/     the pytest plugin
+cli/        the `crosswind` command
+"""
 
 from crosswind import _moved
 

@@ -21,7 +21,7 @@ from crosswind.reports.words import visible
 from crosswind.system.loading import Reference, load, word_of
 from crosswind.system.spelling import UNKNOWN, warn
 
-_FIELDS = {field.name for field in fields(Plan)}
+_PLAN_FIELDS = {field.name for field in fields(Plan)}
 
 
 @checks_keywords
@@ -96,57 +96,79 @@ def run(
     quiet_s:      how long nothing asks the nodes before the final reads
     sql_variations: how a `SqlClient` varies its statements: "plain", or such as "tables+pauses"; None: by the seed
     """
-    # The keywords that are fields of a plan go there as they are, but for those that are converted below.
-    options = {name: value for name, value in locals().items() if name in _FIELDS}
+    # Most keywords are passed to the plan unchanged. `_complete_options` converts the others.
+    options = {name: value for name, value in locals().items() if name in _PLAN_FIELDS}
     __tracebackhide__ = True
     try:
-        word = word_of(system)
-        if ssh is None and network is None and subject(word).has_networks:
-            ssh = machines_of_session()
-            options["network"] = of_session() if ssh is None else None
-        options |= {
-            "workload": _workload(workload),
-            "nemeses": _words(nemesis),
-            "seed": seed_of_test() if seed is None else seed,
-            "system": word,
-            "checks": _words(checks),
-            "schedule": None if schedule is None else str(schedule),
-            "ssh": ssh if ssh is None or isinstance(ssh, str) else ",".join(ssh),
-            "tried": tuple(tried),
-        }
-        plan = Plan(**options)
+        plan = Plan(**_complete_options(options, nemesis))
     except PlanError as error:
         raise error.with_traceback(None) from None
-    if plan.network == HOSTS and any(map(_is_the_tests, plan.references)):
+
+    # A run on hosts needs network namespaces. If it uses the test's own objects, the whole test must move there.
+    if plan.network == HOSTS and any(map(_belongs_to_test, plan.references)):
         from crosswind.harness.adapters.system import misspelled
 
-        warn(misspelled(load(word)))  # pytest does not show the warnings of a test that has moved
+        warn(misspelled(load(plan.system)))  # pytest does not show the warnings of a test that has moved.
         move_test()
+
     result = run_plan(plan, Path.cwd() / RUNS)
-    warnings = [it for verdict in result.verdicts for it in verdict.named_warnings]
-    warn(it for it in warnings if UNKNOWN in it)  # a misspelled name may be why the run fails
+
+    warnings = [warning for verdict in result.verdicts for warning in verdict.named_warnings]
+    # A misspelled name may be the reason why the run fails, so these warnings are shown in any case.
+    warn(warning for warning in warnings if UNKNOWN in warning)
     if shrink and result.validity is Validity.NO:
         from crosswind.harness.search.repeat import shrink_result
 
         raise AssertionError(f"{failure(result.directory)}\n{shrink_result(result)}")
     if result.validity is not Validity.YES:
         raise AssertionError(failure(result.directory))
-    for warning in (it for it in warnings if UNKNOWN not in it):
-        print(visible(f"warning: {plan.id}: {warning}"), file=sys.stderr)
+
+    for warning in warnings:
+        if UNKNOWN not in warning:
+            print(visible(f"warning: {plan.id}: {warning}"), file=sys.stderr)
     return result
 
 
-def _is_the_tests(word: Reference) -> bool:
+def _complete_options(arguments: dict[str, Any], nemesis: object) -> dict[str, Any]:
+    """Convert the arguments of `run` to the fields of a plan. Take missing ones from pytest's options."""
+    options = dict(arguments)
+    system = word_of(arguments["system"])
+    options["system"] = system
+
+    ssh = arguments["ssh"]
+    if ssh is None and arguments["network"] is None and subject(system).has_networks:
+        ssh = machines_of_session()
+        if ssh is None:
+            options["network"] = of_session()
+
+    options["workload"] = _workload_reference(arguments["workload"])
+    options["nemeses"] = _references(nemesis)
+    if arguments["seed"] is None:
+        options["seed"] = seed_of_test()
+    options["checks"] = _references(arguments["checks"])
+    if arguments["schedule"] is not None:
+        options["schedule"] = str(arguments["schedule"])
+    options["ssh"] = ssh if ssh is None or isinstance(ssh, str) else ",".join(ssh)
+    options["tried"] = tuple(arguments["tried"])
+    return options
+
+
+def _belongs_to_test(reference: Reference) -> bool:
     """Return whether an object may share state with the test, so that both must stay in one process."""
-    return not (word.loadable and word.thing.__module__.startswith("crosswind."))
+    is_built_in = reference.loadable and reference.thing.__module__.startswith("crosswind.")
+    return not is_built_in
 
 
-def _workload(given: object) -> str:
-    words = _words(given) if isinstance(given, (list, tuple)) else [word_of(given)]
-    return words[0] if len(words) == 1 else AND.join(words)
+def _workload_reference(workload: object) -> str:
+    """Return the value of --workload for one workload or a list of them."""
+    references = _references(workload) if isinstance(workload, (list, tuple)) else [word_of(workload)]
+    # A single reference is not joined, because that would turn it into a plain string without its object.
+    return references[0] if len(references) == 1 else AND.join(references)
 
 
-def _words(given: object) -> tuple[str, ...]:
-    if isinstance(given, str):
-        return tuple(word.strip() for word in given.split(","))
-    return tuple(map(word_of, given if isinstance(given, (list, tuple, set, frozenset)) else [given]))
+def _references(argument: object) -> tuple[str, ...]:
+    """Return the names or references in a comma-separated string, a collection, or a single object."""
+    if isinstance(argument, str):
+        return tuple(name.strip() for name in argument.split(","))
+    items = argument if isinstance(argument, (list, tuple, set, frozenset)) else [argument]
+    return tuple(map(word_of, items))

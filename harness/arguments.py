@@ -35,7 +35,7 @@ from crosswind.system.servers import External
 
 P = ParamSpec("P")
 R = TypeVar("R")
-_NAMES: dict[Any, str] = {
+_TYPE_DESCRIPTIONS: dict[Any, str] = {
     str: "a text",
     int: "a whole number",
     float: "a number",
@@ -98,34 +98,47 @@ def checks_keywords(function: Callable[P, R]) -> Callable[P, R]:
     """
     signature = inspect.signature(function)
     parameters = signature.parameters
-    names = [name for name, it in parameters.items() if it.kind is not it.VAR_KEYWORD]
-    takes_roles = len(names) < len(parameters)
+    keywords = [name for name, parameter in parameters.items() if parameter.kind is not parameter.VAR_KEYWORD]
+    takes_roles = len(keywords) < len(parameters)  # As in start(api=...), where any keyword may name a role.
+
+    def check_keyword(name: str, value: object) -> None:
+        __tracebackhide__ = True
+        if name in keywords:
+            return
+        similar = get_close_matches(name, keywords, n=1)
+        looks_misspelled = similar and isinstance(value, (int, float, str))  # No role has such a value.
+        if takes_roles and not looks_misspelled:
+            return
+        hint = f"did you mean {similar[0]}?" if similar else f"it has: {', '.join(keywords)}"
+        raise KeywordError(f"crosswind.{function.__name__} has no keyword {name}; {hint}")
 
     @wraps(function)
     def checked(*args: P.args, **kwargs: P.kwargs) -> R:
         __tracebackhide__ = True
-        for name in (name for name in kwargs if name not in names):
-            close = get_close_matches(name, names, n=1)
-            if not takes_roles or (close and isinstance(kwargs[name], (int, float, str))):
-                hint = f"did you mean {close[0]}?" if close else f"it has: {', '.join(names)}"
-                raise KeywordError(f"crosswind.{function.__name__} has no keyword {name}; {hint}")
-        given = signature.bind(*args, **kwargs).arguments
+        for name, value in kwargs.items():
+            check_keyword(name, value)
+
+        arguments = signature.bind(*args, **kwargs).arguments
         try:
             return function(*args, **kwargs)
-        except (TypeError, AttributeError, ValueError, InternalError) as error:
-            if not isinstance(error, PlanError) and (wrong := _wrong_type(function, given)):
-                raise KeywordError(f"crosswind.{function.__name__} got {wrong}") from None
+        except PlanError:
+            raise
+        except (TypeError, AttributeError, ValueError, InternalError):
+            if complaint := _wrong_type(function, arguments):
+                raise KeywordError(f"crosswind.{function.__name__} got {complaint}") from None
             raise
 
     return checked
 
 
-def _wrong_type(function: Callable[..., object], given: Mapping[str, object]) -> str:
+def _wrong_type(function: Callable[..., object], arguments: Mapping[str, object]) -> str:
     """Return a sentence about the first argument that does not fit its annotation, or "" if all do."""
     hints = get_type_hints(function)
-    for name, value in given.items():
-        if not _fits(value, hint := hints[name]):
-            expected = dict.fromkeys(filter(None, map(_name, _alternatives(hint))))
+    for name, value in arguments.items():
+        hint = hints[name]
+        if not _fits(value, hint):
+            descriptions = map(_describe_type, _alternatives(hint))
+            expected = dict.fromkeys(description for description in descriptions if description)
             return f"{name}={reprlib.repr(value)}; expected {' or '.join(expected)}"
     return ""
 
@@ -135,25 +148,34 @@ def _alternatives(hint: Any) -> tuple[Any, ...]:
 
 
 def _fits(value: object, hint: Any) -> bool:
-    for one in _alternatives(hint):
-        kind = get_origin(one) or one
+    """Return whether a value has the type of an annotation."""
+    for alternative in _alternatives(hint):
+        kind = get_origin(alternative) or alternative
         if kind is Literal:
-            fits = value in get_args(one)
+            fits = value in get_args(alternative)
         elif kind in (list, tuple, Sequence, Collection):
             fits = isinstance(value, (list, tuple, set, frozenset)) and all(
-                _fits(it, get_args(one)[0]) for it in value
+                _fits(item, get_args(alternative)[0]) for item in value
             )
-        else:  # any object may be one of the user's
-            fits = kind not in _NAMES or isinstance(value, {float: Real, int: Integral}.get(kind, kind))
+        elif kind is float:
+            fits = isinstance(value, Real)
+        elif kind is int:
+            fits = isinstance(value, Integral)
+        elif kind in _TYPE_DESCRIPTIONS:
+            fits = isinstance(value, kind)
+        else:
+            fits = True  # The annotation stands for a user's class, which any object may be.
         if fits:
             return True
     return False
 
 
-def _name(hint: Any) -> str:
+def _describe_type(hint: Any) -> str:
+    """Describe a type for an error message. Return "" for a type that has no description."""
     kind = get_origin(hint) or hint
     if kind is Literal:
         return " or ".join(map(repr, get_args(hint)))
     if kind in (list, tuple, Sequence, Collection):
-        return f"a list, each item {_name(get_args(hint)[0])}".removesuffix(", each item ")
-    return _NAMES.get(kind, "")
+        item = _describe_type(get_args(hint)[0])
+        return f"a list, each item {item}" if item else "a list"
+    return _TYPE_DESCRIPTIONS.get(kind, "")

@@ -12,7 +12,7 @@ from crosswind.clusters.errors import HelperFailed
 
 # The systems under test, and the modules that call users' code. A method with the wrong parameters fails in its
 # caller, so the traceback of such a mistake has no frame of the user's.
-_NEAR_USERS = (
+_MODULES_NEAR_USER_CODE = (
     "crosswind.system.",
     "crosswind.clusters.orchestrator.simulation.",
     "crosswind.clusters.user.clients.",
@@ -29,13 +29,19 @@ def is_deliberate(error: BaseException) -> bool:
 
 def is_internal(error: BaseException) -> bool:
     """Return whether an error is certainly Crosswind's own: no other code was running when it was raised."""
-    if any(isinstance(it, (InternalError, HelperFailed)) for it in (error, error.__cause__)):
+    if any(isinstance(link, (InternalError, HelperFailed)) for link in (error, error.__cause__)):
         return True
     if not isinstance(error, Exception) or isinstance(error, (OSError, MemoryError)) or is_deliberate(error):
         return False
+
     modules = [str(frame.f_globals.get("__name__")) for frame, _ in traceback.walk_tb(error.__traceback__)]
-    ours = [it for it in modules if it.partition(".")[0] not in sys.stdlib_module_names]
-    return bool(ours) and all(it.startswith("crosswind.") and not it.startswith(_NEAR_USERS) for it in ours)
+    outside_stdlib = [module for module in modules if module.partition(".")[0] not in sys.stdlib_module_names]
+    if not outside_stdlib:
+        return False
+    return all(
+        module.startswith("crosswind.") and not module.startswith(_MODULES_NEAR_USER_CODE)
+        for module in outside_stdlib
+    )
 
 
 @contextmanager

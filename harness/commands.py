@@ -26,11 +26,16 @@ def current_test() -> str:
 def pasteable(command: str) -> str:
     """Return the command with the program's path, if the shell would not find this environment's program.
 
-    `pytest --seed=7` becomes `.venv/bin/pytest --seed=7` where no environment is activated."""
-    program, _, rest = command.partition(" ")
-    ours = Path(sys.executable).parent / program
-    found = shutil.which(program)
-    if not ours.exists() or (found is not None and Path(found).resolve() == ours.resolve()):
+    For example, `pytest --seed=7` becomes `.venv/bin/pytest --seed=7` if no environment is activated.
+    """
+    program, _, arguments = command.partition(" ")
+    in_environment = Path(sys.executable).parent / program
+    on_path = shutil.which(program)
+    if not in_environment.exists():
         return command
-    nearby = os.path.relpath(ours)
-    return f"{ours if nearby.startswith('..') else nearby} {rest}"
+    if on_path is not None and Path(on_path).resolve() == in_environment.resolve():
+        return command
+
+    relative_path = os.path.relpath(in_environment)
+    path = in_environment if relative_path.startswith("..") else relative_path
+    return f"{path} {arguments}"

@@ -12,7 +12,7 @@ from crosswind.harness.errors import PlanError
 TIME_LIMIT_S = 12.0
 RATE = 80.0
 MAX_RATE = 1_000_000.0  # --rate=max: clients never pause
-AUTO_RATE: Final = "auto"  # --rate=auto: from RATE on, more while that costs little
+AUTO_RATE: Final = "auto"  # --rate=auto: the rate starts at RATE, and rises while that takes little CPU
 CONCURRENCY = 12
 NODES = 3
 DEFAULT_WORKLOADS = ("append", "register")
@@ -54,7 +54,7 @@ def seed_of_test() -> int:
     text = SESSION.get("seed") or os.environ.get(SEED_VARIABLE, "")
     if not text.strip():
         return draw_seed()
-    first = text.replace(",", " ").split()[:1]
-    if not first or not first[0].isdecimal():
+    seeds = text.replace(",", " ").split()
+    if not seeds or not seeds[0].isdecimal():
         raise PlanError(f"{flag('seed')}={text}: expected a whole number")
-    return int(first[0])
+    return int(seeds[0])

@@ -42,6 +42,6 @@ class SharedDataError(RehearsalError):
 def known(what: str, name: str, registry: Collection[str]) -> None:
     """Raise PlanError unless the registry has the name."""
     if name not in registry:
-        close = get_close_matches(name, registry, n=1)
-        hint = f"; did you mean {close[0]}?" if close else ""
+        similar = get_close_matches(name, registry, n=1)
+        hint = f"; did you mean {similar[0]}?" if similar else ""
         raise PlanError(f"--{what}={name}: no such {what}; there are: {', '.join(registry)}{hint}")

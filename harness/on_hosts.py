@@ -32,25 +32,33 @@ SAVED_WITHIN_S = 60.0
 def call(function: Callable[[], T]) -> T:
     """Call a copy of the function in a process on the clients' host. Return its result, or raise its exception."""
     __tracebackhide__ = True
-    files = {name: file for name, module in list(sys.modules.items()) if (file := _file_of(module))}
+    # The child must be able to import the modules that this process loaded by their paths, such as test files.
+    module_files = {}
+    for name, module in list(sys.modules.items()):
+        if file := _file_of(module):
+            module_files[name] = file
+
     with (
         TemporaryFile() as request,
-        TemporaryFile() as answer,
-        TemporaryFile() as report,
+        TemporaryFile() as response,
+        TemporaryFile() as bug_report,
         received_from_child() as log_fd,
         output_for_child() as terminal_fd,
     ):
-        pickle.dump((sys.path, sys.argv, sys.orig_argv, files, FLAGS, SESSION), request)
+        pickle.dump((sys.path, sys.argv, sys.orig_argv, module_files, FLAGS, SESSION), request)
         cloudpickle.dump(function, request)
         request.seek(0)
-        passed = [request.fileno(), answer.fileno(), log_fd, terminal_fd]
-        program = child_command(__name__, *passed, report_fd=report.fileno())
-        code = execute(program, os.environ, pass_fds=[*passed, report.fileno()])
-        raise_reported(report.fileno())
-        if code != 0:
-            raise ClusterError(f"the process that ran in the `hosts` network ended with code {code}")
-        answer.seek(0)
-        result, error = pickle.load(answer)
+
+        child_fds = [request.fileno(), response.fileno(), log_fd, terminal_fd]
+        program = child_command(__name__, *child_fds, report_fd=bug_report.fileno())
+        exit_code = execute(program, os.environ, pass_fds=[*child_fds, bug_report.fileno()])
+
+        raise_reported(bug_report.fileno())
+        if exit_code != 0:
+            raise ClusterError(f"the process that ran in the `hosts` network ended with code {exit_code}")
+        response.seek(0)
+        result, error = pickle.load(response)
+
     if error is not None:
         raise error
     return cast("T", result)
@@ -87,7 +95,7 @@ def _file_of(module: object) -> str | None:
     return file if isinstance(file, str) else None
 
 
-class _ByFile:
+class _FinderByPath:
     """An import finder for the modules that the parent process loaded from file paths."""
 
     def __init__(self, files: Mapping[str, str]) -> None:
@@ -97,11 +105,13 @@ class _ByFile:
         return spec_from_file_location(name, self._files[name]) if name in self._files else None
 
 
-def _portable(error: BaseException) -> BaseException:
+def _picklable(error: BaseException) -> BaseException:
     """Return an error that survives pickling, with its traceback as a note."""
+    # Skip the leading frames that pytest would hide.
     frame = error.__traceback__
     while frame is not None and "__tracebackhide__" in frame.tb_frame.f_locals:
         frame = frame.tb_next
+
     try:
         copy: BaseException = pickle.loads(cloudpickle.dumps(error))
     except Exception:
@@ -111,21 +121,25 @@ def _portable(error: BaseException) -> BaseException:
     return copy
 
 
-def _main(request: IO[bytes], answer: IO[bytes]) -> None:
+def _main(request: IO[bytes], response: IO[bytes]) -> None:
+    """Run as the child process: call the function in `request`, and write (result, error) to `response`."""
     __tracebackhide__ = True
     signal.signal(signal.SIGINT, signal.default_int_handler)
-    sys.path[:], sys.argv, sys.orig_argv, files, flags, session = pickle.load(request)
-    sys.meta_path.append(_ByFile(files))
+    sys.path[:], sys.argv, sys.orig_argv, module_files, flags, session = pickle.load(request)
+    sys.meta_path.append(_FinderByPath(module_files))
     FLAGS.update(flags)
     SESSION.update(session)
+
     try:
-        outcome = cloudpickle.dumps((pickle.load(request)(), None))
+        function = pickle.load(request)
+        outcome = cloudpickle.dumps((function(), None))
     except BaseException as error:
-        outcome = cloudpickle.dumps((None, _portable(error)))
-    answer.write(outcome)
-    for stream in (answer, sys.stdout, sys.stderr):
+        outcome = cloudpickle.dumps((None, _picklable(error)))
+    response.write(outcome)
+    for stream in (response, sys.stdout, sys.stderr):
         stream.flush()
-    os._exit(0)  # a client's thread may wait for ever for a host that is gone
+    # A normal exit would wait for the clients' threads, and one of them may wait forever for a host that is gone.
+    os._exit(0)
 
 
 if __name__ == "__main__":

@@ -75,10 +75,14 @@ class Slot:
 
     @classmethod
     def of(cls, number: int, sites: Mapping[str, str | None], role: str) -> Slot:
+        """Return the slot with this number. sites: {client site: nearest node}"""
         site = list(sites)[number % len(sites)]
-        pinned = number % 4 >= 2
+        is_pinned = number % 4 >= 2
         retry = number % 2 == 0
-        return cls(number, site, sites[site] if pinned else None, retry, pinned and not retry, role)
+        pinned_node = sites[site] if is_pinned else None
+        return cls(
+            number, site, pinned=pinned_node, retry=retry, reads_only=is_pinned and not retry, role=role
+        )
 
 
 class Clients(Protocol):

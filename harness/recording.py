@@ -40,18 +40,22 @@ class Recording:
 
     def __init__(self) -> None:
         self._recorder = Recorder()
-        self._numbers = count()
-        self._processes: dict[object, int] = {}
+        self._process_numbers = count()
+        self._process_of_client: dict[object, int] = {}
 
     @contextmanager
     def __call__(self, f: str, value: Any = None) -> Iterator[Answer]:
-        """Record an operation of this thread or task. f, value: as the model has them (docs/judging.md)"""
+        """Record the `with` block as one operation of this thread or task.
+
+        f, value: the operation's name and argument, in the form that the model expects (see docs/judging.md)
+        """
         client = _client()
         answer = Answer(value)
-        if client not in self._processes:
-            self._processes[client] = next(self._numbers)
-        process = self._processes[client]
+        if client not in self._process_of_client:
+            self._process_of_client[client] = next(self._process_numbers)
+        process = self._process_of_client[client]
         self._recorder.invoke(process, f, value, None)
+
         try:
             yield answer
         except Fail as error:
@@ -59,8 +63,9 @@ class Recording:
             raise
         except BaseException as error:
             self._recorder.complete(process, "info", f, value, None, error=repr(error))
-            # What it does next may overlap with this operation, but is in the same session.
-            self._processes[client] = NamedProcess(next(self._numbers), str(process))
+            # The outcome is unknown, so the client's next operation may overlap with this one. It therefore gets a
+            # new process number. The name of that process says that it continues the same session.
+            self._process_of_client[client] = NamedProcess(next(self._process_numbers), str(process))
             raise
         self._recorder.complete(process, "ok", f, answer.value, None)
 

@@ -1,4 +1,8 @@
-"""Executes one run, saves it, judges it, and writes its report."""
+"""Executes one run, saves it, judges it, and writes its report.
+
+`run_plan` is the entry point, and `run_and_report` shows the steps in their order. What happens to the cluster during
+the run is in trial.py.
+"""
 
 from __future__ import annotations
 
@@ -53,7 +57,7 @@ RUNS = record.RUNS
 
 @dataclass(frozen=True, slots=True)
 class Result:
-    """What `run` returns: the verdicts of a run, its figures, and the place of its files.
+    """The result of `crosswind.run`: the verdicts of a run, its statistics, and the directory of its files.
 
         result = crosswind.run(MyDb, workload="register", nemesis="kill")
         print(result.counts["ok"], result.directory / "report.html")
@@ -79,16 +83,26 @@ class Result:
 
 
 class UnsavedViolationError(RecordError, AssertionError):
-    """Raised if a run found a violation, but could not be saved. The message reports both. run: the judged run"""
+    """Raised if a run found a violation, but could not be saved. The message reports both.
+
+    run: the judged run
+    """
 
     run: Run
 
     @classmethod
     def of(cls, run: Run, why: Exception) -> UnsavedViolationError:
-        finding = findings_of(run)[1][0]
-        head = f"{words.OUTCOME[Validity.NO]}  {finding.rule}"
-        end = [f"no whole report: {why}", "reproduce:", words.visible(run.meta["command"])]
-        error = cls("\n".join([head, *story(finding), *end]))
+        """Create the error for a judged run. `why` is the error that prevented saving it."""
+        _, findings = findings_of(run)
+        finding = findings[0]
+        lines = [
+            f"{words.OUTCOME[Validity.NO]}  {finding.rule}",
+            *story(finding),
+            f"no whole report: {why}",
+            "reproduce:",
+            words.visible(run.meta["command"]),
+        ]
+        error = cls("\n".join(lines))
         error.run = run
         error.__cause__ = why
         return error
@@ -96,7 +110,7 @@ class UnsavedViolationError(RecordError, AssertionError):
 
 def again(plan: Plan, runs: Path, schedule: Sequence[Step] | None, tuning: object) -> Result:
     """Run a plan once with this schedule and, in the simulator, with this tuning."""
-    return _once(plan, runs, lambda progress: None, schedule, tuning)
+    return _run_once(plan, runs, lambda progress: None, schedule, tuning)
 
 
 def run_plan(plan: Plan, runs: Path, show: Callable[[Progress], None] = lambda progress: None) -> Result:
@@ -111,48 +125,54 @@ def run_plan(plan: Plan, runs: Path, show: Callable[[Progress], None] = lambda p
     - If an error ended the run of a user-defined system early, such as a bug in its client, it raises that error.
     """
     __tracebackhide__ = True
-    result = _once(plan, runs, show)
+    result = _run_once(plan, runs, show)
     if only_time_undecided(result.verdicts):
-        result = _once(plan, runs, show)
+        result = _run_once(plan, runs, show)
     return result
 
 
 def only_time_undecided(verdicts: Sequence[Verdict]) -> bool:
     """Return whether the run would have passed, except for verdicts that are unknown because the host was too slow."""
-    doubtful = [v for v in verdicts if v.valid is not Validity.YES]
-    return bool(doubtful) and all(
-        v.valid is Validity.UNKNOWN and v.evidence.get("host_too_slow") for v in doubtful
+    not_passed = [verdict for verdict in verdicts if verdict.valid is not Validity.YES]
+    if not not_passed:
+        return False
+    return all(
+        verdict.valid is Validity.UNKNOWN and verdict.evidence.get("host_too_slow") for verdict in not_passed
     )
 
 
-def _once(
+def _run_once(
     plan: Plan,
     runs: Path,
     show: Callable[[Progress], None],
     schedule: Sequence[Step] | None = None,
     tuning: object = None,
 ) -> Result:
+    """Run a plan once: in this process, or in a child process if the run needs network namespaces of its own."""
     __tracebackhide__ = True
 
-    def run() -> Result:
+    def run_in_this_process() -> Result:
         __tracebackhide__ = True
         with internal_errors_named():
             return run_and_report(plan, runs, show, schedule, tuning)
 
+    # Objects that a test has passed may share state with the test, so they stay in its process if that can create
+    # hosts itself.
     if plan.network != HOSTS or (plan.references and has_own_host()):
-        return run()
+        return run_in_this_process()
+
     from crosswind.harness import on_hosts
 
-    def without_plan() -> dict[str, Any]:
+    def run_in_child_process() -> dict[str, Any]:
         """Run the plan, and return all fields of the result except the plan.
 
         The plan's objects may still hold connections after the run, so they cannot be sent to another process.
         """
         __tracebackhide__ = True
-        result = run()
+        result = run_in_this_process()
         return {field.name: getattr(result, field.name) for field in fields(result) if field.name != "plan"}
 
-    return Result(plan, **on_hosts.call(without_plan))
+    return Result(plan, **on_hosts.call(run_in_child_process))
 
 
 def run_and_report(
@@ -163,26 +183,40 @@ def run_and_report(
     directory = RunDirectory.create(runs, plan.id)
     with answering_sigquit(), kept_in(directory.path):
         log.info("run %s, in %s", plan.id, directory.path)
-        run = _Run(plan, directory, show, schedule)
-        began_ns = time.monotonic_ns()
-        crash = _drive(run.trial, directory.path / "nodes", tuning)
+        run = _RunInProgress(plan, directory, show, schedule)
+        started_ns = time.monotonic_ns()
+        crash = _run_trial(run.trial, directory.path / "nodes", tuning)
+
+        # A run that ended early is saved and judged too, because its history may already show a violation.
         with _interrupt_deferred(crash):
             with contextlib.closing(run.follower), waiting_for("the run to be saved and judged"):
                 with run.saving():
                     run.save(crash)
-                judged, counts = _judge(run, crash)
-            run.publish(judged, runs)
-    if judged.validity is not Validity.NO:
-        _raise_internal(crash, judged, run.trial)
+                judged_run, counts = _judge(run, crash)
+            run.publish(judged_run, runs)
+
+    # A violation matters more to the user than a bug in Crosswind, so such a bug must not hide it.
+    if judged_run.validity is not Validity.NO:
+        _raise_if_internal(crash, judged_run, run.trial)
     if crash is not None:
-        _raise_unless_judged(crash, judged, run.trial)
-    verdicts = judged.verdicts or ()
-    took_s = (time.monotonic_ns() - began_ns) / 1e9
-    summary = counts, counts["leader_changes"], took_s, _describe(crash), tuple(run.trial.schedule)
-    return Result(plan, directory.path, worst(verdicts), tuple(verdicts), *summary)
+        _raise_unless_judged(crash, judged_run, run.trial)
+
+    verdicts = judged_run.verdicts or ()
+    duration_s = (time.monotonic_ns() - started_ns) / 1e9
+    return Result(
+        plan=plan,
+        directory=directory.path,
+        validity=worst(verdicts),
+        verdicts=tuple(verdicts),
+        counts=counts,
+        leader_changes=counts["leader_changes"],
+        duration_s=duration_s,
+        crash=_describe(crash),
+        schedule=tuple(run.trial.schedule),
+    )
 
 
-def _drive(trial: Trial, logs: Path, tuning: Any) -> BaseException | None:
+def _run_trial(trial: Trial, logs: Path, tuning: Any) -> BaseException | None:
     """Run a trial, and return the exception that ended it early, or None.
 
     tuning: the simulator's settings for repeating an earlier run, or None
@@ -195,38 +229,51 @@ def _drive(trial: Trial, logs: Path, tuning: Any) -> BaseException | None:
         else:
             trial.run_on_this_host(logs)
     except KeyboardInterrupt as error:
-        signal.signal(signal.SIGINT, leave)  # whoever presses Ctrl-C again does not want to wait
+        # A user who presses Ctrl-C a second time does not want to wait until the run is saved.
+        signal.signal(signal.SIGINT, leave)
         return error
-    except BaseException as error:  # pytest-timeout raises no Exception
-        return _first(error)
+    except BaseException as error:  # The error of pytest-timeout is not a subclass of Exception.
+        return _first_exception(error)
     return None
 
 
-def _raise_internal(crash: BaseException | None, judged: Run, trial: Trial) -> None:
+def _raise_if_internal(crash: BaseException | None, judged_run: Run, trial: Trial) -> None:
     """Raise InternalError if Crosswind itself has failed in the run, in a fault or in a checker."""
     __tracebackhide__ = True
-    for error in (crash, *(trial.harm.raised if trial.harm is not None else ())):
+    fault_errors = trial.harm.raised if trial.harm is not None else ()
+    for error in (crash, *fault_errors):
         if error is not None and is_internal(error):
             raise InternalError.of(error) from error
-    for verdict in judged.verdicts or ():
+
+    for verdict in judged_run.verdicts or ():
         if FAILED_CHECKER in verdict.evidence:
             raise InternalError(verdict.evidence[FAILED_CHECKER])
 
 
-def _raise_unless_judged(crash: BaseException, judged: Run, trial: Trial) -> None:
+def _raise_unless_judged(crash: BaseException, judged_run: Run, trial: Trial) -> None:
     """Raise the error that ended a run early, unless the verdict already explains it."""
     __tracebackhide__ = True
-    if not isinstance(crash, Exception):
+    if not isinstance(crash, Exception):  # For example, Ctrl-C.
         raise crash
-    is_violated = judged.validity is Validity.NO
-    logs = judged.path / "nodes"
-    # A violation goes before the error that it may have caused. Only a failed start tells more than its verdict.
-    if is_violated and (judged.history.ops or not isinstance(crash, ClusterError)):
-        return
-    if is_violated and not any(f"{it['node']} ended" in str(crash) for it in trial.facts["exits"]):
-        crash.add_note(findings_of(judged)[1][0].headline)
+
+    # A violation may have caused the error, so the violation is reported and the error is not. The exception is a
+    # cluster that failed to start, because that error says more than the verdict.
+    if judged_run.validity is Validity.NO:
+        failed_to_start = isinstance(crash, ClusterError) and not judged_run.history.ops
+        if not failed_to_start:
+            return
+        mentions_an_exit = any(
+            f"{node_exit['node']} ended" in str(crash) for node_exit in trial.facts["exits"]
+        )
+        if not mentions_an_exit:
+            _, findings = findings_of(judged_run)
+            crash.add_note(findings[0].headline)
+
+    logs = judged_run.path / "nodes"
     if isinstance(crash, ClusterError) and any(logs.glob("*/*.log")):
         crash.add_note(f"the nodes' whole logs: {os.path.relpath(logs)}")
+
+    # The system decides whether the error is a mistake that the user must see, such as a bug in their client.
     mistake = system_under_test(trial.plan).mistake(crash)
     if mistake is not None:
         hide_in(mistake)
@@ -240,51 +287,62 @@ def _interrupt_deferred(crash: BaseException | None) -> Iterator[None]:
     A second Ctrl-C ends the process at once.
     """
     __tracebackhide__ = True
-    if (
-        threading.current_thread() is not threading.main_thread()
-        or signal.getsignal(signal.SIGINT) is not signal.default_int_handler
-    ):
+    # Only the main thread can set a handler, and a handler that somebody else has set must stay.
+    is_main_thread = threading.current_thread() is threading.main_thread()
+    if not is_main_thread or signal.getsignal(signal.SIGINT) is not signal.default_int_handler:
         yield
         return
-    signal.signal(signal.SIGINT, lambda *_: signal.signal(signal.SIGINT, leave))
+
+    def on_first_interrupt(*_: object) -> None:
+        signal.signal(signal.SIGINT, leave)
+
+    signal.signal(signal.SIGINT, on_first_interrupt)
     try:
         yield
     finally:
-        came = signal.signal(signal.SIGINT, signal.default_int_handler) is leave
-    if came:
+        last_handler = signal.signal(signal.SIGINT, signal.default_int_handler)
+
+    was_interrupted = last_handler is leave
+    if was_interrupted:
         raise KeyboardInterrupt from crash
 
 
-def _judge(run: _Run, crash: BaseException | None) -> tuple[Run, dict[str, int]]:
+def _judge(run: _RunInProgress, crash: BaseException | None) -> tuple[Run, dict[str, int]]:
     """Judge the saved run and write its report. Return the run with its verdicts, and its statistics.
 
     A run whose files cannot be read never passes.
     """
     directory = run.directory
-    checks = own_checks(getattr(run.trial.workload, "own", None), run.trial.plan.checks)
+    user_workload = getattr(run.trial.workload, "own", None)
+    user_checks = own_checks(user_workload, run.trial.plan.checks)
     try:
-        saved = run.read_back(crash)
-        verdicts = judge(with_own_verdicts(saved, checks), _describe(crash))
+        saved_run = run.read_back(crash)
+        verdicts = judge(with_own_verdicts(saved_run, user_checks), _describe(crash))
     except RecordError as error:
         verdicts = [Verdict("run", Validity.UNKNOWN, f"the evidence cannot be read: {error}")]
         with run.saving():
             directory.write_results(verdicts)
         return Run(directory.path, {}, History(), tuple(verdicts)), figures(History())
-    judged = replace(saved, verdicts=tuple(verdicts))
+
+    judged_run = replace(saved_run, verdicts=tuple(verdicts))
     with run.saving():
         directory.write_results(verdicts)
-        directory.write_report(render(judged))
-    return judged, figures(saved.history)
+        directory.write_report(render(judged_run))
+    return judged_run, figures(saved_run.history)
 
 
-def _first(crash: BaseException) -> BaseException:
+def _first_exception(crash: BaseException) -> BaseException:
+    """Return the first exception inside nested exception groups, or `crash` itself if it is not a group."""
     while isinstance(crash, BaseExceptionGroup):
         crash = crash.exceptions[0]
     return crash
 
 
 def _describe(crash: BaseException | None) -> str | None:
-    return None if crash is None else f"{type(crash).__name__}: {crash}".removesuffix(": ")
+    """Return the type and the message of an error, such as "OSError: disk full"."""
+    if crash is None:
+        return None
+    return f"{type(crash).__name__}: {crash}".removesuffix(": ")
 
 
 def _status(crash: BaseException | None) -> str:
@@ -293,12 +351,13 @@ def _status(crash: BaseException | None) -> str:
 
 def cluster_of(plan: Plan, scratch: Path) -> Any:
     """Create the plan's cluster of real processes. scratch: an empty directory that only this cluster uses"""
-    if plan.network == HOSTS and not has_own_host():  # the caller could not reach hosts
+    # The hosts can be reached only from inside their namespaces, so a caller outside them gets proxies.
+    if plan.network == HOSTS and not has_own_host():
         plan = replace(plan, network=PROXIES)
     return system_under_test(plan).cluster(plan, scratch)
 
 
-class _Run:
+class _RunInProgress:
     """A run in progress, and the directory in which it is saved."""
 
     def __init__(
@@ -310,35 +369,44 @@ class _Run:
     ) -> None:
         self.directory = directory
         self._clock = system_under_test(plan).clock(plan)
-        self.trial = Trial(plan, self._clock, self._tick, schedule)
+        self.trial = Trial(plan, self._clock, self._on_progress, schedule)
         self._show = show
-        self.unsaved: Exception | None = None  # the first error of saving
+        self.save_error: Exception | None = None  # The first error that occurred while the run was saved.
+        # The follower judges the history while it is being written.
         self.follower = Follower(directory.path, fail_fast=plan.fail_fast)
-        self._stage: object = None  # how far the run was when run.json was written
+        self._saved_stage: object = None  # How far the run had come when run.json was last written.
         self._time_zero = {"monotonic_ns": self._clock.now_ns(), "wall_ns": time.time_ns()}
         self._host = host_facts()
-        self.directory.write_run(self._meta("running"))
+
+        self.directory.write_run(self._metadata("running"))
+        # A simulated run keeps its history in memory until `save`.
         if not self._clock.virtual:
             self.trial.recorder.write_to(directory.path / HISTORY)
 
-    def _tick(self, progress: Progress) -> None:
-        """Show the progress, and write what is known so far: this process may be ended without a chance to save."""
+    def _on_progress(self, progress: Progress) -> None:
+        """Show the progress, save what is known so far, and stop the run at a violation if the plan asks for that.
+
+        The files are written during the run because this process may be killed without a chance to save them.
+        """
         self._show(progress)
         if self._clock.virtual:
             return
+
         trial = self.trial
         stage = (progress.phase, trial.schedule, len(trial.facts["exits"]))
-        if stage != self._stage:
-            self._stage = stage
+        if stage != self._saved_stage:
+            self._saved_stage = stage
             self.directory.write(FILE, lambda path: write(trial.schedule, path))
-            self.directory.write_run(self._meta("running"))
+            self.directory.write_run(self._metadata("running"))
         self._write_observations()
-        logged = any(said["matches"] for said in trial.facts.get("logs", {}).values())
-        if self.follower.poll() or (trial.plan.fail_fast and (trial.facts["exits"] or logged)):
+
+        log_has_match = any(node_log["matches"] for node_log in trial.facts.get("logs", {}).values())
+        node_has_failed = trial.facts["exits"] or log_has_match
+        if self.follower.poll() or (trial.plan.fail_fast and node_has_failed):
             trial.stop("at the first violation")
 
     def _write_observations(self) -> None:
-        """Move the observations so far into their file."""
+        """Append the nodes' status replies to their file, and remove them from memory."""
         observations = self.trial.watch.observations if self.trial.watch is not None else []
         self.directory.append("observations.jsonl", observations)
         observations.clear()
@@ -349,34 +417,38 @@ class _Run:
         watch = self.trial.watch
         trial.recorder.close()
         trial.note_end(self.directory.path / "nodes")
+
         self.directory.write(FILE, lambda path: write(trial.schedule, path))
         if self._clock.virtual:
             self.directory.write_history(trial.recorder.ops)
         self._write_observations()
         self.directory.write_worker_states(watch.worker_states if watch is not None else [])
-        self.directory.write_run(self._meta(_status(crash)))
+        self.directory.write_run(self._metadata(_status(crash)))
 
-    def publish(self, judged: Run, runs: Path) -> None:
+    def publish(self, judged_run: Run, runs: Path) -> None:
         """Mark the run as the latest, and update the index of runs. Raise an error if the run was not fully saved."""
         __tracebackhide__ = True
         with self.saving():
             self.directory.mark_latest()
             write_index(runs)
-        if self.unsaved is not None:
-            is_violated = judged.validity is Validity.NO
-            raise UnsavedViolationError.of(judged, self.unsaved) if is_violated else self.unsaved
+
+        if self.save_error is None:
+            return
+        if judged_run.validity is Validity.NO:
+            raise UnsavedViolationError.of(judged_run, self.save_error)
+        raise self.save_error
 
     @contextlib.contextmanager
     def saving(self) -> Iterator[None]:
-        """Store an error of the `with` block in `unsaved`, so that the run is judged before the error is raised."""
+        """Store an error of the `with` block in `save_error`, so that the run is judged before it is raised."""
         try:
             yield
         except OSError as error:
-            self.unsaved = self.unsaved or RecordError(
-                f"{error.filename} cannot be written: {error.strerror}"
-            )
+            if self.save_error is None:
+                self.save_error = RecordError(f"{error.filename} cannot be written: {error.strerror}")
         except Exception as error:
-            self.unsaved = self.unsaved or (error if is_deliberate(error) else InternalError.of(error))
+            if self.save_error is None:
+                self.save_error = error if is_deliberate(error) else InternalError.of(error)
 
     def read_back(self, crash: BaseException | None) -> Run:
         """Load the saved run from its directory. Raises RecordError.
@@ -384,20 +456,26 @@ class _Run:
         Also write the history's digest and columns, unless the follower process has already written them.
         """
         path = self.directory.path
-        followed = self.follower.finish()
+        follower_wrote_digest = self.follower.finish()
         self.follower.close()
-        if is_long(path) and not followed:
-            with self.saving(), contextlib.suppress(HistoryError):  # skim says what is wrong
+        if is_long(path) and not follower_wrote_digest:
+            # If the history is damaged, `skim` reports that below.
+            with self.saving(), contextlib.suppress(HistoryError):
                 self.directory.write_digest()
-        saved = skim(path)
-        if self.unsaved is not None:  # the files lack the run's end
-            meta = json.loads(json.dumps(self._meta(_status(crash))))
-            ops = self.trial.recorder.ops if self._clock.virtual else saved.history.ops
-            return replace(saved, meta=meta, history=replace(saved.history, ops=ops, facts=meta["facts"]))
+        saved_run = skim(path)
+
+        if self.save_error is not None:
+            # The files lack the end of the run, so take it from memory. The round trip through JSON gives the
+            # metadata the same types as if it had been read from its file.
+            meta = json.loads(json.dumps(self._metadata(_status(crash))))
+            ops = self.trial.recorder.ops if self._clock.virtual else saved_run.history.ops
+            history = replace(saved_run.history, ops=ops, facts=meta["facts"])
+            return replace(saved_run, meta=meta, history=history)
+
         if not (path / "columns").exists():
             with self.saving():
-                self.directory.write_columns(saved.history.ops)
-        return saved
+                self.directory.write_columns(saved_run.history.ops)
+        return saved_run
 
     def _command(self) -> str:
         """Return the command that repeats the run.
@@ -411,7 +489,8 @@ class _Run:
             return plan.command_with(os.path.relpath(self.directory.path))
         return plan.command
 
-    def _meta(self, status: str) -> dict[str, Any]:
+    def _metadata(self, status: str) -> dict[str, Any]:
+        """Return the contents of run.json."""
         trial = self.trial
         return {
             "status": status,

@@ -25,10 +25,10 @@ from crosswind.system.orchestrator.mutants import planted
 
 # CPU seconds after which one event counts as an endless loop.
 ENDLESS_S = 10.0
-# The most events in a simulated second, some ten times what a correct cluster needs. More end the run.
+# A run ends if a simulated second has more events than these allow. A correct cluster needs about a tenth of that.
 EVENTS = 5_000
 EVENTS_PER_OPERATION = 50
-# One in so many of the swarm's clusters has workers.
+# With the nemesis `swarm`, every seed that is a multiple of this number gets a cluster with workers.
 WORKERS_EVERY = 8
 
 
@@ -40,7 +40,7 @@ def schedule_of(plan: Plan) -> Schedule:
     """Return the plan's fault schedule, read from its file or else generated from its seed. Raises ScheduleError."""
     if plan.schedule is not None:
         return plan.steps
-    workers = sites.WORKERS if _strikes_workers(plan) else ()
+    workers = sites.WORKERS if _has_worker_faults(plan) else ()
     nodes = sites.control_plane(plan.nodes)
     return draw(plan.nemeses, plan.seed, nodes, workers, plan.length_s, capabilities=SimCluster.capabilities)
 
@@ -56,11 +56,11 @@ def tuning(plan: Plan, schedule: Sequence[Step] | None = None, *, inside: bool =
     knobs = drawn(plan.seed, sites.control_plane(plan.nodes))
     if any(step.nemesis in OF_DISKS for step in steps):
         knobs = replace(knobs, shell=True)
-    workers = _strikes_workers(plan) or plan.seed % WORKERS_EVERY == 0
-    return Tuning(knobs, workers=workers, inside=inside)
+    has_workers = _has_worker_faults(plan) or plan.seed % WORKERS_EVERY == 0
+    return Tuning(knobs, workers=has_workers, inside=inside)
 
 
-def _strikes_workers(plan: Plan) -> bool:
+def _has_worker_faults(plan: Plan) -> bool:
     return any(nemesis.on == "workers" for nemesis in plan.faults().values())
 
 
@@ -108,39 +108,41 @@ def run_in_simulator(trial: Trial, cluster: SimCluster, logs: Path | None) -> No
 def _endless_loops_ended(cluster: SimCluster) -> Iterator[None]:
     """Raise EndlessError inside an event that computes for too long."""
     if threading.current_thread() is not threading.main_thread():
-        yield  # other threads get no signals
+        yield  # Other threads get no signals.
         return
-    seen_ns = -1
 
-    def look(*_: object) -> None:
-        nonlocal seen_ns
-        if cluster.loop.now_ns == seen_ns:
+    # A timer of CPU time fires regularly. If the simulated time is the same twice in a row, one event is stuck.
+    last_check_ns = -1
+
+    def check_progress(*_: object) -> None:
+        nonlocal last_check_ns
+        if cluster.loop.now_ns == last_check_ns:
             raise EndlessError(
-                f"stuck in a loop at {seen_ns / 1e9:.3f} s: one event has used {ENDLESS_S:g} s of CPU time"
+                f"stuck in a loop at {last_check_ns / 1e9:.3f} s: one event has used {ENDLESS_S:g} s of CPU time"
             )
-        seen_ns = cluster.loop.now_ns
+        last_check_ns = cluster.loop.now_ns
 
-    before = signal.signal(signal.SIGVTALRM, look)
+    previous_handler = signal.signal(signal.SIGVTALRM, check_progress)
     signal.setitimer(signal.ITIMER_VIRTUAL, ENDLESS_S / 2, ENDLESS_S / 2)
     try:
         yield
     finally:
         signal.setitimer(signal.ITIMER_VIRTUAL, 0)
-        signal.signal(signal.SIGVTALRM, before)
+        signal.signal(signal.SIGVTALRM, previous_handler)
 
 
 def facts(cluster: SimCluster, tuned: Tuning) -> RunFacts:
     """Return what a simulated run adds to its facts."""
-    seen: RunFacts = {
+    run_facts: RunFacts = {
         "trace_hash": f"{cluster.trace_hash:016x}",
         "tuning": {"knobs": tuned.knobs.to_json(), "workers": tuned.workers},
         "simulated_s": round(cluster.now_ns() / 1e9, 3),
     }
-    watching = cluster.watching
-    if isinstance(watching, Watchdog):
-        seen["invariants"] = {
-            "violations": [violation.to_json() for violation in watching.violations],
-            "steps": watching.steps,
-            "commits": watching.commits,
+    watchdog = cluster.watching
+    if isinstance(watchdog, Watchdog):
+        run_facts["invariants"] = {
+            "violations": [violation.to_json() for violation in watchdog.violations],
+            "steps": watchdog.steps,
+            "commits": watchdog.commits,
         }
-    return seen
+    return run_facts

@@ -33,12 +33,15 @@ class StatusLine:
         return (columns or shutil.get_terminal_size().columns) - 1
 
     def show(self, text: str) -> None:
-        if self._is_on and (text or self._shown):
-            self._stream.write(
-                _AFTER_CURSOR.format(text) if self._after_cursor else CLEAR + text[: self.width]
-            )
-            self._stream.flush()
-            self._shown = text
+        """Replace the line with `text`. An empty text removes the line."""
+        if not self._is_on or not (text or self._shown):
+            return
+        if self._after_cursor:
+            self._stream.write(_AFTER_CURSOR.format(text))
+        else:
+            self._stream.write(CLEAR + text[: self.width])
+        self._stream.flush()
+        self._shown = text
 
     def clear(self) -> bool:
         """Remove the line from the terminal. Return whether there was one."""

@@ -1,4 +1,11 @@
-"""The phases of a run on any kind of cluster: load with faults, healing, recovery and final reads."""
+"""The phases of a run on any kind of cluster: load with faults, healing, recovery and final reads.
+
+`Trial.run` starts and stops the cluster, and `Trial._run_phases` shows the phases in their order. The protocols
+`System` and `Phases` hold what differs from one system to another.
+
+A run's *facts* are what the checkers must know besides the history, such as when each phase began and which nodes
+exited. They are saved in run.json.
+"""
 
 from __future__ import annotations
 
@@ -36,9 +43,13 @@ from crosswind.system import ORCHESTRATOR
 from crosswind.system.loading import is_own
 from crosswind.workloads.workload import Workload
 
+# How long the system may take to acknowledge a write after the faults, before scaling by the plan's pace.
 RECOVERY_DEADLINE_S = 20.0
+# How often a run checks whether `Trial.stop` was called.
 STOP_CHECK_S = 0.05
+# If the harness' event loop was ever later than this, the run's facts say that it lagged.
 LOOP_LAG_FLAG_NS = 20_000_000
+_PROGRESS_INTERVAL_S = 0.5
 
 C = TypeVar("C", bound=Cluster)
 
@@ -92,7 +103,7 @@ class System(Planner, Protocol[C]):
     def clients(self, cluster: C) -> Clients: ...
     def phases_of(self, cluster: C, load: Load, watch: Watch) -> Phases: ...
     def mistake(self, crash: BaseException) -> BaseException | None:
-        """Return what to raise after a run that ended early; None if the verdict says enough."""
+        """Return the error to raise after a run that ended early, or None if the verdict says enough."""
 
     # Only older programs call these two.
     def phases(self, trial: Trial, cluster: C, load: Load) -> Phases:
@@ -103,13 +114,17 @@ class System(Planner, Protocol[C]):
 
 
 def system_under_test(plan: Plan) -> System[Any]:
-    """Return the plan's system, with all that a run needs of it."""
+    """Return the plan's system. A plan knows it only as a `Planner`, but each planner is also a `System`."""
     return cast("System[Any]", plan.subject)
 
 
 @dataclass
 class Progress:
-    """The current state of a run, for the progress line. now_ns: the run's clock"""
+    """The current state of a run, for the progress line.
+
+    harm:   the injector of the faults
+    now_ns: the run's clock
+    """
 
     plan: Plan
     phase: str = "start"
@@ -123,6 +138,7 @@ class Progress:
 class Trial:
     """One run in progress. It stores each result as soon as it is known, so that a crash loses nothing.
 
+    show:     called regularly with the run's progress
     schedule: the faults to inject. If None, they are read from the plan's schedule file, or generated at random
     """
 
@@ -137,20 +153,26 @@ class Trial:
         self.clock = clock
         self._system = system_under_test(plan)
         self._faults = plan.faults()
-        self._aimed = plan.aimed_faults
-        self.workload: Workload | None = None
-        self.recorder = Recorder(clock.now_ns)
+        self._aimed_faults = plan.aimed_faults
+        self._is_schedule_given = schedule is not None or plan.schedule is not None
         self.schedule = plan.steps if schedule is None else tuple(schedule)
+
+        # What the run records.
+        self.recorder = Recorder(clock.now_ns)
         self.facts: RunFacts = {"phases": {}, "nodes": [], "workers": [], "starts": {}, "exits": []}
         if len(plan.workloads) > 1:
             self.facts["workloads"] = {name: {} for name in plan.workloads}
+
+        # These exist only once the cluster has started. `harm` is the injector of the faults.
+        self.workload: Workload | None = None
         self.watch: Watch | None = None
         self.harm: Injector | None = None
-        # Of a simulated cluster that nobody will look at again: there is no need to heal it.
+
+        # The caller sets this if nobody will look at a simulated cluster again. Its faults are then not healed.
         self.abandoned = False
-        # How many lists or registers the clients use at a time; None: as many as usual.
+        # How many lists or registers the clients use at a time. None means the workload's default.
         self.keys: int | None = None
-        self._given = schedule is not None or plan.schedule is not None
+
         self._show = show
         self._stop_reason: str | None = None
         self._progress = Progress(plan, began_ns=clock.now_ns(), now_ns=clock.now_ns, recorder=self.recorder)
@@ -163,32 +185,43 @@ class Trial:
             "workers": list(cluster.workers),
             "capabilities": sorted(cluster.capabilities),
             "cluster": cluster.name,
-            "nemeses": [word for word in self.plan.fault_words if word != "none"],
+            "nemeses": [fault for fault in self.plan.fault_words if fault != "none"],
             **self._system.facts(cluster),
         }
-        if own := [word for word, (name, _) in self._aimed.items() if name not in NEMESES]:
-            self.facts["own_faults"] = own
+        user_faults = [fault for fault, aimed in self._aimed_faults.items() if aimed.name not in NEMESES]
+        if user_faults:
+            self.facts["own_faults"] = user_faults
         if is_own(self.plan.workload):
             self.facts["own_workload"] = True
-        if not self._given and not self.plan.back_to_back:
+
+        # Back-to-back faults have no schedule in advance, because each begins when the system has recovered.
+        if not self._is_schedule_given and not self.plan.back_to_back:
             plan = self.plan
-            words = self.plan.fault_words
-            fail_over = [word for word in words if self._must_fail_over(word, cluster)]
-            self.schedule = self._draw(cluster, words, plan.seed, plan.length_s / plan.pace, fail_over)
-        for name in dict.fromkeys([*self._faults, *(step.nemesis for step in self.schedule)]):
-            does = declared(self._faults.get(name) or NEMESES.get(name))
-            self.facts.setdefault("declared", {})[name] = vars(does) | {"harms": sorted(does.harms)}
+            faults = plan.fault_words
+            leader_first = [fault for fault in faults if self._must_fail_over(fault, cluster)]
+            self.schedule = self._draw_schedule(
+                cluster, faults, plan.seed, plan.length_s / plan.pace, leader_first
+            )
+
+        # The checkers need to know what each kind of fault declares that it does to the system.
+        fault_names = dict.fromkeys([*self._faults, *(step.nemesis for step in self.schedule)])
+        for name in fault_names:
+            effects = declared(self._faults.get(name) or NEMESES.get(name))
+            self.facts.setdefault("declared", {})[name] = vars(effects) | {"harms": sorted(effects.harms)}
+
+        # This list is still empty. The faults add the times in which they silence a node.
         self.facts["silences"] = in_force(cluster).spans
 
-    def _draw(
-        self, cluster: Cluster, words: Sequence[str], seed: int, length_s: float, fail_over: Sequence[str]
+    def _draw_schedule(
+        self, cluster: Cluster, faults: Sequence[str], seed: int, length_s: float, fail_over: Sequence[str]
     ) -> Schedule:
         """Generate a random fault schedule, adapt it to the system, and scale its times by the plan's pace.
 
-        length_s: the length of the schedule before scaling
+        length_s:  the length of the schedule before scaling
+        fail_over: the faults that must hit the leader first
         """
         steps = draw(
-            words,
+            faults,
             seed,
             cluster.nodes,
             cluster.workers,
@@ -206,24 +239,35 @@ class Trial:
         kind would never hit all nodes.
         """
 
-        def draft(word: str, seed: int, fail_over: bool) -> Schedule:
-            length_s = max(DRAFT_S, self._faults[self._aimed[word].name].min_time_s)
-            return self._draw(cluster, [word], seed, length_s, [word] * fail_over)
+        def draft(fault: str, seed: int, fail_over: bool) -> Schedule:
+            """Draw a schedule that has only this kind of fault."""
+            nemesis = self._faults[self._aimed_faults[fault].name]
+            length_s = max(DRAFT_S, nemesis.min_time_s)
+            return self._draw_schedule(cluster, [fault], seed, length_s, [fault] if fail_over else [])
 
-        words = [word for word in self.plan.turn_words if word != "none"]
-        deposing = (it for it in words if it in self._aimed and does_of(it).begins_with_leader)
-        first = next((word for word in deposing if self._must_fail_over(word, cluster)), "")
-        return Turns(words, self.plan.seed, draft, self.plan.pace, first)
+        faults = [fault for fault in self.plan.turn_words if fault != "none"]
+        leader_first = ""
+        for fault in faults:
+            is_single_fault = (
+                fault in self._aimed_faults
+            )  # The others are pairs, such as "kill-during-clock".
+            if is_single_fault and does_of(fault).begins_with_leader and self._must_fail_over(fault, cluster):
+                leader_first = fault
+                break
+        return Turns(faults, self.plan.seed, draft, self.plan.pace, leader_first)
 
-    def _must_fail_over(self, word: str, cluster: Cluster) -> bool:
-        """Return whether a nemesis must hit the leader first.
+    def _must_fail_over(self, fault: str, cluster: Cluster) -> bool:
+        """Return whether a fault must hit the leader first, which it must if several of its targets can lead.
 
         This is never required in the simulator. There, a seed must always give the same run, and a sweep tries
         thousands of seeds anyway.
         """
-        aim = self._aimed[word].aim
-        aimed = aimed_at(cluster, aim) if aim else cluster.nodes
-        return not self.clock.virtual and len(set(aimed) & set(self._system.candidates(cluster))) > 1
+        role_or_node = self._aimed_faults[fault].aim
+        targets = aimed_at(cluster, role_or_node) if role_or_node else cluster.nodes
+        if self.clock.virtual:
+            return False
+        possible_leaders = set(targets) & set(self._system.candidates(cluster))
+        return len(possible_leaders) > 1
 
     def stop(self, why: str) -> None:
         """End the load and the faults of a real run early, from any thread. Healing and the final reads follow."""
@@ -241,70 +285,97 @@ class Trial:
             self.clock.run(run(Path(scratch)))
 
     async def run(self, cluster: Cluster, logs: Path | None) -> None:
-        """Run the trial from the cluster's start to its end. logs: where the nodes' logs go; None: nowhere"""
+        """Start the cluster, take it through all phases, and stop it.
+
+        logs: the directory for the nodes' logs, or None to discard them
+        """
         try:
             with waiting_for("the cluster to start"):
                 await cluster.start()
-            async with self._background(cluster) as watch, asyncio.TaskGroup() as group:
-                failing = group.create_task(self._fail_with(cluster))
-                load = self._load(cluster)
+
+            async with self._watching(cluster) as watch, asyncio.TaskGroup() as group:
+                # If this task raises, the task group cancels the phases.
+                failure_monitor = group.create_task(self._raise_on_failure(cluster))
+                load = self._create_loads(cluster)
                 async with load.client_processes():
                     try:
-                        await self._phases(cluster, load, self._system.phases_of(cluster, load, watch))
+                        await self._run_phases(cluster, load, self._system.phases_of(cluster, load, watch))
                     finally:
-                        self.facts |= load.facts
-                        if slow := sum(it.slow_connects for it in load.loads):
-                            self.facts["slow_connects"] = slow
-                failing.cancel()
+                        self._record_load_facts(load)
+                failure_monitor.cancel()
         finally:
-            await self._collect(cluster, logs)
+            await self._shut_down(cluster, logs)
 
-    def _load(self, cluster: Cluster) -> Load:
-        """Make a load for each workload, and return the first."""
+    def _create_loads(self, cluster: Cluster) -> Load:
+        """Create a load for each workload. Return the first, which also runs the others."""
         plan = self.plan
         clients = self._system.clients(cluster)
-        first = None
+        first_load = None
         for name in plan.workloads:
             workload = self._system.workload(name, plan.keys or self.keys)
             if plan.system != ORCHESTRATOR:
                 workload.vary(plan.shape)
-            load = Load(plan, workload, cluster, self.recorder, clients, first=first)
-            first = first or load
-        self.workload = load.loads[0].workload
-        return load.loads[0]
+            load = Load(plan, workload, cluster, self.recorder, clients, first=first_load)
+            if first_load is None:
+                first_load = load
 
-    async def _fail_with(self, cluster: Cluster) -> None:
+        assert first_load is not None, "a plan has at least one workload"
+        self.workload = first_load.workload
+        return first_load
+
+    def _record_load_facts(self, first_load: Load) -> None:
+        self.facts |= first_load.facts
+        slow_connects = sum(load.slow_connects for load in first_load.loads)
+        if slow_connects:
+            self.facts["slow_connects"] = slow_connects
+
+    async def _raise_on_failure(self, cluster: Cluster) -> None:
         """Raise ClusterFailed as soon as the cluster fails for a reason outside the system and its faults."""
-        if hasattr(cluster, "failure"):
-            error = await cluster.failure()
-            phases = self.facts["phases"]
-            since_s = (self.clock.now_ns() - phases.get("load", phases["start"])) / 1e9
-            began = "load" if "load" in phases else "run"
-            raise ClusterFailed(
-                f"the cluster failed {since_s:.1f} s after the {began} began: {error}"
-            ) from error
+        if not hasattr(cluster, "failure"):
+            return
+        error = await cluster.failure()
 
-    async def _phases(self, cluster: Cluster, load: Load, phases: Phases) -> None:
+        phase_starts_ns = self.facts["phases"]
+        if "load" in phase_starts_ns:
+            what_began = "load"
+            began_ns = phase_starts_ns["load"]
+        else:
+            what_began = "run"
+            began_ns = phase_starts_ns["start"]
+        elapsed_s = (self.clock.now_ns() - began_ns) / 1e9
+        raise ClusterFailed(
+            f"the cluster failed {elapsed_s:.1f} s after the {what_began} began: {error}"
+        ) from error
+
+    async def _run_phases(self, cluster: Cluster, load: Load, phases: Phases) -> None:
         """Take a started cluster through the load and the faults, the healing and the final reads."""
-        harm = self.harm = self._progress.harm = self._injector(cluster, phases)
+        injector = self._create_injector(cluster, phases)
+        self.harm = injector
+        self._progress.harm = injector
         await phases.begin()
+
+        # Run the load under faults. The faults are healed even if that ends with an error.
         self.enter("load")
         try:
             with waiting_for("the load and the faults to end"):
-                await self._load_and_faults(cluster, load, harm)
+                await self._run_load_and_faults(cluster, load, injector)
         finally:
             self.enter("heal")
             if not self.abandoned:
-                await harm.heal()
+                await injector.heal()
         if load.meter is not None:
             self.facts["rate"] = load.meter.facts()
-        if "stopped_early" in self.facts and not harm.stuck:
+        if "stopped_early" in self.facts and not injector.stuck:
             await phases.after_step()
         self.facts["still_harmed"] = list(await cluster.still_harmed())
+
+        # The system has recovered when it acknowledges a write again.
         with waiting_for("a write to succeed after the faults"):
             recovered = await load.recover(self._recovery_deadline_s)
         self.facts["recovered"] = recovered
         self.facts |= await phases.after_heal(self.facts["phases"]["heal"], recovered=recovered)
+
+        # Let the nodes catch up, and read what the system has kept.
         if recovered:
             self.enter("recovered")
             with waiting_for("the nodes to catch up"):
@@ -313,9 +384,9 @@ class Trial:
         with waiting_for("the final reads"):
             self.facts |= await phases.end(recovered=recovered)
 
-    def _injector(self, cluster: Cluster, phases: Phases) -> Injector:
+    def _create_injector(self, cluster: Cluster, phases: Phases) -> Injector:
         if self.plan.back_to_back:
-            faults = self.schedule if self._given else self._turns(cluster)
+            faults = self.schedule if self._is_schedule_given else self._turns(cluster)
             return BackToBack(faults, cluster, self.recorder, self.plan, phases.after_step)
         return Injector(
             self.schedule,
@@ -328,50 +399,56 @@ class Trial:
             tried=self.plan.tried,
         )
 
-    async def _load_and_faults(self, cluster: Cluster, load: Load, harm: Injector) -> None:
-        stop = asyncio.Event()
+    async def _run_load_and_faults(self, cluster: Cluster, load: Load, injector: Injector) -> None:
+        """Run the clients and the faults side by side, until the planned time is over or `stop` is called."""
+        stop_load = asyncio.Event()
         async with asyncio.TaskGroup() as group:
-            group.create_task(load.run(stop, measure=not self.clock.virtual))
-            faults = group.create_task(harm.run())
+            group.create_task(load.run(stop_load, measure=not self.clock.virtual))
+            fault_task = group.create_task(injector.run())
             if self.plan.background_maintenance:
-                background = Background(self.plan, cluster, self.recorder, harm)
-                self.facts["background"] = background.facts
-                group.create_task(background.run(stop))
-            until_s = now_s() + self.plan.length_s
-            async with self._until_stopped(faults):
+                maintenance = Background(self.plan, cluster, self.recorder, injector)
+                self.facts["background"] = maintenance.facts
+                group.create_task(maintenance.run(stop_load))
+
+            planned_end_s = now_s() + self.plan.length_s
+            async with self._until_stopped(fault_task):
                 await asyncio.sleep(self.plan.length_s)
-                await faults
-                if harm.late_s:
-                    await asyncio.sleep(max(0.0, until_s + harm.late_s - now_s()))
-            stop.set()
+                await fault_task
+                # If slow faults have postponed the schedule, the load goes on for that much longer.
+                if injector.late_s:
+                    await asyncio.sleep(max(0.0, planned_end_s + injector.late_s - now_s()))
+            stop_load.set()
+
             if not self.clock.virtual:
+                overrun_s = now_s() - planned_end_s
                 self.facts["load_s"] = {
                     "asked": self.plan.time_limit_s if self.plan.has_time_limit else None,
                     "planned": round(self.plan.length_s, 3),
-                    "took": round(now_s() - until_s + self.plan.length_s, 3),
+                    "took": round(self.plan.length_s + overrun_s, 3),
                 }
 
     @contextlib.asynccontextmanager
-    async def _until_stopped(self, faults: asyncio.Task[None]) -> AsyncIterator[None]:
+    async def _until_stopped(self, fault_task: asyncio.Task[None]) -> AsyncIterator[None]:
         """Abort the `with` block and cancel the faults once `stop` is called. Let a running inject or heal finish."""
 
-        async def watch() -> None:
+        async def abort_when_stopped() -> None:
             while self._stop_reason is None or self.recorder.acting:
                 await asyncio.sleep(STOP_CHECK_S)
             self.facts["stopped_early"] = self._stop_reason
-            block.reschedule(0)
-            faults.cancel()
+            timeout.reschedule(0)
+            fault_task.cancel()
 
-        watching = None if self.clock.virtual else asyncio.create_task(watch())
+        abort_task = None if self.clock.virtual else asyncio.create_task(abort_when_stopped())
         try:
-            async with asyncio.timeout(None) as block:
+            # This timeout has no deadline. The task above aborts the block by giving it one that has passed.
+            async with asyncio.timeout(None) as timeout:
                 yield
         except TimeoutError:
-            if not block.expired():
+            if not timeout.expired():  # The error came from the block itself.
                 raise
         finally:
-            if watching is not None:
-                watching.cancel()
+            if abort_task is not None:
+                abort_task.cancel()
 
     @property
     def _recovery_deadline_s(self) -> float:
@@ -381,63 +458,75 @@ class Trial:
         """
         if self.clock.virtual:
             return 3 * RECOVERY_DEADLINE_S
-        stuck = self.harm is not None and self.harm.stuck  # then nobody can expect the system to recover
-        return RECOVERY_DEADLINE_S * (1.0 if stuck else self.plan.pace)
+        # Nobody can expect a recovery while a fault is stuck, so the deadline is then not scaled.
+        if self.harm is not None and self.harm.stuck:
+            return RECOVERY_DEADLINE_S
+        return RECOVERY_DEADLINE_S * self.plan.pace
 
     @contextlib.asynccontextmanager
-    async def _background(self, cluster: Cluster) -> AsyncIterator[Watch]:
+    async def _watching(self, cluster: Cluster) -> AsyncIterator[Watch]:
         """Watch the cluster and show the progress in the background, for the length of the block."""
-        self.watch = self._progress.watch = Watch(cluster, self.clock)
-        tasks = [asyncio.create_task(self.watch.run()), asyncio.create_task(self._show_often(cluster))]
+        self.watch = Watch(cluster, self.clock)
+        self._progress.watch = self.watch
+        tasks = [asyncio.create_task(self.watch.run()), asyncio.create_task(self._report_progress(cluster))]
         try:
             yield self.watch
         finally:
             for task in tasks:
                 task.cancel()
-            for ended in await asyncio.gather(*tasks, return_exceptions=True):
-                if isinstance(ended, Exception):  # nobody watched since, and nobody may think otherwise
-                    raise ended
+            # If a task has failed, the rest of the run was not watched. That must not go unnoticed.
+            for outcome in await asyncio.gather(*tasks, return_exceptions=True):
+                if isinstance(outcome, Exception):
+                    raise outcome
 
-    async def _show_often(self, cluster: Cluster) -> None:
+    async def _report_progress(self, cluster: Cluster) -> None:
+        """Update the facts and the schedule, and show the progress, until the task is cancelled."""
         while True:
-            self._note_nodes(cluster)
+            self._record_node_facts(cluster)
             if self.plan.back_to_back and self.harm is not None:
                 self.schedule = self.harm.schedule
             self._show(self._progress)
-            await asyncio.sleep(0.5)
+            await asyncio.sleep(_PROGRESS_INTERVAL_S)
 
-    def _note_nodes(self, cluster: Cluster) -> None:
+    def _record_node_facts(self, cluster: Cluster) -> None:
         self.facts |= {"starts": dict(cluster.starts), "exits": list(cluster.exits)}
         self.facts |= self._system.log_facts(cluster)
 
-    async def _collect(self, cluster: Cluster, logs: Path | None) -> None:
+    async def _shut_down(self, cluster: Cluster, logs: Path | None) -> None:
+        """Record the faults as they really happened, save the nodes' logs, and stop the cluster."""
         self.enter("end")
         if self.harm is not None:
             self.schedule = self.harm.schedule
             self.facts |= self.harm.facts
+
         try:
             if logs is not None:
                 await cluster.save_logs(logs)
-        except OSError:  # a part of the logs would make a correct system look guilty
+        except OSError:
+            # Incomplete logs could make a correct system look broken, so none are kept.
             shutil.rmtree(str(logs), ignore_errors=True)
             raise
         finally:
             with waiting_for("the cluster to stop"):
                 await cluster.stop()
-            self._note_nodes(cluster)
+            self._record_node_facts(cluster)
 
     def note_end(self, logs: Path) -> None:
         """Add the facts that are known only after the run, however it ended. logs: as for `run`"""
-        self.facts["events"] = {
-            node: [file.read_bytes().count(b"\n") for file in sorted((logs / node).glob("events-*.jsonl"))]
-            for node in self.facts["nodes"]
-        }
+        # For each node, count the lines in each of its event logs.
+        event_counts = {}
+        for node in self.facts["nodes"]:
+            event_logs = sorted((logs / node).glob("events-*.jsonl"))
+            event_counts[node] = [path.read_bytes().count(b"\n") for path in event_logs]
+        self.facts["events"] = event_counts
+
         self.facts["errors"] = list(self.harm.errors) if self.harm is not None else []
         self.facts["left_out"] = list(self.harm.left_out) if self.harm is not None else []
         self.facts["loop_lag_ns"] = self.watch.loop_lag_ns if self.watch is not None else 0
         self.facts["loop_lagged"] = self.facts["loop_lag_ns"] > LOOP_LAG_FLAG_NS
 
     def enter(self, name: str) -> None:
+        """Record that the phase with this name begins now."""
         log.info("phase: %s", name)
         self.facts["phases"][name] = self.clock.now_ns()
         self._progress.phase = name

@@ -31,11 +31,11 @@ class Watch:
         self.status: dict[str, dict[str, Any]] = {}
         self.loop_lag_ns = 0
         self.saw_leader = False
-        self._asking = asyncio.Lock()
+        self._status_lock = asyncio.Lock()
 
     def paused(self) -> AbstractAsyncContextManager[None]:
-        """Ask no node for its status during a block."""
-        return self._asking
+        """Return a context manager during which no node is asked for its status."""
+        return self._status_lock
 
     async def run(self) -> None:
         """Watch the cluster until the task is cancelled."""
@@ -48,12 +48,14 @@ class Watch:
     @property
     def leader(self) -> tuple[str, int] | None:
         """Return (node, term) of the leader, or None. If several nodes claim to lead, choose the highest term."""
-        leaders = [s for s in self.status.values() if s["role"] == "leader"]
-        best = max(leaders, key=lambda s: s["term"], default=None)
-        return (best["node"], best["term"]) if best is not None else None
+        leaders = [status for status in self.status.values() if status["role"] == "leader"]
+        if not leaders:
+            return None
+        newest = max(leaders, key=lambda status: status["term"])
+        return newest["node"], newest["term"]
 
     async def _observe(self) -> None:
-        async with self._asking:
+        async with self._status_lock:
             self.status = await self._cluster.statuses()
         self.saw_leader = self.saw_leader or self.leader is not None
         now_ns = self._clock.now_ns()
@@ -66,13 +68,13 @@ class Watch:
 
     async def _measure_lag(self) -> None:
         while True:
-            due = self._clock.now_ns() + int(LOOP_TICK_S * 1e9)
+            due_ns = self._clock.now_ns() + int(LOOP_TICK_S * 1e9)
             await asyncio.sleep(LOOP_TICK_S)
-            self.loop_lag_ns = max(self.loop_lag_ns, self._clock.now_ns() - due)
+            self.loop_lag_ns = max(self.loop_lag_ns, self._clock.now_ns() - due_ns)
 
     @staticmethod
     async def _every(interval_s: float, action: Any) -> None:
         while True:
-            began = now_s()
+            started_s = now_s()
             await action()
-            await asyncio.sleep(max(0.0, interval_s - (now_s() - began)))
+            await asyncio.sleep(max(0.0, interval_s - (now_s() - started_s)))

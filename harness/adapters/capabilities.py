@@ -47,8 +47,8 @@ class _CutsSilently(nemesis.Cluster, Protocol):
 
 
 _WITH_SHAPER = (HostsCluster, ComposeCluster, SshCluster)
-_OF_USERS = (SystemCluster, ComposeCluster, RunningCluster)
-_ALL = (LocalCluster, DockerCluster, SimCluster, *_OF_USERS)
+_USER_CLUSTERS = (SystemCluster, ComposeCluster, RunningCluster)
+_ALL = (LocalCluster, DockerCluster, SimCluster, *_USER_CLUSTERS)
 _WITH_FILES = (LocalCluster, DockerCluster, SystemCluster, ComposeCluster)
 
 CLAIMS = (
@@ -77,6 +77,6 @@ CLAIMS = (
     Claim[nemesis.CanJump]("clock-jump", LocalCluster, SystemCluster),
     Claim[CanUpgrade]("versions", SystemCluster),
     Claim[CanThrottle]("throttle", SystemCluster),
-    Claim[CanMaintain]("maintenance", *_OF_USERS),
-    Claim[CanRunUserCode]("user-code", *_OF_USERS),
+    Claim[CanMaintain]("maintenance", *_USER_CLUSTERS),
+    Claim[CanRunUserCode]("user-code", *_USER_CLUSTERS),
 )

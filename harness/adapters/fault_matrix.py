@@ -1,4 +1,4 @@
-"""The ways to run a system, and the faults that each supports."""
+"""The backends that can run a system, and the faults that each supports."""
 
 from __future__ import annotations
 
@@ -11,22 +11,27 @@ from crosswind.harness.adapters import orchestrator
 from crosswind.harness.adapters.system import CLUSTERS as OF_USERS
 from crosswind.harness.adapters.system import supported
 
-# {how a user's class says where its nodes come from, or --cluster of the orchestrator: the kind of cluster}
+# {backend: its cluster class}. A backend is named by the attribute of a user's class that says where its nodes come
+# from, or by the orchestrator's --cluster.
 WAYS: dict[str, type[Any]] = {"hosts": HostsCluster, **OF_USERS, **CLUSTERS}
 
 
 class Least:
     """A minimal system class. It has none of the optional methods that some faults need."""
 
-    faults = dict.fromkeys(FAULTS)  # the commands for a system that runs already
+    faults = dict.fromkeys(FAULTS)  # The commands that inject faults into a system that is already running.
 
 
 class Led(Least):
+    """A minimal system class that can tell which node leads."""
+
     def leads(self, node: object) -> bool:
         raise NotImplementedError
 
 
 class _HasAll(type):
+    """A metaclass whose classes seem to have every attribute."""
+
     def __getattr__(cls, name: str) -> object:
         if name.startswith("__"):
             raise AttributeError(name)

@@ -43,8 +43,8 @@ WORKERS_DEADLINE_S = 20.0
 FINAL_READS_DEADLINE_S = 20.0
 SETTLE_DEADLINE_S = 10.0
 _POLL_S = 0.05
-LAST_COMMANDS = 3
-# A follower is given 500 ms to apply a command: one that is younger when the run ends cannot be judged.
+LAST_COMMANDS = 3  # How many writes are sent after the recovery, to make the followers catch up.
+# A follower is given 500 ms to apply a command, so a command that is younger when the run ends cannot be judged.
 APPLIED_WITHIN_S = 0.6
 
 
@@ -76,17 +76,17 @@ class Orchestrator(System[Clouds]):
     def usual_runs(
         self, workloads: Sequence[str], nemeses: Sequence[tuple[str, ...]], nodes: int
     ) -> list[tuple[str, tuple[str, ...]]]:
-        usual = [(name,) for name in DEFAULT_NEMESES if NEMESES[name].min_nodes <= nodes]
-        chosen = list(itertools.product(workloads or DEFAULT_WORKLOADS, nemeses or usual))
-        return chosen if workloads or nemeses else [*chosen, *DEFAULT_EXTRAS]
+        default_nemeses = [(name,) for name in DEFAULT_NEMESES if NEMESES[name].min_nodes <= nodes]
+        runs = list(itertools.product(workloads or DEFAULT_WORKLOADS, nemeses or default_nemeses))
+        return runs if workloads or nemeses else [*runs, *DEFAULT_EXTRAS]
 
     def roles(self, plan: Plan) -> Mapping[str, str]:
         known("cluster", plan.cluster, CLUSTERS)
-        counts = CLUSTERS[plan.cluster].node_counts
-        if plan.nodes not in counts:
+        node_counts = CLUSTERS[plan.cluster].node_counts
+        if plan.nodes not in node_counts:
             raise PlanError(
                 f"--nodes={plan.nodes} --cluster={plan.cluster}: the control plane of this cluster has"
-                f" {' or '.join(map(str, counts))} nodes; change --nodes"
+                f" {' or '.join(map(str, node_counts))} nodes; change --nodes"
             )
         return {node: sites.ROLES[node] for node in sites.control_plane(plan.nodes)}
 
@@ -95,10 +95,12 @@ class Orchestrator(System[Clouds]):
             raise PlanError(
                 f"--client-processes={plan.client_processes}: only a --system with a Client has this option"
             )
-        for word in filter(is_own, (plan.workload, *plan.nemeses)):
+        user_code = [name for name in (plan.workload, *plan.nemeses) if is_own(name)]
+        if user_code:
             raise PlanError(
-                f"{word}: your own workloads and faults need your own system; add --system=FILE.py"
+                f"{user_code[0]}: your own workloads and faults need your own system; add --system=FILE.py"
             )
+
         if plan.mutant is not None:
             _check_mutant(plan.mutant, plan.cluster)
         if plan.attach:
@@ -116,8 +118,8 @@ class Orchestrator(System[Clouds]):
         try:
             CLUSTERS[plan.cluster].check()
         except ClusterError as error:
-            others = "" if plan.cluster == "local" else "; --cluster=local needs no Docker"
-            raise PlanError(f"--cluster={plan.cluster}: {error}{others}") from None
+            remedy = "" if plan.cluster == "local" else "; --cluster=local needs no Docker"
+            raise PlanError(f"--cluster={plan.cluster}: {error}{remedy}") from None
         if plan.needs_store and plan.cluster == "local":
             try:
                 object_store.program()
@@ -137,9 +139,18 @@ class Orchestrator(System[Clouds]):
         return CLUSTERS[plan.cluster].clock()
 
     def cluster(self, plan: Plan, scratch: Path) -> Clouds:
-        more: Facts = {"attach": True} if plan.attach else {"disks": True} if plan.needs_disks else {}
+        options: Facts = {}
+        if plan.attach:
+            options["attach"] = True
+        elif plan.needs_disks:
+            options["disks"] = True
         return CLUSTERS[plan.cluster](
-            plan.seed, nodes=plan.nodes, data_dir=scratch, mutant=plan.mutant, store=plan.needs_store, **more
+            plan.seed,
+            nodes=plan.nodes,
+            data_dir=scratch,
+            mutant=plan.mutant,
+            store=plan.needs_store,
+            **options,
         )
 
     def facts(self, cluster: Clouds) -> RunFacts:
@@ -172,11 +183,13 @@ class _Clients(Clients):
         self._cluster = cluster
 
     def sites(self, role: str) -> dict[str, str | None]:
-        nodes = self._cluster.worker_addresses if role else self._cluster.addresses
-        return {
-            site: next((node for node in nodes(site) if sites.cloud(node) == sites.cloud(site)), None)
-            for site in self._cluster.client_sites
-        }
+        """Return {client site: the node in the same cloud, or None}."""
+        addresses_at = self._cluster.worker_addresses if role else self._cluster.addresses
+        nearest_nodes = {}
+        for site in self._cluster.client_sites:
+            in_same_cloud = (node for node in addresses_at(site) if sites.cloud(node) == sites.cloud(site))
+            nearest_nodes[site] = next(in_same_cloud, None)
+        return nearest_nodes
 
     def make(self, slot: Slot, process: int) -> Client:
         service: Service = "workers" if slot.role else "control-plane"
@@ -220,7 +233,7 @@ class _Phases:
 
     async def catch_up(self) -> RunFacts:
         for _ in range(LAST_COMMANDS):
-            # Twice, so that every run shows whether what is sent again takes effect again.
+            # Each command is sent twice, so that every run shows whether a repeated command takes effect again.
             await self._load.command(RECOVERY_DEADLINE_S, ask_twice=True)
         return {}
 
@@ -228,10 +241,10 @@ class _Phases:
         """Make the final reads, and wait so that every follower has time to apply the last commands."""
         if not recovered:
             return {}
-        applied_s = now_s() + APPLIED_WITHIN_S
+        applied_by_s = now_s() + APPLIED_WITHIN_S
         wanted, answered = await self._load.final_reads(FINAL_READS_DEADLINE_S)
         settled = await until(self._settled, SETTLE_DEADLINE_S, _POLL_S, what="all nodes to catch up")
-        await asyncio.sleep(max(0.0, applied_s - now_s()))
+        await asyncio.sleep(max(0.0, applied_by_s - now_s()))
         await self._watch.ask_for_workers()
         return {"final_reads": {"wanted": wanted, "answered": answered}, "settled": settled}
 
@@ -245,10 +258,12 @@ class _Phases:
 
     def _settled(self) -> bool:
         """Return whether every node answers and has applied the log up to the highest commit index of any node."""
-        said = self._watch.status.values()
-        if len(said) < len(self._cluster.nodes):
+        statuses = self._watch.status.values()
+        if len(statuses) < len(self._cluster.nodes):
             return False
-        return min(int(one["applied_index"]) for one in said) >= max(int(one["commit_index"]) for one in said)
+        min_applied_index = min(int(status["applied_index"]) for status in statuses)
+        max_commit_index = max(int(status["commit_index"]) for status in statuses)
+        return min_applied_index >= max_commit_index
 
 
 def _check_attach(plan: Plan) -> None:
@@ -268,9 +283,10 @@ def _check_attach(plan: Plan) -> None:
 
 def _check_workload(workload: str, cluster: str) -> None:
     if missing := sorted(WORKLOADS[workload].methods - set(dir(Operations))):
-        able = [name for name, other in WORKLOADS.items() if other.methods <= set(dir(Operations))]
+        alternatives = [name for name, other in WORKLOADS.items() if other.methods <= set(dir(Operations))]
         raise PlanError(
-            f"--workload={workload}: the orchestrator has no {', '.join(missing)}; it supports: {', '.join(able)}"
+            f"--workload={workload}: the orchestrator has no {', '.join(missing)};"
+            f" it supports: {', '.join(alternatives)}"
         )
     if missing := sorted(WORKLOADS[workload].needs - CLUSTERS[cluster].capabilities):
         raise PlanError(
@@ -293,13 +309,15 @@ def _check_mutant(mutant: str, cluster: str) -> None:
 
 
 def _check_cluster(nemesis: str, cluster: str) -> None:
-    able = CLUSTERS[cluster].capabilities
-    if missing := lacking(NEMESES[nemesis], able):
-        others = [name for name in CLUSTERS if nemesis in supported(name)]
+    capabilities = CLUSTERS[cluster].capabilities
+    if missing := lacking(NEMESES[nemesis], capabilities):
+        suitable_clusters = [name for name in CLUSTERS if nemesis in supported(name)]
         remedy = (
-            f"clusters that support it: {', '.join(others)}" if others else "it works only with --system=…"
+            f"clusters that support it: {', '.join(suitable_clusters)}"
+            if suitable_clusters
+            else "it works only with --system=…"
         )
         raise PlanError(
             f"--nemesis={nemesis} --cluster={cluster}: {nemesis} needs a cluster that {offers(missing)};"
-            f" {cluster} {offers(sorted(able))}; {remedy}"
+            f" {cluster} {offers(sorted(capabilities))}; {remedy}"
         )

@@ -74,13 +74,14 @@ from crosswind.workloads.watch import Watches
 from crosswind.workloads.workload import Workload
 
 Backend = type[SystemCluster] | type[ComposeCluster] | type[RunningCluster]
-# {attribute of a system's class: the cluster that it runs in}; a class with only `roles` has the first
+# {attribute of a system's class: the cluster that it runs in}. A class that has only `roles` gets the first.
 CLUSTERS: dict[str, Backend] = {"start": SystemCluster, "compose": ComposeCluster, "nodes": RunningCluster}
 # Fault lengths are made for a system that has a new leader within this time (nemesis/bursts.py).
 USUAL_FAILOVER_S = 0.6
 REHEARSAL_DEADLINE_S = 15.0
+# Faults that need one of these capabilities act on a node's process, its disk or its clock.
 OF_PROCESSES = frozenset({"kill", "pause", "clock", "power", "disk", "disk-files", "throttle"})
-# {a target: the same for nodes without leaders}
+# {a fault's target: its replacement in a system without leaders}
 UNLED = {
     "leader": "one",
     "follower": "one",
@@ -95,39 +96,45 @@ CLIENT_METHODS = sorted(
 )
 
 
-class Subject(System[Described]):
+class UserSystem(System[Described]):
     """A user-defined system as a system under test. Raises PlanError if its class lacks something.
 
     word:   the value of --system
     system: the system class, or an instance of it
     """
 
-    least_time_s = 8.0  # room for three faults
+    least_time_s = 8.0  # This leaves room for three faults.
     step_s = 0.1
 
     def __init__(self, word: str) -> None:
         self.word = word
-        file, _, name = word.partition(":")
-        self.name = "-".join(filter(None, (Path(file).stem, name)))
+        file, _, class_name = word.partition(":")
+        self.name = "-".join(part for part in (Path(file).stem, class_name) if part)
         self._layouts: dict[int, Layout] = {}
+
         try:
             self.system = load(word)
         except LoadError as error:
             raise PlanError(str(error)) from error.__cause__
-        learn(self.system)
+        learn(self.system)  # Reports must hide the secrets in the system's attributes.
         self.description = Description.of(self.system)
-        with self._refusing():
+        with self._as_plan_error():
             self.options = Options.of(self.description)
         self.backend = backend_of(self.description)
         self.has_networks = self.description.is_local
-        most = self.description.max_value_bytes
-        if not isinstance(most, int):
-            raise PlanError(f"--system={word}: Client.max_value_bytes is {most!r}; expected a whole number")
-        self.max_value_bytes = most
-        replicas = self.description.has_replicas
-        if isinstance(replicas, str):
-            raise PlanError(f"--system={word}: has_replicas is {replicas!r}; expected True or False")
-        self.has_replicas = bool(replicas)
+
+        max_value_bytes = self.description.max_value_bytes
+        if not isinstance(max_value_bytes, int):
+            raise PlanError(
+                f"--system={word}: Client.max_value_bytes is {max_value_bytes!r}; expected a whole number"
+            )
+        self.max_value_bytes = max_value_bytes
+
+        has_replicas = self.description.has_replicas
+        if isinstance(has_replicas, str):
+            raise PlanError(f"--system={word}: has_replicas is {has_replicas!r}; expected True or False")
+        self.has_replicas = bool(has_replicas)
+
         self.has_sql = self.description.has_sql
         if self.has_sql and (mistake := mistake_in(self.description.Client)):
             raise PlanError(f"--system={word}: {mistake}")
@@ -143,7 +150,11 @@ class Subject(System[Described]):
     @cached_property
     def workloads(self) -> list[str]:
         """Return the built-in workloads for which the system's client has all the methods."""
-        return [name for name, kind in WORKLOADS.items() if self.methods >= kind.methods and not kind.needs]
+        return [
+            name
+            for name, workload in WORKLOADS.items()
+            if self.methods >= workload.methods and not workload.needs
+        ]
 
     @cached_property
     def nemeses(self) -> list[str]:
@@ -152,7 +163,7 @@ class Subject(System[Described]):
 
     @property
     def background_actions(self) -> list[str]:
-        with self._refusing():
+        with self._as_plan_error():
             return in_background(actions_of(self.description)) if self.description.has_actions else []
 
     def _nemeses_on(self, network: str | None) -> list[str]:
@@ -161,9 +172,9 @@ class Subject(System[Described]):
     def layout(self, nodes: int) -> Layout:
         """Return the layout of the system's nodes. `nodes` is their number, unless the class lists its own nodes."""
         if nodes not in self._layouts:
-            with self._refusing():
+            with self._as_plan_error():
                 self._layouts[nodes] = self.backend.layout_of(
-                    self.description, _names(self.description, nodes)
+                    self.description, _node_names(self.description, nodes)
                 )
         return self._layouts[nodes]
 
@@ -182,35 +193,47 @@ class Subject(System[Described]):
     def usual_runs(
         self, workloads: Sequence[str], nemeses: Sequence[tuple[str, ...]], nodes: int
     ) -> list[tuple[str, tuple[str, ...]]]:
-        count = len(self.layout(nodes).roles)
-        usual = [
-            (name,) for name in DEFAULT_NEMESES if name in self.nemeses and NEMESES[name].min_nodes <= count
-        ]
-        workloads = (
-            workloads or [name for name in self.workloads if name in DEFAULT_WORKLOADS] or self.workloads
-        )
+        if not nemeses:
+            node_count = len(self.layout(nodes).roles)
+            nemeses = [
+                (name,)
+                for name in DEFAULT_NEMESES
+                if name in self.nemeses and NEMESES[name].min_nodes <= node_count
+            ]
+        if not nemeses:  # The system supports none of them. The plan for the first will explain why.
+            nemeses = [DEFAULT_NEMESES[:1]]
+
+        if not workloads:
+            workloads = [name for name in self.workloads if name in DEFAULT_WORKLOADS] or self.workloads
         if not workloads:
             raise PlanError(
                 f"--system={self.word}: Client lacks the methods that the built-in workloads need; add them,"
                 " or name your own workload with"
                 f" --workload=FILE.py:Name{self.description.hint(CLIENT_METHODS)}"
             )
-        return list(itertools.product(workloads, nemeses or usual or [DEFAULT_NEMESES[:1]]))
+        return list(itertools.product(workloads, nemeses))
 
     def roles(self, plan: Plan) -> Mapping[str, str]:
-        with self._refusing():
+        with self._as_plan_error():
             self.backend.check(self.description)
         roles = self.layout(plan.nodes).roles
-        least = max(nemesis.min_nodes for nemesis in plan.faults().values())
-        if self.description.nodes is not None or self.description.parts:
-            has = f"the system has {len(roles)} node{('s' if len(roles) > 1 else '')}: {', '.join(roles)}"
+        min_nodes = max(nemesis.min_nodes for nemesis in plan.faults().values())
+
+        has_fixed_nodes = self.description.nodes is not None or self.description.parts
+        if has_fixed_nodes:
+            noun = "nodes" if len(roles) > 1 else "node"
+            actual_nodes = f"the system has {len(roles)} {noun}: {', '.join(roles)}"
             if "nodes" not in plan.not_given and plan.nodes != len(roles):
-                raise PlanError(f"--nodes={plan.nodes} --system={self.word}: {has}; leave out --nodes")
-            if len(roles) < least:
-                raise PlanError(f"--nemesis={','.join(plan.nemeses)} needs {least} nodes or more, but {has}")
-        elif not least <= plan.nodes <= MOST_OF_A_ROLE:
+                raise PlanError(
+                    f"--nodes={plan.nodes} --system={self.word}: {actual_nodes}; leave out --nodes"
+                )
+            if len(roles) < min_nodes:
+                raise PlanError(
+                    f"--nemesis={','.join(plan.nemeses)} needs {min_nodes} nodes or more, but {actual_nodes}"
+                )
+        elif not min_nodes <= plan.nodes <= MOST_OF_A_ROLE:
             raise PlanError(
-                f"--nodes={plan.nodes} --nemesis={','.join(plan.nemeses)}: expected from {least} to"
+                f"--nodes={plan.nodes} --nemesis={','.join(plan.nemeses)}: expected from {min_nodes} to"
                 f" {MOST_OF_A_ROLE} nodes"
             )
         return roles
@@ -224,56 +247,70 @@ class Subject(System[Described]):
                 )
             machines.check_plan(plan.ssh, self.description, plan.nodes)
             return SSH
+
         with_own_code = not plan.loadable or any(map(is_own, (plan.workload, *plan.nemeses, *plan.checks)))
         network = wanted(self.description, plan.network, with_own_code=with_own_code)
         if network not in (HOSTS, AUTO):
             return network
-        why = refusal(self.description) or _immovable(plan)
-        if why and network == HOSTS:
-            raise PlanError(f"--network=hosts --system={self.word}: {why}")
-        return PROXIES if why else HOSTS
+
+        # Use hosts if that is possible. If it is not, "auto" falls back to proxies.
+        obstacle = refusal(self.description) or _why_not_copyable(plan)
+        if obstacle and network == HOSTS:
+            raise PlanError(f"--network=hosts --system={self.word}: {obstacle}")
+        return PROXIES if obstacle else HOSTS
 
     def check(self, plan: Plan) -> None:
-        with self._refusing():
+        with self._as_plan_error():
             if plan.ssh is None:
                 check_installed(self.description)
             self.options.check_exceptions()
             for role in set(self.layout(plan.nodes).roles.values()):
-                LogSettings.of(self.description, role)
-            for word in plan.workloads:
-                self._check_workload(word, plan)
+                LogSettings.of(self.description, role)  # This raises an error for invalid settings.
+            for workload in plan.workloads:
+                self._check_workload(workload, plan)
+
         if plan.value_bytes > self.max_value_bytes:
             raise PlanError(
                 f"--value-bytes={plan.value_bytes} --system={self.word}:"
                 f" Client.max_value_bytes is {self.max_value_bytes}; raise it if the client's read,"
                 " write and cas accept strings of this size"
             )
-        able = self._nemeses_on(plan.network)
-        for name in plan.faults():
-            if name in NEMESES and name not in able:
-                how = " without --network=hosts" if name in self._nemeses_on(HOSTS) else ""
-                if "elections" in NEMESES[name].needs and not self.description.has_leaders:
-                    how = " without the method `leads`"
-                raise PlanError(
-                    f"--nemesis={name} --system={self.word}: not supported{how}; supported: {', '.join(able)}"
-                )
+        self._check_faults_supported(plan)
         self._check_aims(plan)
         if plan.client_processes and not getattr(self.word, "loadable", True):
             raise PlanError(
                 f"--client-processes={plan.client_processes}: other processes cannot load {name_of(self.word)};"
                 " pass a class from the top level of a file"
             )
-        for flag, only in (("cluster", "local"), ("mutant", None), ("attach", False)):
-            value = getattr(plan, flag)
-            if value != only:
+        for option, default in (("cluster", "local"), ("mutant", None), ("attach", False)):
+            value = getattr(plan, option)
+            if value != default:
                 raise PlanError(
-                    f"--{flag}={value} --system={self.word}: only the orchestrator has this option"
+                    f"--{option}={value} --system={self.word}: only the orchestrator has this option"
                 )
+
         backend = backend_of(self.description, plan.network)
         plan.check_faults(getattr(backend, "check_disks", lambda: None))
 
+    def _check_faults_supported(self, plan: Plan) -> None:
+        """Raise PlanError for a built-in fault that the system does not support on the plan's network."""
+        supported_faults = self._nemeses_on(plan.network)
+        for name in plan.faults():
+            if name not in NEMESES or name in supported_faults:
+                continue
+            if "elections" in NEMESES[name].needs and not self.description.has_leaders:
+                condition = " without the method `leads`"
+            elif name in self._nemeses_on(HOSTS):
+                condition = " without --network=hosts"
+            else:
+                condition = ""
+            raise PlanError(
+                f"--nemesis={name} --system={self.word}: not supported{condition};"
+                f" supported: {', '.join(supported_faults)}"
+            )
+
     def check_machine(self, plan: Plan) -> None:
-        with self._refusing():
+        with self._as_plan_error():
             host.check_limits()
         if plan.ssh is not None:
             roles = list(self.layout(plan.nodes).roles.values())
@@ -281,37 +318,39 @@ class Subject(System[Described]):
 
     def _check_aims(self, plan: Plan) -> None:
         """Raise PlanError if a process, disk or clock fault could hit a server that Crosswind did not start."""
-        for role, (word, (name, aim)) in itertools.product(
-            self.description.external, plan.aimed_faults.items()
-        ):
-            aims = (role,) if name == Upgrade.name else ("", role)  # it moves only nodes that have versions
-            if name in NEMESES and NEMESES[name].needs & OF_PROCESSES and aim in aims:
-                raise PlanError(
-                    f"--nemesis={word}: role {role} is External, so this fault cannot hit it;"
-                    f" aim at another role, as in {name}:ROLE"
-                )
+        for role in self.description.external:
+            for fault, (name, aim) in plan.aimed_faults.items():
+                acts_on_processes = name in NEMESES and NEMESES[name].needs & OF_PROCESSES
+                # A fault without an aim may hit any node. Only an upgrade keeps to the nodes that have versions.
+                may_hit_role = aim == role or (aim == "" and name != Upgrade.name)
+                if acts_on_processes and may_hit_role:
+                    raise PlanError(
+                        f"--nemesis={fault}: role {role} is External, so this fault cannot hit it;"
+                        f" aim at another role, as in {name}:ROLE"
+                    )
 
-    def _check_workload(self, word: str, plan: Plan) -> None:
-        if word in TRANSACTIONAL and self.options.consistency is not None:
-            for name in self.options.consistency.split(","):
-                known("consistency", name.strip(), list(MODELS))
-        if is_own(word):
-            own = load(word, WORKLOAD)
-            if not (hasattr(own, "check") or hasattr(own, "model") or plan.checks):
+    def _check_workload(self, name: str, plan: Plan) -> None:
+        """Raise PlanError if the system cannot run a workload, or if nothing would judge it."""
+        if name in TRANSACTIONAL and self.options.consistency is not None:
+            for model in self.options.consistency.split(","):
+                known("consistency", model.strip(), list(MODELS))
+
+        if is_own(name):
+            user_workload = load(name, WORKLOAD)
+            if not (hasattr(user_workload, "check") or hasattr(user_workload, "model") or plan.checks):
                 raise PlanError(
-                    f"--workload={word}: nothing would judge this workload; give it a method `check`,"
+                    f"--workload={name}: nothing would judge this workload; give it a method `check`,"
                     " or a `model`"
                 )
-        elif word not in self.workloads:
-            missing = " and no method ".join(sorted(WORKLOADS[word].methods - self.methods))
-            why = (
-                "it tests only the orchestrator"
-                if WORKLOADS[word].needs
-                else f"Client has no method {missing}"
-            )
-            able = ", ".join(self.workloads) or "none; see `crosswind new` for an example"
+        elif name not in self.workloads:
+            if WORKLOADS[name].needs:
+                reason = "it tests only the orchestrator"
+            else:
+                missing_methods = sorted(WORKLOADS[name].methods - self.methods)
+                reason = f"Client has no method {' and no method '.join(missing_methods)}"
+            alternatives = ", ".join(self.workloads) or "none; see `crosswind new` for an example"
             raise PlanError(
-                f"--workload={word} --system={self.word}: not supported, since {why}; supported: {able}"
+                f"--workload={name} --system={self.word}: not supported, since {reason}; supported: {alternatives}"
                 + self.description.hint(CLIENT_METHODS)
             )
 
@@ -326,36 +365,54 @@ class Subject(System[Described]):
         return workload
 
     def nemesis(self, name: str) -> Nemesis:
+        """Return the built-in nemesis with this name, adapted to the system."""
         if name == Maintenance.name:
-            with self._refusing():
-                actions = actions_of(self.description)
-            layout = self.layout(NODES)
-            served = {layout.roles[node] for node in layout.served}
-            restarting = [it for it, (_, takes) in actions.items() if "restart" in takes]
-            return Maintenance(
-                list(actions), restarting, dict.fromkeys(SCHEMA_CHANGES if self.has_sql else (), served)
-            )
+            return self._maintenance()
         if name == Upgrade.name:
             return self._upgrade()
         if not does_of(name).also_alone:
             return NEMESES[name]
-        alone = copy.copy(NEMESES[name])
-        vars(alone)["min_nodes"] = 1
-        return alone
+
+        # This fault also makes sense for a single node. The registry's object is shared, so only a copy is changed.
+        nemesis = copy.copy(NEMESES[name])
+        vars(nemesis)["min_nodes"] = 1
+        return nemesis
+
+    def _maintenance(self) -> Maintenance:
+        with self._as_plan_error():
+            actions = actions_of(self.description)
+        restarting_actions = [
+            action for action, (_, parameters) in actions.items() if "restart" in parameters
+        ]
+
+        # Schema changes go through the SQL client, so they can run only on the roles that serve clients.
+        layout = self.layout(NODES)
+        served_roles = {layout.roles[node] for node in layout.served}
+        schema_changes = SCHEMA_CHANGES if self.has_sql else ()
+        return Maintenance(list(actions), restarting_actions, dict.fromkeys(schema_changes, served_roles))
 
     def _upgrade(self) -> Upgrade:
-        with self._refusing():
+        with self._as_plan_error():
             check_versions(self.description)
-        roles = upgradable(self.description)
-        parts = self.description.parts
-        ways_back = (self.description.for_role(role).can_downgrade for role in roles)
-        nodes = sum(role in roles for role in self.layout(NODES).roles.values()) if parts else None
-        return Upgrade(max(map(len, roles.values())), next(filter(None, ways_back), False), nodes)
+        versions_by_role = upgradable(self.description)
+        max_versions = max(map(len, versions_by_role.values()))
+
+        # The first role that can downgrade decides.
+        downgrade_settings = (self.description.for_role(role).can_downgrade for role in versions_by_role)
+        can_downgrade = next(filter(None, downgrade_settings), False)
+
+        upgradable_nodes = None
+        if self.description.parts:
+            upgradable_nodes = sum(role in versions_by_role for role in self.layout(NODES).roles.values())
+        return Upgrade(max_versions, can_downgrade, upgradable_nodes)
 
     def adapt(self, step: Step, cluster: Described) -> Step:
+        """Point a step at a random node instead of the leader, if none of its nodes can lead."""
         if any(map(cluster.can_lead, aimed_at(cluster, step.aim))):
             return step
-        options = {**step.options, **({"of": "one"} if "of" in step.options else {})}
+        options = dict(step.options)
+        if "of" in options:
+            options["of"] = "one"
         return replace(step, target=UNLED.get(step.target, step.target), options=options)
 
     def candidates(self, cluster: Described) -> list[str]:
@@ -365,12 +422,17 @@ class Subject(System[Described]):
         return HostClock()
 
     def cluster(self, plan: Plan, scratch: Path, **how: Any) -> Described:
-        how |= {"disks": True} if plan.needs_disks else {}
-        how |= {"machines": machines.named(plan.ssh), "needs": plan.needs} if plan.ssh else {}
-        clients = bool(plan.needs & AT_CLIENTS)
+        """Create the plan's cluster. `how` holds further keyword arguments for the cluster's class."""
+        if plan.needs_disks:
+            how["disks"] = True
+        if plan.ssh:
+            how["machines"] = machines.named(plan.ssh)
+            how["needs"] = plan.needs
+        has_client_faults = bool(plan.needs & AT_CLIENTS)
         cluster = new_cluster(
-            self.description, plan.network, plan.seed, plan.nodes, scratch, clients=clients, **how
+            self.description, plan.network, plan.seed, plan.nodes, scratch, clients=has_client_faults, **how
         )
+        # Only a run that upgrades the nodes begins with an old version.
         if isinstance(cluster, Versions) and "versions" not in plan.needs:
             cluster.use_newest()
         return cluster
@@ -388,21 +450,24 @@ class Subject(System[Described]):
             "consistency": cluster.options.consistency,
             "misspelled": misspelled(cluster.description),
         }
-        return facts | cast(RunFacts, cluster.version_facts() if isinstance(cluster, Versions) else {})
+        if isinstance(cluster, Versions):
+            facts |= cast(RunFacts, cluster.version_facts())
+        return facts
 
     def log_facts(self, cluster: Described) -> RunFacts:
-        machines = {"machines": cluster.machines()} if isinstance(cluster, SshCluster) else {}
-        return cast(RunFacts, cluster.logs.facts() | machines)
+        machine_facts = {"machines": cluster.machines()} if isinstance(cluster, SshCluster) else {}
+        return cast(RunFacts, cluster.logs.facts() | machine_facts)
 
     def clients(self, cluster: Described) -> _Clients:
         return _Clients(self, cluster)
 
     def phases_of(self, cluster: Described, load: Load, watch: Watch) -> _Phases:
-        expect_returns(self.description.Client, {name for it in load.loads for name in it.workload.answers})
+        answered_methods = {name for workload_load in load.loads for name in workload_load.workload.answers}
+        expect_returns(self.description.Client, answered_methods)
         if self.has_sql:
-            chosen = self.sql_variations(load.plan)
-            load.facts["sql_variations"] = variations.joined(chosen)
-            cast(_Clients, load.clients).sql = load.plan.seed, chosen
+            sql_variations = self.sql_variations(load.plan)
+            load.facts["sql_variations"] = variations.joined(sql_variations)
+            cast(_Clients, load.clients).sql = load.plan.seed, sql_variations
         return _Phases(cluster, AroundLoad(cluster, load, watch), self.pace)
 
     def mistake(self, crash: BaseException) -> BaseException:
@@ -411,13 +476,14 @@ class Subject(System[Described]):
         If no user code was involved, an error whose message explains the problem gets no traceback at all.
         """
         frame = crash.__traceback__
-        while frame is not None and not _is_users(frame.tb_frame.f_globals):
+        while frame is not None and not _is_user_module(frame.tb_frame.f_globals):
             frame = frame.tb_next
-        is_told = isinstance(crash, (ClusterError, RehearsalError, ShapeError))
-        return crash.with_traceback(frame) if frame or is_told else crash
+        explains_itself = isinstance(crash, (ClusterError, RehearsalError, ShapeError))
+        return crash.with_traceback(frame) if frame or explains_itself else crash
 
     @contextlib.contextmanager
-    def _refusing(self) -> Iterator[None]:
+    def _as_plan_error(self) -> Iterator[None]:
+        """Turn the errors that the system's class causes in the `with` block into a PlanError."""
         try:
             yield
         except LoadError as error:
@@ -430,17 +496,17 @@ class _Clients(Clients):
     has_sessions = False
     sql: tuple[int, tuple[str, ...]] | None = None  # the seed and the variations of the SQL client
 
-    def __init__(self, subject: Subject, cluster: Described) -> None:
-        self._word = subject.word
+    def __init__(self, system: UserSystem, cluster: Described) -> None:
+        self._system_reference = system.word
         self._cluster = cluster
-        self.blocking = not is_async(subject.description.Client)
+        self.blocking = not is_async(system.description.Client)
         self._processes: ClientProcesses | None = None
 
     @contextlib.asynccontextmanager
     async def in_processes(self, count: int) -> AsyncIterator[None]:
         with contextlib.ExitStack() as stack:
             if count:
-                self._processes = ClientProcesses(self._word, count)
+                self._processes = ClientProcesses(self._system_reference, count)
                 self.blocking = True
                 stack.callback(self._processes.close)
                 await self._processes.start()
@@ -456,7 +522,8 @@ class _Clients(Clients):
         client = self._cluster.client(slot.site, client_id=f"p{process}", pinned=slot.pinned)
         client.extend_timeouts(slot.extra_s)
         if self.sql is not None:
-            client.use_sql(f"{self.sql[0]}/sql/{process}", self.sql[1])
+            seed, sql_variations = self.sql
+            client.use_sql(f"{seed}/sql/{process}", sql_variations)
         if self._processes is not None:
             client.construct_with(self._processes.client)
         return client
@@ -480,21 +547,23 @@ class _Phases:
     async def catch_up(self) -> RunFacts:
         await self._around.catch_up()
         facts: RunFacts = {"unsettled": await self._cluster.unsettled()}
-        if last := await self._cluster.last_members():
-            facts["last_members"] = last
+        if last_members := await self._cluster.last_members():
+            facts["last_members"] = last_members
         return facts
 
     async def end(self, *, recovered: bool) -> RunFacts:
         return await self._around.end() if recovered else {}
 
 
-def _immovable(plan: Plan) -> str:
+def _why_not_copyable(plan: Plan) -> str:
     """Return why a plan's objects cannot be copied into the process on the clients' host; "" if they can."""
     from crosswind.harness.on_hosts import uncopyable
 
-    for word in () if has_own_host() or can_move_test() else plan.references:
-        if why := uncopyable(word):
-            return f"{name_of(word)} cannot be copied into a process among the hosts ({why}); {USE_SHELL}"
+    if has_own_host() or can_move_test():  # The objects then stay in their process.
+        return ""
+    for reference in plan.references:
+        if reason := uncopyable(reference):
+            return f"{name_of(reference)} cannot be copied into a process among the hosts ({reason}); {USE_SHELL}"
     return ""
 
 
@@ -511,21 +580,23 @@ def new_cluster(
 ) -> Described:
     """Create the cluster for a run or a scripted test. `how` holds keyword arguments for SystemCluster."""
     backend = backend_of(system, network)
-    if not system.is_local:  # its clients have no links
+    if not system.is_local:  # These options concern the links of clients, which only local systems have.
         how = {name: value for name, value in how.items() if name not in ("clients", "scripted", "decrypt")}
-    cluster = backend(system, seed, _names(system, nodes), data_dir=directory, **how)
+    cluster = backend(system, seed, _node_names(system, nodes), data_dir=directory, **how)
     cluster.on_start = learn_settings
     return cluster
 
 
-def _names(system: Description, nodes: int) -> tuple[str, ...]:
+def _node_names(system: Description, nodes: int) -> tuple[str, ...]:
     """Return the node names that the system lists, or else `nodes` default names such as "node-1"."""
     if isinstance(system.nodes, int):
         raise PlanError(
             f"nodes is {system.nodes!r}; expected their names. To choose their number, use --nodes"
         )
-    usual = (f"node-{number + 1}" for number in range(max(1, min(nodes, MOST_OF_A_ROLE))))
-    return tuple(usual if system.nodes is None else system.nodes)
+    if system.nodes is not None:
+        return tuple(system.nodes)
+    count = max(1, min(nodes, MOST_OF_A_ROLE))
+    return tuple(f"node-{number}" for number in range(1, count + 1))
 
 
 def supported(backend: Backend, system: Any) -> list[str]:
@@ -551,12 +622,15 @@ def misspelled(system: Any) -> list[str]:
     return Description.of(system).misspelled(CLIENT_METHODS)
 
 
-def _is_users(module: Mapping[str, Any]) -> bool:
-    """Return whether a module is outside both the harness and the standard library. module: its globals"""
-    package, _, rest = str(module.get("__name__")).partition(".")
+def _is_user_module(module: Mapping[str, Any]) -> bool:
+    """Return whether a module is outside both the harness and the standard library. module: its globals
+
+    The systems that come with Crosswind count as users' code.
+    """
+    package, _, submodule = str(module.get("__name__")).partition(".")
     if package == "crosswind":
-        return rest.removeprefix("system.") in (*SYSTEMS, "example")
+        return submodule.removeprefix("system.") in (*SYSTEMS, "example")
     return package not in sys.stdlib_module_names
 
 
-subject = Subject
+subject = UserSystem  # The name that earlier releases had for it.

@@ -35,7 +35,7 @@ class Command:
     add: str = "add_arguments"
     run: str = "run"
     group: str = "test a system"
-    # Whether the words after `--` are kept apart from the other arguments, as the option `after_dashes`.
+    # Whether the arguments after `--` are kept apart from the others, as the option `after_dashes`.
     ends_with_command: bool = False
 
 
@@ -171,7 +171,7 @@ def main(argv: Sequence[str] | None = None) -> int:
     return guarded(lambda: _run(sys.argv[1:] if argv is None else list(argv)))
 
 
-def _run(words: list[str]) -> int:
+def _run(arguments: list[str]) -> int:
     from crosswind.checkers.cli import EXIT_BAD_INPUT, OptionError
     from crosswind.clusters.errors import ClusterError, HelperFailed
     from crosswind.harness.cli.hiding import secrets_hidden
@@ -181,21 +181,24 @@ def _run(words: list[str]) -> int:
     from crosswind.reports.stored.record import RecordError
 
     try:
-        options = _options(words)
-    except SystemExit as stop:  # argparse has printed the error
+        options = _parse_arguments(arguments)
+    except SystemExit as stop:  # argparse has printed the help or an error.
         return EXIT_BAD_INPUT if stop.code else 0
+
+    prints_json = vars(options).get("format") == "json"
     try:
         with (
             _log_shown(options.verbosity),
             answering_sigquit(),
-            nullcontext() if vars(options).get("format") == "json" else secrets_hidden(),
+            nullcontext() if prints_json else secrets_hidden(),
         ):
             return int(options.act(options))
-    except HelperFailed:
+    except HelperFailed:  # This kind of ClusterError is a bug in Crosswind, which `guarded` reports.
         raise
     except (RecordError, PlanError, OptionError, ExecutorError, ClusterError) as error:
         print(hide(f"crosswind: {error}"), file=sys.stderr)
-        return 1 if isinstance(error, AssertionError) else EXIT_BAD_INPUT  # 1: a violation that was not saved
+        is_unsaved_violation = isinstance(error, AssertionError)
+        return 1 if is_unsaved_violation else EXIT_BAD_INPUT
     except BrokenPipeError:
         return 0
 
@@ -209,22 +212,29 @@ def _log_shown(verbosity: int) -> AbstractContextManager[None]:
     return shown_on(sys.stderr, verbosity)
 
 
-def _options(words: list[str]) -> argparse.Namespace:
-    asked = words[0] if words else ""
-    parser = _parser(asked)
-    if not any(command.ends_with_command for command in COMMANDS if command.name == asked):
-        return parser.parse_args(words)
-    end = words.index("--") if "--" in words else len(words)
-    options, rest = parser.parse_known_args(words[:end])
-    if unknown := [it for it in rest if it.startswith("-")]:
-        parser.error(f"{unknown[0]}: no such flag; see `crosswind {asked} --help`")
-    options.names += rest  # argparse takes no name that follows a flag
-    options.after_dashes = words[end + 1 :] if end < len(words) else None
+def _parse_arguments(arguments: list[str]) -> argparse.Namespace:
+    command_name = arguments[0] if arguments else ""
+    parser = _parser(command_name)
+    if not any(command.ends_with_command for command in COMMANDS if command.name == command_name):
+        return parser.parse_args(arguments)
+
+    after_dashes = None
+    if "--" in arguments:
+        dashes_index = arguments.index("--")
+        after_dashes = arguments[dashes_index + 1 :]
+        arguments = arguments[:dashes_index]
+
+    # argparse takes no positional name that follows a flag, so such names are left over, and are added here.
+    options, leftovers = parser.parse_known_args(arguments)
+    if unknown_flags := [argument for argument in leftovers if argument.startswith("-")]:
+        parser.error(f"{unknown_flags[0]}: no such flag; see `crosswind {command_name} --help`")
+    options.names += leftovers
+    options.after_dashes = after_dashes
     return options
 
 
-def _parser(asked: str) -> argparse.ArgumentParser:
-    """Build a parser that knows all subcommands, but has the arguments of only the subcommand `asked`."""
+def _parser(first_argument: str) -> argparse.ArgumentParser:
+    """Build a parser that knows all subcommands, but has the arguments of only the one that was named."""
     from crosswind.checkers.cli import Parser
 
     parser = Parser(
@@ -233,18 +243,23 @@ def _parser(asked: str) -> argparse.ArgumentParser:
         description="\n".join(_overview()),
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
+    # Looking up the version is slow, so it is done only if --version may have been given.
     version = (
-        import_module("importlib.metadata").version("crosswind") if asked.startswith("-") else ""
-    )  # slow
+        import_module("importlib.metadata").version("crosswind") if first_argument.startswith("-") else ""
+    )
     parser.add_argument("--version", action="version", version=f"crosswind {version}")
-    verbs = parser.add_subparsers(required=True, metavar="COMMAND", prog="crosswind", help=argparse.SUPPRESS)
+
+    subparsers = parser.add_subparsers(
+        required=True, metavar="COMMAND", prog="crosswind", help=argparse.SUPPRESS
+    )
     for command in COMMANDS:
-        verb = verbs.add_parser(command.name, description=command.description)
-        if command.name == asked:
+        subparser = subparsers.add_parser(command.name, description=command.description)
+        if command.name == first_argument:
             module = import_module(command.module)
-            getattr(module, command.add)(verb)
-            verb.set_defaults(act=getattr(module, command.run), verbosity=0)
-            _add_verbose_flag(verb)
+            add_arguments = getattr(module, command.add)
+            add_arguments(subparser)
+            subparser.set_defaults(act=getattr(module, command.run), verbosity=0)
+            _add_verbose_flag(subparser)
     return parser
 
 

@@ -15,6 +15,8 @@ from crosswind.harness.cli.hiding import secrets_hidden
 from crosswind.reports.ci import SearchResult, as_annotations, as_json, as_junit, step_summary
 
 FLAGS = ("junit_xml", "format")
+_STDOUT = 1
+_STDERR = 2
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -29,35 +31,52 @@ def publishing(flags: argparse.Namespace) -> Iterator[Callable[[SearchResult], N
     # The file is emptied first: a bad path must not cost a search, and a crash must not leave an earlier result.
     if flags.junit_xml and (problem := _write(flags.junit_xml, b"", "wb")):
         raise OptionError(f"--junit-xml: {problem}; name another file")
+
     results = list[SearchResult]()
     is_on_github = os.environ.get("GITHUB_ACTIONS") == "true"
     with ExitStack() as stack:
         if flags.format == "json":
-            sys.stdout.flush()
-            stack.callback(os.close, stdout := os.dup(1))
-            stack.callback(os.dup2, stdout, 1)
-            os.dup2(2, 1)  # a recorded command prints too
-            stack.enter_context(redirect_stdout(sys.stderr))
+            stack.enter_context(_stdout_to_stderr())
             stack.enter_context(secrets_hidden())
-        if is_on_github:  # the runner would obey a command within the application's texts
-            print(f"::stop-commands::{(token := uuid.uuid4().hex)}", flush=True)
+        if is_on_github:
+            # GitHub's runner would obey a workflow command in the application's output, until it sees the token.
+            token = uuid.uuid4().hex
+            print(f"::stop-commands::{token}", flush=True)
             stack.callback(print, f"\n::{token}::", flush=True)
         yield results.append
+
     for result in results:
-        problems = [_write(flags.junit_xml, as_junit(result), "wb")] if flags.junit_xml else []
+        problems = []
+        if flags.junit_xml:
+            problems.append(_write(flags.junit_xml, as_junit(result), "wb"))
         if is_on_github:
-            problems.append(_tell_github(result, 2 if flags.format == "json" else 1))
+            problems.append(_report_to_github(result, _STDERR if flags.format == "json" else _STDOUT))
         for problem in filter(None, problems):
             print(f"crosswind: {problem}", file=sys.stderr)
         if flags.format == "json":
             print(as_json(result))
 
 
-def _tell_github(result: SearchResult, descriptor: int) -> str:
+@contextmanager
+def _stdout_to_stderr() -> Iterator[None]:
+    """Send all output to stderr, also that of child processes such as a recorded command."""
+    sys.stdout.flush()
+    saved_stdout = os.dup(_STDOUT)
+    try:
+        os.dup2(_STDERR, _STDOUT)
+        with redirect_stdout(sys.stderr):
+            yield
+    finally:
+        os.dup2(saved_stdout, _STDOUT)
+        os.close(saved_stdout)
+
+
+def _report_to_github(result: SearchResult, descriptor: int) -> str:
+    """Write the annotations to a file descriptor, and append the step summary. Return the problem, or ""."""
     workspace = Path(os.environ.get("GITHUB_WORKSPACE", ".")).resolve()
     # The secrets are hidden already. Doing that again on the escaped line could take the rest of it.
     with open(descriptor, "w", encoding="utf-8", closefd=False) as log:
-        log.writelines(f"{it}\n" for it in as_annotations(result, workspace))
+        log.writelines(f"{annotation}\n" for annotation in as_annotations(result, workspace))
     summary = os.environ.get("GITHUB_STEP_SUMMARY")
     return _write(Path(summary), step_summary(result).encode(), "ab") if summary else ""
 

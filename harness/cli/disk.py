@@ -16,25 +16,25 @@ from crosswind.clusters.errors import ClusterError
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    verbs = parser.add_subparsers(required=True, metavar="VERB")
-    for name, (act, text) in VERBS.items():
-        verb = verbs.add_parser(name, help=text, description=text)
-        verb.add_argument("directory", type=Path)
-        verb.set_defaults(verb=act)
+    subparsers = parser.add_subparsers(required=True, metavar="VERB")
+    for name, (handler, help_text) in VERBS.items():
+        subparser = subparsers.add_parser(name, help=help_text, description=help_text)
+        subparser.add_argument("directory", type=Path)
+        subparser.set_defaults(handler=handler)
         if name == "mount":
-            verb.add_argument(
+            subparser.add_argument(
                 "--strict",
                 action="store_true",
                 help="a new name is durable only after a sync of its directory, as POSIX has it",
             )
         elif name == "on":
-            verb.add_argument(
+            subparser.add_argument(
                 "--torn",
                 type=int,
                 metavar="SEED",
                 help="a part of the unsynced data, drawn from this seed, had reached the disk",
             )
-            verb.add_argument(
+            subparser.add_argument(
                 "--zeros",
                 dest="torn",
                 action="store_const",
@@ -42,7 +42,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
                 help="new files and appends keep their length, and hold only zeros",
             )
         elif name == "slow":
-            verb.add_argument(
+            subparser.add_argument(
                 "by",
                 type=duration_s,
                 metavar="DURATION",
@@ -52,14 +52,15 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 def run(options: argparse.Namespace) -> int:
     try:
-        print(options.verb(options))
+        print(options.handler(options))
     except ClusterError as error:
         raise OptionError(str(error)) from None
     return 0
 
 
 def _mount(options: argparse.Namespace) -> str:
-    start(options.directory.resolve(), "--stay", *(["--strict"] if options.strict else []))
+    flags = ["--stay", "--strict"] if options.strict else ["--stay"]
+    start(options.directory.resolve(), *flags)
     return (
         f"{options.directory} is on a disk that can lose power, with a copy of its files."
         f" `crosswind disk unmount {options.directory}` brings the originals back."
@@ -74,7 +75,8 @@ def _off(options: argparse.Namespace) -> str:
 
 
 def _on(options: argparse.Namespace) -> str:
-    return f"the power is on; {Lost(**control.ask(options.directory, 'on', torn=options.torn))}"
+    lost = Lost(**control.ask(options.directory, "on", torn=options.torn))
+    return f"the power is on; {lost}"
 
 
 def _sync(options: argparse.Namespace) -> str:
@@ -105,12 +107,13 @@ def _heal(options: argparse.Namespace) -> str:
 def _unmount(options: argparse.Namespace) -> str:
     try:
         control.ask(options.directory, "unmount")
-    except ClusterError:  # perhaps because its process was killed
+    except ClusterError:  # Perhaps the disk's process was killed. Then its dead mount is removed.
         if options.directory.resolve() not in remove_dead(control.answers):
             raise
     return f"{options.directory} is an ordinary directory again"
 
 
+# {subcommand: (a function that carries it out and returns the line to print, its help)}
 VERBS: dict[str, tuple[Callable[[argparse.Namespace], str], str]] = {
     "mount": (_mount, "put a directory on a disk that can lose power"),
     "off": (_off, "turn the power off: nothing reaches the disk any more"),

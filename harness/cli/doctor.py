@@ -27,8 +27,8 @@ from crosswind.reports.words import visible
 
 
 def _namespaces() -> None:
-    if why := probe.refusal():
-        raise ClusterError(why)
+    if reason := probe.refusal():
+        raise ClusterError(reason)
 
 
 def _fuse() -> None:
@@ -40,13 +40,17 @@ def _docker() -> None:
     try:
         Engine().close()
     except ClusterError as error:
-        if any(Path(mark).exists() for mark in ("/.dockerenv", "/run/.containerenv")):
+        if any(Path(marker).exists() for marker in ("/.dockerenv", "/run/.containerenv")):
             raise ClusterError(
                 f"{error}; this is a container, so run the tests that need Docker on its host"
             ) from None
         raise ClusterError(f"{error}; install and start Docker, and join the group `docker`") from None
-    compose = ["docker", "compose", "version"]
-    if not shutil.which("docker") or subprocess.run(compose, capture_output=True, check=False).returncode:
+
+    compose_command = ["docker", "compose", "version"]
+    if (
+        not shutil.which("docker")
+        or subprocess.run(compose_command, capture_output=True, check=False).returncode
+    ):
         raise ClusterError("`docker compose` does not run; install Docker's command and its Compose plugin")
 
 
@@ -58,11 +62,9 @@ def _confinement() -> str:
             raise ClusterError(
                 f"{', and '.join(phrases)}; use Linux 5.13 or later, with seccomp and Landlock"
             )
-        return (
-            "by seccomp, Landlock and a copy of the project"
-            if sandbox.view.is_copy
-            else "by seccomp and an overlay"
-        )
+        if sandbox.view.is_copy:
+            return "by seccomp, Landlock and a copy of the project"
+        return "by seccomp and an overlay"
 
 
 # {name: (what needs it, a function that raises ClusterError with the remedy, and may return how it works)}
@@ -92,55 +94,74 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 def run(options: argparse.Namespace) -> int:
     """Test each ability of this machine, and print a line for it. Raises PlanError."""
-    names = {name.lower(): name for name in (CHECKS if options.ssh is None else ABILITIES)}
-    required = [word.strip() for word in options.require.lower().split(",") if word]
-    for word in required:
-        if word not in names:
-            raise PlanError(f"--require={word}: expected one or more of: {', '.join(names.values())}")
+    # The names in --require may be written in any case.
+    spellings = {name.lower(): name for name in (CHECKS if options.ssh is None else ABILITIES)}
+    required = [name.strip() for name in options.require.lower().split(",") if name]
+    for name in required:
+        if name not in spellings:
+            raise PlanError(f"--require={name}: expected one or more of: {', '.join(spellings.values())}")
+
     if options.ssh is not None:
+        fleet = Fleet({machine.name: machine for machine in named(options.ssh)})
         problems: list[str] = []
-        HostClock().run(_visit(Fleet({it.name: it for it in named(options.ssh)}), required, problems))
-        return int(bool(problems))
-    lacks = False
-    for word in required or names:
-        purpose, check = CHECKS[names[word]]
-        try:
-            answer = ", ".join(filter(None, (f"yes  for {purpose}", check())))
-        except (ClusterError, OSError) as error:
-            lacks = True
-            answer = f"no   for {purpose}: {error}"
-        print(f"{names[word]:<11} {answer}", flush=True)
-    return int(lacks and bool(required))
+        HostClock().run(_check_machines(fleet, required, problems))
+        return 1 if problems else 0
+
+    results = [_check_here(spellings[name]) for name in required or spellings]
+    return 1 if required and not all(results) else 0
 
 
-async def _visit(fleet: Fleet, required: list[str], problems: list[str]) -> None:
+def _check_here(name: str) -> bool:
+    """Test one ability of this machine, print its line, and return whether it works."""
+    purpose, check = CHECKS[name]
+    try:
+        method = check()
+    except (ClusterError, OSError) as error:
+        print(f"{name:<11} no   for {purpose}: {error}", flush=True)
+        return False
+    detail = f", {method}" if method else ""
+    print(f"{name:<11} yes  for {purpose}{detail}", flush=True)
+    return True
+
+
+async def _check_machines(fleet: Fleet, required: list[str], problems: list[str]) -> None:
     """Connect to each remote machine, and print which features it supports.
 
     Append to `problems` each reason that prevents all runs, and each required feature that is missing.
     """
 
-    def say(name: str, purpose: str, why: str, *, matters: bool = True) -> None:
-        print(visible(f"{name:<11} {'no  ' if why else 'yes '} {purpose}{why and ': '}{why}"), flush=True)
-        problems.extend([why] if why and matters else [])
+    def report(name: str, purpose: str, problem: str = "", *, is_required: bool = True) -> None:
+        answer = f"no   {purpose}: {problem}" if problem else f"yes  {purpose}"
+        print(visible(f"{name:<11} {answer}"), flush=True)
+        if problem and is_required:
+            problems.append(problem)
 
     try:
-        errors = await asyncio.gather(*(it.open() for it in fleet.of.values()), return_exceptions=True)
+        # Connect, and go on without the machines that cannot be reached.
+        errors = await asyncio.gather(
+            *(remote.open() for remote in fleet.of.values()), return_exceptions=True
+        )
         for name, error in zip(list(fleet.of), errors, strict=True):
             if error is not None:
                 await fleet.of.pop(name).close()
-                say(name, "for any run", str(error).removeprefix(f"{name}: "))
-        for name, lacks in (await fleet.lacks(required or ABILITIES)).items():
-            facts = fleet.of[name].facts
-            say(name, f"Python {facts['version']}, {'as' if facts['is_root'] else 'not as'} root", "")
-            for it in required or ABILITIES:
-                say(f"  {it}", f"for {ABILITIES[it]}", lacks.get(it, ""), matters=bool(required))
+                report(name, "for any run", str(error).removeprefix(f"{name}: "))
+
+        abilities = required or ABILITIES
+        for name, missing_abilities in (await fleet.lacks(abilities)).items():
+            details = fleet.of[name].facts
+            report(name, f"Python {details['version']}, {'as' if details['is_root'] else 'not as'} root")
+            for ability in abilities:
+                problem = missing_abilities.get(ability, "")
+                report(f"  {ability}", f"for {ABILITIES[ability]}", problem, is_required=bool(required))
+
+        # Check that the machines reach each other.
         if fleet.of:
             await fleet.meet(dict.fromkeys(fleet.of, (0,)))
             addresses = ", ".join(f"{name} at {address}" for name, address in fleet.dialled.items())
-            say("network", f"this machine and all others reach {addresses}", "")
-            if why := fleet.confusion():
-                say("  links", "for faults of links", why, matters="links" in required)
+            report("network", f"this machine and all others reach {addresses}")
+            if problem := fleet.confusion():
+                report("  links", "for faults of links", problem, is_required="links" in required)
     except ClusterError as error:
-        say("network", "for any run", str(error))
+        report("network", "for any run", str(error))
     finally:
         await fleet.close()

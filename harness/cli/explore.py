@@ -11,15 +11,31 @@ from typing import Any
 
 from crosswind.checkers.cli import OptionError, duration_s
 from crosswind.harness.cli import ci
+from crosswind.harness.cli.flags import add_jobs, add_seed, add_time_limit
 from crosswind.harness.commands import pasteable
-from crosswind.harness.explore.appfile.file import read
+from crosswind.harness.explore.appfile.file import AppFile, read
 from crosswind.harness.explore.appfile.search import describe, explore_file
 from crosswind.harness.explore.judgement.actions import Case
 from crosswind.harness.scripted import AT_EXCHANGE
 from crosswind.reports.exploration.for_ci import for_ci
 
-# The flags on which a single trial depends, which a line that repeats it therefore keeps.
+# A single trial depends on these flags, so the command that repeats it keeps them.
 _REPEATED = ("faults", "switches", "depth", "seed", "network", "decrypt")
+# This module handles these parsed arguments itself. All others are passed on as options of the exploration.
+_HANDLED_HERE = (
+    *ci.FLAGS,
+    "act",
+    "file",
+    "names",
+    "record",
+    "after_dashes",
+    "dry_run",
+    "known",
+    "baseline",
+    "accept",
+    "may_reach",
+    "no_keep_ports",
+)
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -37,7 +53,16 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         help="a command or a recorded request, which gets the faults; or two that race, such as pay+refund"
         " (default: each under faults, against itself, and against the others)",
     )
-    add = parser.add_argument_group("usual flags").add_argument
+    _add_usual_flags(parser)
+    _add_ci_flags(parser)
+    _add_address_flags(parser)
+    ci.add_arguments(parser)
+    _add_further_flags(parser)
+
+
+def _add_usual_flags(parser: argparse.ArgumentParser) -> None:
+    group = parser.add_argument_group("usual flags")
+    add = group.add_argument
     add("--record", action="store_true", help="record what you click in a browser, until you press Enter")
     add(
         "--faults",
@@ -45,17 +70,11 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         help="--faults=race tries only races, which is the quickest search. To choose the faults beside the races,"
         f" give all, or some of these with commas between: {', '.join(AT_EXCHANGE)}",
     )
-    add(
-        "--time-limit",
-        dest="time_limit_s",
-        type=_time_s,
-        metavar="DURATION",
-        help="end after this time, such as 5m",
-    )
+    add_time_limit(group, "end after this time, such as 5m", dest="time_limit_s", parse=_positive_duration_s)
     add("-x", "--fail-fast", action="store_true", default=None, help="end at the first new finding")
     add("--only", metavar="TEXT", help="try only the faults whose line has this text or regular expression")
     add("--skip", metavar="TEXT", help="leave out the faults whose line has it")
-    add("--jobs", type=_jobs, metavar="N", help="how many clusters work at once, or auto (default 1)")
+    add_jobs(group, "how many clusters work at once, or auto (default 1)", parse=_parse_jobs)
     add(
         "--known",
         action="append",
@@ -63,6 +82,9 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         metavar="NAME",
         help="a finding that does not fail; repeat the flag",
     )
+
+
+def _add_ci_flags(parser: argparse.ArgumentParser) -> None:
     add = parser.add_argument_group("flags for CI").add_argument
     add(
         "--baseline",
@@ -81,6 +103,9 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         action="store_true",
         help="exit with 2 if the search ends before each request that writes has had its likeliest trials",
     )
+
+
+def _add_address_flags(parser: argparse.ArgumentParser) -> None:
     add = parser.add_argument_group("flags for addresses").add_argument
     add(
         "--may-reach",
@@ -93,8 +118,11 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         action="store_true",
         help="leave a Compose file's published ports alone; commands then use $URL",
     )
-    ci.add_arguments(parser)
-    add = parser.add_argument_group("further flags").add_argument
+
+
+def _add_further_flags(parser: argparse.ArgumentParser) -> None:
+    group = parser.add_argument_group("further flags")
+    add = group.add_argument
     add(
         "--switches",
         type=int,
@@ -104,7 +132,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     add(
         "--budget",
         dest="budget_s",
-        type=_time_s,
+        type=_positive_duration_s,
         metavar="DURATION",
         help="for the orders of each race (default 60s)",
     )
@@ -124,9 +152,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     )
     add("--decrypt", metavar="LINKS", help="end TLS at the proxy on links such as 'api -> db'")
     add("--network", choices=("proxies", "hosts"), help="what is between the roles (default proxies)")
-    add(
-        "--seed", type=int, metavar="N", help="decides what a fault leaves open (default: drawn, and printed)"
-    )
+    add_seed(group, "decides what a fault leaves open (default: drawn, and printed)")
 
 
 def run(flags: argparse.Namespace) -> int:
@@ -136,66 +162,82 @@ def run(flags: argparse.Namespace) -> int:
         raise OptionError(
             "give either --record or `-- COMMAND` with the command to record, such as: -- npm run e2e"
         )
-    file = read(flags.file)
-    known = [*file.rules.known, *flags.known]
-    baseline = flags.baseline or file.rules.baseline
-    file = replace(file, rules=replace(file.rules, known=known, baseline=baseline, accept=flags.accept))
-    of_reach = [f"--may-reach={flags.may_reach}"] if flags.may_reach else []
-    of_reach += ["--no-keep-ports"] if flags.no_keep_ports else []
-    may_reach = [*file.may_reach, *(flags.may_reach or "").replace(",", " ").split()]
-    file = replace(file, may_reach=may_reach)
-    if file.compose:
-        keep_ports = file.compose.keep_ports and not flags.no_keep_ports
-        file = replace(file, compose=replace(file.compose, may_reach=may_reach, keep_ports=keep_ports))
-    elif flags.no_keep_ports:
-        raise OptionError("--no-keep-ports is only for a Compose file; leave it out")
+
+    app_file = _overridden_by_flags(read(flags.file), flags)
     if flags.dry_run:
-        describe(file)
+        describe(app_file)
         return 0
-    own = (
-        "dry_run",
-        *ci.FLAGS,
-        "act",
-        "file",
-        "names",
-        "record",
-        "known",
-        "baseline",
-        "accept",
-        "after_dashes",
-        "may_reach",
-        "no_keep_ports",
-    )
+
     options: dict[str, Any] = {
-        name: it for name, it in vars(flags).items() if name not in own and it is not None
+        name: value for name, value in vars(flags).items() if name not in _HANDLED_HERE and value is not None
     }
+    options["folder"] = app_file.here
+    # An empty command stands for a recording in the browser, and None for no recording.
+    command_to_record = [] if flags.record else command
 
-    options["folder"] = file.here
+    def repeat_command(case: Case) -> str:
+        return _repeat_command(case, flags, options)
 
-    def repeat(case: Case) -> str:
-        kept = [f"--{name}={options[name]}" for name in _REPEATED if name in options] + of_reach
-        kept += [f"--baseline={flags.baseline}"] if flags.baseline else []
-        source = ["--", *command] if command else ["--record"] if flags.record else []
-        return pasteable(shlex.join(["crosswind", "explore", str(flags.file), case.title, *kept, *source]))
-
-    before = signal.signal(signal.SIGTERM, signal.default_int_handler)
+    # SIGTERM ends the search as Ctrl-C does.
+    previous_handler = signal.signal(signal.SIGTERM, signal.default_int_handler)
     try:
         with ci.publishing(flags) as publish:
-            result = explore_file(file, flags.names, [] if flags.record else command, repeat, options)
+            result = explore_file(app_file, flags.names, command_to_record, repeat_command, options)
             publish(for_ci(result))
         return result.exit_code
     finally:
-        signal.signal(signal.SIGTERM, before)
+        signal.signal(signal.SIGTERM, previous_handler)
 
 
-def _time_s(text: str) -> float:
+def _overridden_by_flags(app_file: AppFile, flags: argparse.Namespace) -> AppFile:
+    """Return the file's settings, with those from the command line added. Raises OptionError."""
+    rules = replace(
+        app_file.rules,
+        known=[*app_file.rules.known, *flags.known],
+        baseline=flags.baseline or app_file.rules.baseline,
+        accept=flags.accept,
+    )
+    further_hosts = (flags.may_reach or "").replace(",", " ").split()
+    may_reach = [*app_file.may_reach, *further_hosts]
+
+    compose = app_file.compose
+    if compose:
+        compose = replace(
+            compose, may_reach=may_reach, keep_ports=compose.keep_ports and not flags.no_keep_ports
+        )
+    elif flags.no_keep_ports:
+        raise OptionError("--no-keep-ports is only for a Compose file; leave it out")
+    return replace(app_file, rules=rules, may_reach=may_reach, compose=compose)
+
+
+def _repeat_command(case: Case, flags: argparse.Namespace, options: dict[str, Any]) -> str:
+    """Return the command that explores only this case again."""
+    arguments = ["crosswind", "explore", str(flags.file), case.title]
+    arguments += [f"--{name}={options[name]}" for name in _REPEATED if name in options]
+    if flags.may_reach:
+        arguments.append(f"--may-reach={flags.may_reach}")
+    if flags.no_keep_ports:
+        arguments.append("--no-keep-ports")
+    if flags.baseline:
+        arguments.append(f"--baseline={flags.baseline}")
+
+    if flags.after_dashes:
+        arguments += ["--", *flags.after_dashes]
+    elif flags.record:
+        arguments.append("--record")
+    return pasteable(shlex.join(arguments))
+
+
+def _positive_duration_s(text: str) -> float:
     seconds = duration_s(text)
     if not seconds:
         raise argparse.ArgumentTypeError(f"{text!r}; expected a time above 0, such as 90s or 5m")
     return seconds
 
 
-def _jobs(text: str) -> int | str:
-    if text != "auto" and not (text.isdecimal() and int(text)):
+def _parse_jobs(text: str) -> int | str:
+    if text == "auto":
+        return text
+    if not text.isdecimal() or int(text) < 1:
         raise argparse.ArgumentTypeError(f"{text!r}; expected a whole number of at least 1, or auto")
-    return text if text == "auto" else int(text)
+    return int(text)

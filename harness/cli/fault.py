@@ -14,7 +14,8 @@ from crosswind._bugs import child_command
 from crosswind.checkers.cli import OptionError, duration_s
 from crosswind.clusters.machine.supervisor_client import python_env
 
-BY_S = (0.001, 10.0)
+BY_S = (0.001, 10.0)  # The range of --by.
+# {a fault between containers: its help}
 OF_LINKS = {
     "partition": "cut all traffic between containers",
     "latency": "delay all traffic between containers",
@@ -25,7 +26,8 @@ OF_LINKS = {
     "reset": "reset the TCP connections between containers, once",
     "lose-reply": "reset connections between containers in place of some replies",
 }
-BY_SHARE = ("loss", "duplicate", "reorder", "lose-reply")
+BY_SHARE = ("loss", "duplicate", "reorder", "lose-reply")  # These faults take --share.
+# {a fault of containers or processes: its help}
 OF_NODES = {
     "pause": "stop containers or processes, and let them go on",
     "kill": "end them with SIGKILL; containers are started again",
@@ -34,7 +36,7 @@ OF_NODES = {
 
 
 @dataclass(frozen=True, slots=True)
-class Asked:
+class FaultRequest:
     """The fault that the command line asks for.
 
     sides:     the target containers or processes. For a link fault, there is one list for each end of the link
@@ -59,11 +61,11 @@ class Asked:
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    kinds = parser.add_subparsers(required=True, metavar="KIND", dest="kind")
-    for kind, text in (OF_LINKS | OF_NODES).items():
-        verb = kinds.add_parser(kind, help=text, description=text)
+    subparsers = parser.add_subparsers(required=True, metavar="KIND", dest="kind")
+    for kind, help_text in (OF_LINKS | OF_NODES).items():
+        subparser = subparsers.add_parser(kind, help=help_text, description=help_text)
         if kind in OF_LINKS:
-            verb.add_argument(
+            subparser.add_argument(
                 "--between",
                 nargs=2,
                 required=True,
@@ -71,28 +73,33 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
                 help="the two sides; one side may be several containers: A,B",
             )
         else:
-            which = verb.add_mutually_exclusive_group(required=True)
-            which.add_argument("--node", metavar="CONTAINER", help="a container, or several: A,B")
-            which.add_argument("--process", metavar="ID", help="a process, by its id or its program's name")
+            targets = subparser.add_mutually_exclusive_group(required=True)
+            targets.add_argument("--node", metavar="CONTAINER", help="a container, or several: A,B")
+            targets.add_argument("--process", metavar="ID", help="a process, by its id or its program's name")
+
         if kind == "latency":
-            verb.add_argument(
+            subparser.add_argument(
                 "--by", type=duration_s, required=True, metavar="DURATION", help="each way: 100ms"
             )
         if kind == "partition":
-            verb.add_argument(
+            subparser.add_argument(
                 "--refuse", action="store_true", help="refuse traffic, instead of dropping it silently"
             )
         if kind in BY_SHARE:
-            verb.add_argument("--share", type=float, default=0.2, help="from 0.001 to 1; default: 0.2")
-            verb.add_argument("--seed", type=int, default=0, help="decides which are hit; default: 0")
+            subparser.add_argument("--share", type=float, default=0.2, help="from 0.001 to 1; default: 0.2")
+            subparser.add_argument("--seed", type=int, default=0, help="decides which are hit; default: 0")
         if kind == "rate":
-            verb.add_argument("--to", type=int, required=True, metavar="BYTES", help="a second, each way")
+            subparser.add_argument(
+                "--to", type=int, required=True, metavar="BYTES", help="a second, each way"
+            )
         if kind in OF_LINKS and kind not in ("reset", "lose-reply"):
-            verb.add_argument("--one-way", action="store_true", help="harm only what the first side sends")
+            subparser.add_argument(
+                "--one-way", action="store_true", help="harm only what the first side sends"
+            )
         if kind == "reset":
-            verb.set_defaults(for_s=None)
+            subparser.set_defaults(for_s=None)
         else:
-            verb.add_argument(
+            subparser.add_argument(
                 "--for",
                 type=duration_s,
                 dest="for_s",
@@ -103,40 +110,53 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 def run(options: argparse.Namespace) -> int:
     """Inject the fault from a child process, which heals it even if this process is killed. Return the exit code."""
-    asked = json.dumps(asdict(_asked(options)))
+    request_json = json.dumps(asdict(_requested_fault(options)))
     signal.signal(signal.SIGTERM, signal.default_int_handler)
-    guardian = subprocess.Popen(
-        child_command("crosswind.harness.cli.fault_process", asked),
+    # The child heals the fault when its stdin closes, which also happens if this process dies.
+    child = subprocess.Popen(
+        child_command("crosswind.harness.cli.fault_process", request_json),
         stdin=subprocess.PIPE,
         env=python_env(os.environ),
         start_new_session=True,
     )
-    assert guardian.stdin is not None
+    assert child.stdin is not None
     try:
-        return guardian.wait()
+        return child.wait()
     except KeyboardInterrupt:
-        guardian.stdin.close()
-        return guardian.wait()
+        child.stdin.close()
+        return child.wait()
 
 
-def _asked(options: argparse.Namespace) -> Asked:
+def _requested_fault(options: argparse.Namespace) -> FaultRequest:
     """Read the fault from the command line's options, and check it. Raises OptionError."""
-    words = vars(options)
-    process = words.get("process")
-    by_s = words.get("by", BY_S[0])
-    sides = [side.split(",") for side in words.get("between") or [process or options.node]]
-    if not all(word for side in sides for word in side):
-        raise OptionError(f"{','.join(map(','.join, sides))!r}: expected names with commas between them")
-    if not BY_S[0] <= by_s <= BY_S[1]:
-        raise OptionError(f"--by={by_s:g}s: expected a time from 1ms to 10s")
+    given = vars(options)  # Each kind of fault has only some of the flags.
+    process = given.get("process")
+    sides = [side.split(",") for side in given.get("between") or [process or options.node]]
+    names = [name for side in sides for name in side]
+    if not all(names):
+        raise OptionError(f"{','.join(names)!r}: expected names with commas between them")
+
+    min_delay_s, max_delay_s = BY_S
+    delay_s = given.get("by", min_delay_s)
+    if not min_delay_s <= delay_s <= max_delay_s:
+        raise OptionError(f"--by={delay_s:g}s: expected a time from 1ms to 10s")
     if options.for_s == 0:
         raise OptionError("--for=0: expected a time such as 10s")
     if process and options.for_s and options.kind != "pause":
         raise OptionError(f"--for: a process does not come back after {options.kind}; leave --for out")
-    if not 0.001 <= words.get("share", 1) <= 1:
+    if "share" in given and not 0.001 <= options.share <= 1:
         raise OptionError(f"--share={options.share:g}: expected a number from 0.001 to 1")
-    if not 1 <= words.get("to", 1) <= 10**9:
+    if "to" in given and not 1 <= options.to <= 10**9:
         raise OptionError(f"--to={options.to}: expected from 1 to 1000000000 bytes a second")
-    amount = words.get("share", words.get("to", 0.0))
-    more = {name: words[name] for name in ("seed", "refuse", "one_way") if name in words}
-    return Asked(options.kind, sides, bool(process), by_s * 1e3, options.for_s, amount, **more)
+
+    return FaultRequest(
+        options.kind,
+        sides,
+        processes=bool(process),
+        by_ms=delay_s * 1e3,
+        for_s=options.for_s,
+        amount=given.get("share", given.get("to", 0.0)),
+        seed=given.get("seed", 0),
+        refuse=given.get("refuse", False),
+        one_way=given.get("one_way", False),
+    )

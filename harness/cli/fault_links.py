@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+from itertools import product
+
 from crosswind.clusters.container.named_containers import NamedContainers
-from crosswind.harness.cli.fault import BY_SHARE, Asked
+from crosswind.harness.cli.fault import BY_SHARE, FaultRequest
 from crosswind.nemesis.evidence import (
     conclude,
     count,
@@ -17,7 +19,7 @@ from crosswind.nemesis.nemesis import Evidence, Facts
 from crosswind.nemesis.network.packets import DUPLICATE, LOSS, RATE, REORDER
 
 OF_PACKETS = {nemesis.name: nemesis for nemesis in (LOSS, DUPLICATE, REORDER, RATE)}
-# {fault: the count that proves it, and that in words}
+# {fault: (the counter that proves its effect, what that counter means in a message)}
 PROOFS = {
     "partition": ("held_bytes", "bytes held back"),
     "reset": ("reset_connections", "connections reset"),
@@ -27,69 +29,86 @@ PROOFS = {
 
 
 class LinkFault:
-    def __init__(self, asked: Asked, cluster: NamedContainers) -> None:
-        self._asked = asked
+    """A fault on the links between two groups of containers."""
+
+    def __init__(self, asked: FaultRequest, cluster: NamedContainers) -> None:
+        self._request = asked
         self._cluster = cluster
-        near = cluster.nodes[: len(asked.sides[0])]
-        far = cluster.nodes[len(asked.sides[0]) :]
-        both_ways = [link for a in near for b in far for link in ((a, b), (b, a))]
-        self._links = [link for link in both_ways if link[0] in near or not asked.one_way]
-        where = "from {} to {}" if asked.one_way else "between {} and {}"
-        self._where = where.format(", ".join(near), ", ".join(far))
-        self._begun = conclude(cluster.nodes, {}, ["the fault failed before it was complete"], "")
+
+        # The cluster's nodes are those of the first side, followed by those of the second.
+        first_side_size = len(asked.sides[0])
+        first_side = cluster.nodes[:first_side_size]
+        second_side = cluster.nodes[first_side_size:]
+        both_ways = []
+        for first, second in product(first_side, second_side):
+            both_ways += [(first, second), (second, first)]
+        self._links = [
+            (source, target) for source, target in both_ways if source in first_side or not asked.one_way
+        ]
+
+        template = "from {} to {}" if asked.one_way else "between {} and {}"
+        self._where = template.format(", ".join(first_side), ", ".join(second_side))
+        # `inject` replaces this if it succeeds.
+        self._inject_evidence = conclude(cluster.nodes, {}, ["the fault failed before it was complete"], "")
 
     async def inject(self) -> Evidence:
-        asked = self._asked
+        """Inject the fault, and return the evidence so far."""
+        request = self._request
         cluster = self._cluster
         links = self._links
-        match asked.kind:
+        match request.kind:
             case "latency":
-                facts = await cluster.delay(links, asked.by_ms, 0.0)
-                proof = (
-                    f"latency: {asked.by_ms:g} ms more {'' if asked.one_way else 'each way '}{self._where}"
-                )
-                complaints = not_delayed(facts, links, asked.by_ms, [])
-                self._begun = conclude(cluster.nodes, {"delayed": facts}, complaints, proof)
-                return self._begun
+                facts = await cluster.delay(links, request.by_ms, 0.0)
+                direction = "" if request.one_way else "each way "
+                proof = f"latency: {request.by_ms:g} ms more {direction}{self._where}"
+                complaints = not_delayed(facts, links, request.by_ms, [])
+                self._inject_evidence = conclude(cluster.nodes, {"delayed": facts}, complaints, proof)
+                return self._inject_evidence
             case "partition":
-                facts = await cluster.cut(links, "refused" if asked.refuse else "packets")
+                facts = await cluster.cut(links, "refused" if request.refuse else "packets")
             case "reset":
                 facts = await cluster.reset(links)
             case "lose-reply":
-                facts = await cluster.lose_replies(links, asked.amount)
+                facts = await cluster.lose_replies(links, request.amount)
             case kind:
-                facts = await cluster.shape(links, {OF_PACKETS[kind].how: asked.amount})
-        return self._counted(facts)
+                facts = await cluster.shape(links, {OF_PACKETS[kind].how: request.amount})
+        return self._evidence_from_counts(facts)
 
     async def heal(self) -> Evidence:
         """Heal the fault, and return the evidence that it took effect and has ended."""
         cluster = self._cluster
         links = self._links
-        how = "it has ended"
-        match self._asked.kind:
+        summary = "it has ended"
+        match self._request.kind:
             case "latency":
                 facts = await cluster.undelay(links)
                 complaints = still_delayed(
-                    self._begun.facts.get("delayed", {}), facts, links, self._asked.by_ms
+                    self._inject_evidence.facts.get("delayed", {}), facts, links, self._request.by_ms
                 )
                 complaints += not_slowed(facts, links) + await cluster.restarted()
-                return ended(self._begun, {"undelayed": facts}, complaints, how)
+                return ended(self._inject_evidence, {"undelayed": facts}, complaints, summary)
             case "partition":
                 facts = await cluster.mend(links)
-                how = "the links work again"
+                summary = "the links work again"
             case "lose-reply":
                 facts = await cluster.keep_replies(links)
             case kind:
                 facts = await cluster.unshape(links, [OF_PACKETS[kind].how])
-        return ended(self._counted(facts), {}, await cluster.restarted(), how)
+        return ended(self._evidence_from_counts(facts), {}, await cluster.restarted(), summary)
 
-    def _counted(self, facts: Facts) -> Evidence:
-        kind = self._asked.kind
+    def _evidence_from_counts(self, facts: Facts) -> Evidence:
+        kind = self._request.kind
         links = self._links
-        what, words = PROOFS[kind]
-        total = sum(count(facts, link, what) for link in links)
-        said = f"{kind}: {total:,} {words} {self._where}"
+        counter, meaning = PROOFS[kind]
+        total = sum(count(facts, link, counter) for link in links)
+        summary = f"{kind}: {total:,} {meaning} {self._where}"
         if kind in BY_SHARE:
-            said += f" (seed {self._asked.seed})"
-        complaints = not_held(facts, links, links) if kind == "partition" else [] if total else [said]
-        return conclude(self._cluster.nodes, {"links": facts}, complaints, said)
+            summary += f" (seed {self._request.seed})"
+
+        if kind == "partition":
+            complaints = not_held(facts, links, links)
+        elif total == 0:
+            complaints = [summary]
+        else:
+            complaints = []
+        return conclude(self._cluster.nodes, {"links": facts}, complaints, summary)

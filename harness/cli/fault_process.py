@@ -18,7 +18,7 @@ from crosswind.checkers.cli import EXIT_BAD_INPUT
 from crosswind.clusters.container.named_containers import NamedContainers
 from crosswind.clusters.errors import ClusterError, HelperFailed
 from crosswind.clusters.process.named_processes import NamedProcesses
-from crosswind.harness.cli.fault import Asked
+from crosswind.harness.cli.fault import FaultRequest
 from crosswind.harness.cli.fault_links import LinkFault
 from crosswind.nemesis.nemesis import Evidence, Facts, Step
 from crosswind.nemesis.process.outages import hold_still, let_go, start_again, take_down
@@ -33,11 +33,11 @@ class Fault:
     It uses the code of the nemeses to inject the fault and to check its effect.
     """
 
-    def __init__(self, asked: Asked, cluster: NamedContainers | NamedProcesses) -> None:
-        self._asked = asked
+    def __init__(self, asked: FaultRequest, cluster: NamedContainers | NamedProcesses) -> None:
+        self._request = asked
         self._cluster = cluster
         self._step = Step(0, 0.0, asked.kind, "inject", asked.kind)
-        self._of_links = LinkFault(asked, self._containers) if len(asked.sides) > 1 else None
+        self._link_fault = LinkFault(asked, self._containers) if len(asked.sides) > 1 else None
 
     @property
     def _containers(self) -> NamedContainers:
@@ -48,70 +48,83 @@ class Fault:
     async def inject(self) -> Evidence:
         cluster = self._cluster
         chosen = Chosen(self._cluster.nodes)
-        kind = self._asked.kind
-        if self._of_links:
-            return await self._of_links.inject()
+        kind = self._request.kind
+        if self._link_fault:
+            return await self._link_fault.inject()
         if kind == "pause":
             return await hold_still(cluster, self._step, chosen)
-        end = cluster.kill if kind == "kill" else cluster.stop_nodes
-        return await take_down(cluster, self._step, chosen, ENDS[kind], end)
+        end_processes = cluster.kill if kind == "kill" else cluster.stop_nodes
+        return await take_down(cluster, self._step, chosen, ENDS[kind], end_processes)
 
     async def heal(self) -> Evidence:
         """Heal the fault, and return the evidence that it took effect and has ended."""
-        if self._of_links:
-            return await self._of_links.heal()
-        if self._asked.kind == "pause":
+        if self._link_fault:
+            return await self._link_fault.heal()
+        if self._request.kind == "pause":
             return await let_go(self._cluster, self._step)
-        return await start_again(self._containers, self._step, ENDS[self._asked.kind])
+        return await start_again(self._containers, self._step, ENDS[self._request.kind])
 
 
-async def carry_out(asked: Asked, over: asyncio.StreamReader) -> int:
+async def carry_out(asked: FaultRequest, over: asyncio.StreamReader) -> int:
     """Inject the fault, wait, heal the fault, and return the exit code. Raises ClusterError.
 
     over: a stream that reaches EOF when the fault must end
     """
-    words = [word for side in asked.sides for word in side]
+    names = [name for side in asked.sides for name in side]
     cluster = (
-        NamedProcesses(words)
+        NamedProcesses(names)
         if asked.processes
-        else NamedContainers(words, links=len(asked.sides) > 1, seed=asked.seed)
+        else NamedContainers(names, links=len(asked.sides) > 1, seed=asked.seed)
     )
     try:
         await cluster.start()
         if over.at_eof():
             tell("it was to end before it had begun")
             return 1
+
         fault = Fault(asked, cluster)
-        stays = asked.kind == "reset" or (asked.processes and asked.kind in ENDS)
-        try:
-            begun = evidence = await fault.inject()
-            say(begun, {})
-            if stays and asked.processes:
+        # A reset happens only once, and a process that was ended cannot be started again.
+        ends_processes = asked.processes and asked.kind in ENDS
+        if asked.kind == "reset" or ends_processes:
+            evidence = await fault.inject()
+            say(evidence, {})
+            if asked.processes:
                 tell("whatever has started it must start it again")
-            elif not stays:
-                tell("it ends " + (f"in {asked.for_s:g} s, or " if asked.for_s else "") + "with Ctrl-C")
-                with contextlib.suppress(TimeoutError):
-                    async with asyncio.timeout(asked.for_s):
-                        await over.read()
-        finally:
-            if not stays:
-                evidence = await fault.heal()
-        if not stays:
-            say(evidence, begun.facts)
-        left = await cluster.still_harmed()
-        for harm in left:
-            tell(harm)
-        return 0 if evidence.took_effect and not left else 1
+        else:
+            evidence = await _inject_and_heal(fault, asked.for_s, over)
+
+        remaining_effects = await cluster.still_harmed()
+        for effect in remaining_effects:
+            tell(effect)
+        return 0 if evidence.took_effect and not remaining_effects else 1
     finally:
         await cluster.close()
 
 
+async def _inject_and_heal(fault: Fault, duration_s: float | None, over: asyncio.StreamReader) -> Evidence:
+    """Keep a fault active until its time is up or `over` reaches EOF. Print and return the evidence."""
+    try:
+        inject_evidence = await fault.inject()
+        say(inject_evidence, {})
+        tell(f"it ends in {duration_s:g} s, or with Ctrl-C" if duration_s else "it ends with Ctrl-C")
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(duration_s):
+                await over.read()
+    finally:
+        heal_evidence = await fault.heal()
+    say(heal_evidence, inject_evidence.facts)
+    return heal_evidence
+
+
 def say(evidence: Evidence, known: Facts) -> None:
     """Print the summary of a fault's evidence, and the facts that differ from those in `known`."""
-    tell(("" if evidence.took_effect else "no effect: ") + evidence.summary)
+    tell(evidence.summary if evidence.took_effect else f"no effect: {evidence.summary}")
     for group, facts in evidence.facts.items():
-        for name, fact in facts.items() if known.get(group) != facts else ():
-            tell(f"  {name}: {', '.join(f'{what} {value}' for what, value in fact.items())}")
+        if known.get(group) == facts:
+            continue
+        for name, details in facts.items():
+            values = ", ".join(f"{key} {value}" for key, value in details.items())
+            tell(f"  {name}: {values}")
 
 
 def tell(line: str) -> None:
@@ -120,12 +133,13 @@ def tell(line: str) -> None:
         print(line, flush=True)
 
 
-async def main(asked: Asked) -> int:
+async def main(asked: FaultRequest) -> int:
+    """Carry out the fault until stdin closes or a signal arrives. Return the exit code."""
     loop = asyncio.get_running_loop()
     over = asyncio.StreamReader()
     await loop.connect_read_pipe(lambda: asyncio.StreamReaderProtocol(over), sys.stdin)
-    for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
-        loop.add_signal_handler(number, over.feed_eof)
+    for signal_number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
+        loop.add_signal_handler(signal_number, over.feed_eof)
     try:
         return await carry_out(asked, over)
     except HelperFailed:
@@ -136,4 +150,4 @@ async def main(asked: Asked) -> int:
 
 
 if __name__ == "__main__":
-    sys.exit(asyncio.run(main(Asked(**json.loads(sys.argv[1])))))
+    sys.exit(asyncio.run(main(FaultRequest(**json.loads(sys.argv[1])))))

@@ -28,6 +28,10 @@ class _Hiding:
 def secrets_hidden() -> Iterator[None]:
     """Hide secrets on stdout and stderr. The output of child processes bypasses this."""
     learn()
-    out, err = (cast("TextIO", stream and _Hiding(stream)) for stream in (sys.stdout, sys.stderr))
-    with redirect_stdout(out), redirect_stderr(err):
+    with redirect_stdout(_hiding(sys.stdout)), redirect_stderr(_hiding(sys.stderr)):
         yield
+
+
+def _hiding(stream: TextIO | None) -> TextIO | None:
+    """Wrap a standard stream. It is None if the process was started with that stream closed."""
+    return None if stream is None else cast("TextIO", _Hiding(stream))

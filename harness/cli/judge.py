@@ -58,37 +58,52 @@ def _judge_run(path: Path, options: argparse.Namespace) -> int:
     from crosswind.harness.judging.judge import judge, model_of, parts_of
     from crosswind.harness.judging.own_checks import checked_again
 
-    began = time.perf_counter()
+    started_s = time.perf_counter()
     try:
         with MEMORY.limited(options.memory) if options.memory else nullcontext():
-            saved = load(path) if options.certificate else skim(path, afresh=True)
-            saved = checked_again(saved) if options.run_checks else saved
-            models = [model_of(part) for part in parts_of(saved).values() or [saved]]
-            verdicts = judge(saved, **_run_options(models, options))
+            saved_run = load(path) if options.certificate else skim(path, afresh=True)
+            if options.run_checks:
+                saved_run = checked_again(saved_run)
+            models = [model_of(part) for part in parts_of(saved_run).values() or [saved_run]]
+            verdicts = judge(saved_run, **_run_options(models, options))
     except MemoryLimit as limit:
-        said = {"path": str(path), "valid": Validity.UNKNOWN.value, "summary": str(limit)}
-        print(
-            json.dumps(said | {"verdicts": []})
-            if options.format == "json"
-            else files.printable("  ".join(said.values()))
-        )
+        _print_out_of_memory(path, limit, options)
         return files.EXIT_CODES[Validity.UNKNOWN]
     except (RecordError, OptionError) as error:
-        hint = "" if path.is_dir() else "; to judge a history file, name its data type with --model"
-        reason = f"{path}: {error}" if isinstance(error, OptionError) else f"{error}{hint}"
-        if options.format == "json":
-            print(json.dumps({"path": str(path), "valid": files.BAD_INPUT, "error": reason}))
-        else:
-            print(f"crosswind: {files.printable(reason)}", file=sys.stderr)
+        _print_bad_input(path, error, options)
         return files.EXIT_BAD_INPUT
-    judged = Run(path, saved.meta, saved.history, tuple(files.with_unused(one, options) for one in verdicts))
+
+    shown_verdicts = tuple(files.with_unused(verdict, options) for verdict in verdicts)
+    judged_run = Run(path, saved_run.meta, saved_run.history, shown_verdicts)
     if options.format == "json":
-        _print_json(judged, time.perf_counter() - began, certificate=options.certificate)
+        _print_json(judged_run, time.perf_counter() - started_s, certificate=options.certificate)
     else:
-        _print_text(judged, options)
+        _print_text(judged_run, options)
     if options.html is not None:
-        _write(judged, options)
+        _write_page(judged_run, options)
     return files.exit_code(verdicts)
+
+
+def _print_out_of_memory(path: Path, limit: MemoryLimit, options: argparse.Namespace) -> None:
+    result = {"path": str(path), "valid": Validity.UNKNOWN.value, "summary": str(limit)}
+    if options.format == "json":
+        print(json.dumps(result | {"verdicts": []}))
+    else:
+        print(files.printable("  ".join(result.values())))
+
+
+def _print_bad_input(path: Path, error: RecordError | OptionError, options: argparse.Namespace) -> None:
+    if isinstance(error, OptionError):
+        reason = f"{path}: {error}"
+    elif path.is_dir():
+        reason = str(error)
+    else:
+        reason = f"{error}; to judge a history file, name its data type with --model"
+
+    if options.format == "json":
+        print(json.dumps({"path": str(path), "valid": files.BAD_INPUT, "error": reason}))
+    else:
+        print(f"crosswind: {files.printable(reason)}", file=sys.stderr)
 
 
 def _run_options(models: Sequence[str | None], options: argparse.Namespace) -> dict[str, Any]:
@@ -104,10 +119,10 @@ def _run_options(models: Sequence[str | None], options: argparse.Namespace) -> d
 
 def _options_of(model: str | None, options: argparse.Namespace) -> dict[str, Any]:
     """Convert the flags to judging options for a model. Raises OptionError for a flag that would have no effect."""
-    unused = {"input": "--input", "order": "--order"}
+    inapplicable_flags = {"input": "--input", "order": "--order"}
     if not model:
-        unused |= OPTIONS | {"budget": "--time-limit/--budget"}
-    for name, flag in unused.items():
+        inapplicable_flags |= OPTIONS | {"budget": "--time-limit/--budget"}
+    for name, flag in inapplicable_flags.items():
         if getattr(options, name) is not None:
             raise OptionError(
                 f"this run's checkers do not take {flag}; omit it, or judge the history alone with --model"
@@ -115,30 +130,33 @@ def _options_of(model: str | None, options: argparse.Namespace) -> dict[str, Any
     return files.judge_options(model, options) if model else {}
 
 
-def _print_json(judged: Run, seconds: float, *, certificate: bool) -> None:
-    whole = {
-        "path": str(judged.path),
-        "valid": worst(judged.verdicts or ()).value,
+def _print_json(judged_run: Run, seconds: float, *, certificate: bool) -> None:
+    summary = {
+        "path": str(judged_run.path),
+        "valid": worst(judged_run.verdicts or ()).value,
         "seconds": round(seconds, 6),
     }
-    verdicts = [files.verdict_json(verdict, certificate=certificate) for verdict in judged.verdicts or ()]
-    print(json.dumps(whole | {"verdicts": verdicts}, default=str))
+    verdicts = [files.verdict_json(verdict, certificate=certificate) for verdict in judged_run.verdicts or ()]
+    print(json.dumps(summary | {"verdicts": verdicts}, default=str))
 
 
-def _print_text(judged: Run, options: argparse.Namespace) -> None:
+def _print_text(judged_run: Run, options: argparse.Namespace) -> None:
     from crosswind.reports.listed import explained
     from crosswind.reports.terminal.text import verdict_lines
 
     if len(options.files) > 1:
-        print(judged.path)
-    print(verdict_lines(judged.verdicts or (), history=judged.history))
-    for verdict in judged.verdicts or ():
+        print(judged_run.path)
+    print(verdict_lines(judged_run.verdicts or (), history=judged_run.history))
+
+    for verdict in judged_run.verdicts or ():
         lines = [f"  warning: {warning}" for warning in verdict.warnings]
         if verdict.evidence.get("own") and not options.run_checks:
             lines.append("  this is the stored verdict; --run-checks executes the check again")
         if options.explain and verdict.anomalies:
-            names_ops = any(anomaly.ops for anomaly in verdict.anomalies)
-            lines += files.explanation(verdict, explained(judged.history, verdict) if names_ops else None)
+            cites_operations = any(anomaly.ops for anomaly in verdict.anomalies)
+            lines += files.explanation(
+                verdict, explained(judged_run.history, verdict) if cites_operations else None
+            )
         if lines:
             print(f"{verdict.name}:", *map(files.printable, lines), sep="\n")
 
@@ -153,22 +171,22 @@ def _report_file(judged: Judged, options: argparse.Namespace) -> None:
     command = pasteable(shlex.join(["crosswind", *sys.argv[1:]]))
     meta = {"id": judged.path.name, "model": options.model, "command": command}
     model = LINEAR_MODELS.get(options.model) if options.initial is None else None
-    _write(
+    _write_page(
         Run(judged.path, meta, judged.history, (judged.verdict,)),
         options,
         Objects(model, options.keyed) if model is not None else None,
     )
 
 
-def _write(judged: Run, options: argparse.Namespace, objects: Objects | None = None) -> None:
+def _write_page(judged_run: Run, options: argparse.Namespace, objects: Objects | None = None) -> None:
     """Write the page. Raises OptionError if it cannot be written."""
     page = options.html
     try:
         with MEMORY.limited(options.memory, resume=True) if options.memory else nullcontext():
             from crosswind.reports.page.html import render
 
-            judged = replace(judged, history=judged.history.unpacked())
-            text = render(judged, objects=objects, into=page.resolve().parent)
+            judged_run = replace(judged_run, history=judged_run.history.unpacked())
+            text = render(judged_run, objects=objects, into=page.resolve().parent)
     except MemoryLimit:
         raise OptionError(
             f"--html {page}: the report takes more than {options.memory / 1e6:g} MB of memory; raise --memory"

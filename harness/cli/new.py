@@ -32,22 +32,33 @@ def run(options: argparse.Namespace) -> int:
     if options.sql and file.suffix != ".py":
         raise PlanError(f"{file}: --sql needs the name of a Python file, such as mydb.py")
     if file.suffix == ".toml":
-        service = file.with_name(re.sub(r"\W", "_", file.stem) + "_service.py")
-        text = _read(_APP / "example.toml").replace("example_service.py", service.name)
-        _write({file: text.replace("example.toml", file.name), service: _read(_APP / "example_service.py")})
-        command = pasteable(shlex.join(["crosswind", "explore", str(file)]))
-        print(f"{file} and {service} are written. The service has a bug, which this finds:\n\n  {command}")
-        return 0
-    if file.suffix != ".py":
+        _write_application(file)
+    elif file.suffix == ".py":
+        _write_system(file, sql=options.sql)
+    else:
         is_folder = file.name in ("", "..") or os.path.isdir(file)  # noqa: PTH112
         example = file / "mydb.py" if is_folder else file.with_suffix(".py")
         raise PlanError(f"{file}: expected app.toml, or the name of a Python file, such as {example}")
-    source = EXAMPLE.parent / "sql" / EXAMPLE.name if options.sql else EXAMPLE
-    _write({file: _read(source).replace(EXAMPLE.name, str(file))})
-    workload, faults = ("phantom", "kill") if options.sql else ("register", "partition,kill")
-    command = f"pytest --system={file} --workload={workload} --nemesis={faults}"
-    print(f"{file} is written, and runs as it is:\n\n  {command}")
     return 0
+
+
+def _write_application(file: Path) -> None:
+    """Write an example of an app.toml, and beside it the service that it starts."""
+    service = file.with_name(re.sub(r"\W", "_", file.stem) + "_service.py")
+    text = _read(_APP / "example.toml").replace("example_service.py", service.name)
+    _write({file: text.replace("example.toml", file.name), service: _read(_APP / "example_service.py")})
+
+    command = pasteable(shlex.join(["crosswind", "explore", str(file)]))
+    print(f"{file} and {service} are written. The service has a bug, which this finds:\n\n  {command}")
+
+
+def _write_system(file: Path, *, sql: bool) -> None:
+    """Write an example of a system's class."""
+    source = EXAMPLE.parent / "sql" / EXAMPLE.name if sql else EXAMPLE
+    _write({file: _read(source).replace(EXAMPLE.name, str(file))})
+
+    flags = "--workload=phantom --nemesis=kill" if sql else "--workload=register --nemesis=partition,kill"
+    print(f"{file} is written, and runs as it is:\n\n  pytest --system={file} {flags}")
 
 
 def _read(file: Path) -> str:
@@ -59,11 +70,11 @@ def _write(texts: Mapping[Path, str]) -> None:
     with ExitStack() as undo:
         for file, text in texts.items():
             try:
-                with file.open("x", encoding="utf-8") as new:
+                with file.open("x", encoding="utf-8") as stream:
                     undo.callback(file.unlink)
-                    new.write(text)
+                    stream.write(text)
             except FileExistsError:
                 raise PlanError(f"{file} exists already; give another name") from None
             except OSError as error:
                 raise PlanError(f"{file}: {error.strerror}") from None
-        undo.pop_all()
+        undo.pop_all()  # All files are written, so none is removed.

@@ -22,19 +22,19 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 def run(options: argparse.Namespace) -> int:
     """Write the pictures and print their paths. Raises RecordError, OptionError."""
-    saved = skim(options.run)
+    saved_run = skim(options.run)
     try:
         from crosswind.reports.page.plots import draw
     except ImportError as error:
         raise OptionError(
             f"{error.name} is missing; install it with: pip install matplotlib networkx"
         ) from None
-    into = options.into or options.run
+    folder = options.into or options.run
     try:
-        into.mkdir(parents=True, exist_ok=True)
-        pictures = draw(saved, into, options.format)
+        folder.mkdir(parents=True, exist_ok=True)
+        pictures = draw(saved_run, folder, options.format)
     except OSError as error:
-        raise OptionError(f"{error.filename or into}: {error.strerror}") from None
+        raise OptionError(f"{error.filename or folder}: {error.strerror}") from None
     for picture in pictures:
         print(os.path.relpath(picture))
     return 0

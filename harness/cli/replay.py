@@ -8,8 +8,9 @@ import os
 import sys
 from pathlib import Path
 
-from crosswind.checkers.cli import EXIT_CODES, duration_s
+from crosswind.checkers.cli import EXIT_CODES
 from crosswind.checkers.verdict import Validity
+from crosswind.harness.cli.flags import add_time_limit
 from crosswind.harness.commands import pasteable
 from crosswind.harness.run import RUNS, again
 from crosswind.harness.search import saved
@@ -35,13 +36,11 @@ def test_{name}() -> None:
 
 def add_shrink_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("run", type=Path, help="the run directory of a failing run")
-    parser.add_argument(
-        "--time-limit",
-        "--limit",
+    add_time_limit(
+        parser,
+        "time at most (default: 60s of CPU time in the simulator, 15m on real processes)",
         dest="limit",
-        type=duration_s,
-        metavar="DURATION",
-        help="time at most (default: 60s of CPU time in the simulator, 15m on real processes)",
+        alias="--limit",
     )
     parser.add_argument(
         "--test",
@@ -53,35 +52,38 @@ def add_shrink_arguments(parser: argparse.ArgumentParser) -> None:
 
 def run_shrink(options: argparse.Namespace) -> int:
     """Shrink a failed run. Return exit code 0, or 1 if the run shows no violation. Raises RecordError."""
-    was = saved.of_run(options.run, simulated=False)
-    original = f"  original: {os.path.relpath(options.run)}"
+    failed_run = saved.of_run(options.run, simulated=False)
+    original_line = f"  original: {os.path.relpath(options.run)}"
     try:
-        if was.tuning is None:
-            print(shrink_on_processes(was, options.limit or LIMIT_S))
-            print(original)
+        if failed_run.tuning is None:  # The run used real processes.
+            print(shrink_on_processes(failed_run, options.limit or LIMIT_S))
+            print(original_line)
             return 0
-        shrunk = shrink(was, options.limit or SIMULATOR_LIMIT_S)
+        shrunk = shrink(failed_run, options.limit or SIMULATOR_LIMIT_S)
     except CannotShrinkError as error:
         print(f"crosswind: {error}", file=sys.stderr)
         return 1
-    left = shrunk.saved
-    result = again(left.plan, RUNS, left.schedule, left.tuning)
-    test = options.test or result.directory / f"test_{_name(left)}.py"
-    test.write_text(_test(left), encoding="utf-8")
+
+    # Shrinking saved nothing, so the smallest run is repeated to get its run directory.
+    smallest = shrunk.saved
+    result = again(smallest.plan, RUNS, smallest.schedule, smallest.tuning)
+    test_file = options.test or result.directory / f"test_{_test_name(smallest)}.py"
+    test_file.write_text(_test_source(smallest), encoding="utf-8")
+
     print(shrunk.told("CPU s"))
     print(f"  run:    {os.path.relpath(result.directory)}")
-    print(f"  test:   {pasteable(f'pytest {os.path.relpath(test)}')}")
-    print(original)
+    print(f"  test:   {pasteable(f'pytest {os.path.relpath(test_file)}')}")
+    print(original_line)
     return 0
 
 
-def _test(left: saved.Saved) -> str:
-    text = json.dumps(left.to_json(), indent=1)
-    return TEST.format(kind=left.kinds[0], schedule=text, name=_name(left))
+def _test_source(run: saved.Saved) -> str:
+    text = json.dumps(run.to_json(), indent=1)
+    return TEST.format(kind=run.kinds[0], schedule=text, name=_test_name(run))
 
 
-def _name(left: saved.Saved) -> str:
-    return f"{left.kinds[0]}_seed_{left.plan.seed}".replace("-", "_")
+def _test_name(run: saved.Saved) -> str:
+    return f"{run.kinds[0]}_seed_{run.plan.seed}".replace("-", "_")
 
 
 def add_replay_arguments(parser: argparse.ArgumentParser) -> None:
@@ -90,7 +92,10 @@ def add_replay_arguments(parser: argparse.ArgumentParser) -> None:
 
 def run_replay(options: argparse.Namespace) -> int:
     """Replay a run. Return the exit code of its verdict, or 1 if the replay diverged. Raises RecordError."""
-    from crosswind.harness.search.replay import PartedError, replay  # with gRPC
+    from crosswind.harness.search.replay import (  # It imports gRPC, which `shrink` may not need.
+        PartedError,
+        replay,
+    )
 
     try:
         result = replay(options.run)

@@ -14,7 +14,8 @@ from crosswind.reports.page.html import render, write_report
 from crosswind.reports.page.index import write_index
 from crosswind.reports.stored.record import LATEST, RUNS, RecordError, RunDirectory, skim
 
-_OF_SEARCHES = ("hunt.jsonl", "exploration.json")
+# One of these files marks the folder of a hunt or of an exploration.
+_SEARCH_FILES = ("hunt.jsonl", "exploration.json")
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -30,13 +31,15 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 def run(options: argparse.Namespace) -> int:
     """Print the path of the report, and open it if there is a browser. Raises RecordError."""
-    directory = _newest(options.run or (RUNS if options.all else RUNS.parent)) or options.run
+    start_folder = options.run or (RUNS if options.all else RUNS.parent)
+    directory = _newest(start_folder) or options.run
     if directory is None:
         what = f"run in {RUNS}" if options.all else f"run, hunt or exploration in {RUNS.parent}"
         raise RecordError(f"no {what}; start one, for example: pytest --workload=append --nemesis=partition")
+
     directory = directory.resolve()
     page = directory / "report.html"
-    if any((directory / it).exists() for it in _OF_SEARCHES):
+    if any((directory / name).exists() for name in _SEARCH_FILES):
         if options.all:
             raise RecordError("--all lists only runs; leave it out for a hunt or an exploration")
         if not page.exists():
@@ -47,6 +50,7 @@ def run(options: argparse.Namespace) -> int:
         page = _report_unjudged(directory)
     elif not page.exists():
         page = write_report(directory)
+
     print(os.path.relpath(page))
     if not options.no_browser and has_browser():
         webbrowser.open(page.as_uri())
@@ -56,26 +60,30 @@ def run(options: argparse.Namespace) -> int:
 def _newest(folder: Path) -> Path | None:
     """Return the newest run, hunt or exploration: the folder itself, or one up to two levels below it."""
     for depth in ("", "*/", "*/*/"):
-        files = [it for name in ("run.json", *_OF_SEARCHES) for it in folder.glob(depth + name)]
-        # Judging a run again changes its files, so the link decides among runs.
-        files = [
-            file
-            for file in files
-            if file.parent.name == LATEST or not (depth and (file.parent.parent / LATEST).exists())
-        ]
+        files = [file for name in ("run.json", *_SEARCH_FILES) for file in folder.glob(depth + name)]
+        if depth:
+            files = [file for file in files if _may_be_newest(file.parent)]
         if files:
-            return max(files, key=lambda it: it.stat().st_mtime).parent
+            return max(files, key=lambda file: file.stat().st_mtime).parent
     return None
+
+
+def _may_be_newest(directory: Path) -> bool:
+    """Return whether a directory is the link `latest`, or has no such link beside it.
+
+    Judging a run again changes the times of its files, so the link decides where there is one.
+    """
+    return directory.name == LATEST or not (directory.parent / LATEST).exists()
 
 
 def _report_unjudged(path: Path) -> Path:
     """Judge a run that is still in progress or whose harness was killed, and write its report."""
     from crosswind.harness.judging.judge import judge
 
-    saved = skim(path)
-    with contextlib.suppress(RecordError):  # a workload that is not known here can still be shown
-        saved = replace(saved, verdicts=tuple(judge(saved)))
-    return RunDirectory(path).write_report(render(saved))
+    saved_run = skim(path)
+    with contextlib.suppress(RecordError):  # A run with an unknown workload can still be shown.
+        saved_run = replace(saved_run, verdicts=tuple(judge(saved_run)))
+    return RunDirectory(path).write_report(render(saved_run))
 
 
 def has_browser() -> bool:

@@ -9,11 +9,12 @@ from typing import NoReturn
 
 from crosswind._bugs import EXIT_INTERNAL
 from crosswind.checkers.cli import EXIT_BAD_INPUT, OptionError
+from crosswind.harness.cli.flags import add_jobs, expect_at_least
 from crosswind.harness.log import VERBOSITY_VARIABLE
 from crosswind.harness.plugin.options import GROUPS, OPTIONS, RUNS_FLAG, in_group
 
 # {pytest's exit code: ours} for an interrupt, an internal error, bad input, and no run at all
-_CODES = {2: 130, 3: EXIT_INTERNAL, 4: EXIT_BAD_INPUT, 5: 3}
+_EXIT_CODES = {2: 130, 3: EXIT_INTERNAL, 4: EXIT_BAD_INPUT, 5: 3}
 _PYTEST = f"""\
 try:
     import pytest
@@ -21,7 +22,7 @@ try:
 except Exception as error:
     from crosswind._bugs import tell
     code = tell(error)
-raise SystemExit({_CODES}.get(code, code))"""
+raise SystemExit({_EXIT_CODES}.get(code, code))"""
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -30,9 +31,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     for heading, group in groups.items():
         for option in in_group(heading):
             group.add_argument(f"--{option.name}", **option.arguments(for_help=True))
-    groups["usual flags"].add_argument(
-        "--jobs", type=int, default=1, metavar="N", help="how many runs at a time (default 1)"
-    )
+    add_jobs(groups["usual flags"], "how many runs at a time (default 1)", default=1)
     parser.add_argument("others", nargs="*", metavar="FLAG", help="after `--`, flags for pytest, such as -x")
 
 
@@ -45,12 +44,14 @@ def run(options: argparse.Namespace) -> NoReturn:
         raise OptionError(
             f"{options.others[0]}: expected a flag; name a system with --system=FILE.py, and run tests with pytest"
         )
-    if options.jobs < 1:
-        raise OptionError(f"--jobs={options.jobs}: expected a whole number of at least 1")
-    words = [RUNS_FLAG, *([f"-n{options.jobs}"] if options.jobs > 1 else [])]
+    expect_at_least("--jobs", options.jobs, 1)
+
+    arguments = [RUNS_FLAG]
+    if options.jobs > 1:
+        arguments.append(f"-n{options.jobs}")
     for option in OPTIONS:
         for value in getattr(options, option.dest) or ():
-            words.append(option.long_flag if option.switch else f"{option.long_flag}={value}")
+            arguments.append(option.long_flag if option.switch else f"{option.long_flag}={value}")
     if options.verbosity:
         os.environ[VERBOSITY_VARIABLE] = str(options.verbosity)
-    os.execv(sys.executable, [sys.executable, "-P", "-c", _PYTEST, *words, *options.others])
+    os.execv(sys.executable, [sys.executable, "-P", "-c", _PYTEST, *arguments, *options.others])

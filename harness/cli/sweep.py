@@ -16,6 +16,7 @@ from pathlib import Path
 from crosswind.checkers.cli import EXIT_CODES, OptionError, duration_s
 from crosswind.checkers.verdict import Validity
 from crosswind.checkers.words import count
+from crosswind.harness.cli.flags import add_jobs, add_seed, add_time_limit, expect_at_least
 from crosswind.harness.commands import pasteable
 from crosswind.harness.errors import ExecutorError, PlanError, known
 from crosswind.harness.planning.plan import SIMULATOR, full_name
@@ -29,14 +30,14 @@ from crosswind.system.orchestrator.mutants import MUTANTS, Mutant, MutantError, 
 from crosswind.workloads import WORKLOADS as ALL_WORKLOADS
 
 SHOW_EVERY_S = 1.0
-# Failures that get a run directory.
+# By default, this many failed seeds get a run directory.
 KEEP = 5
 MUTANT_NAMES = "a name or id from `crosswind mutants --list`, or FILE.py:VARIABLE for a bug of your own"
 
 
 def add_sweep_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--seeds", type=int, default=1000, metavar="N", help="how many to run (default 1000)")
-    parser.add_argument("--seed", type=int, default=1, metavar="N", help="the first one (default 1)")
+    add_seed(parser, "the first one (default 1)", default=1)
     parser.add_argument(
         "--workload",
         action="append",
@@ -62,18 +63,11 @@ def add_sweep_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--concurrency", type=int, default=CONCURRENCY, metavar="N", help=f"clients (default {CONCURRENCY})"
     )
-    parser.add_argument("--jobs", type=int, default=1, metavar="N", help="processes (default 1)")
+    add_jobs(parser, "processes (default 1)", default=1)
     parser.add_argument(
         "--dask", metavar="ADDRESS", help="run on the workers of this Dask scheduler, such as tcp://host:8786"
     )
-    parser.add_argument(
-        "--time-limit",
-        "--time",
-        dest="time",
-        type=duration_s,
-        metavar="DURATION",
-        help="such as 90s, 10m or 2h",
-    )
+    add_time_limit(parser, "such as 90s, 10m or 2h", dest="time", alias="--time")
     parser.add_argument("--all", action="store_true", help="count all violations; do not stop at the first")
     parser.add_argument(
         "--client-only", action="store_true", help="judge only what the clients saw, not the nodes' inside"
@@ -99,41 +93,53 @@ def run_sweep(options: argparse.Namespace) -> int:
     campaign = _campaign(options)
     if getattr(options, "compiled", False):
         print("crosswind: --compiled has no effect any more; use --jobs for more speed", file=sys.stderr)
+
+    tally = _sweep_with_progress(campaign, options)
+    untried_workloads = [
+        name for name in dict.fromkeys(options.workload or ()) if name not in tally.workloads
+    ]
+    saved_runs = _save_failed_runs(campaign, tally, options.keep)
+
+    if options.format == "json":
+        result = tally.to_json() | {"mutant": campaign.mutant, "runs": list(map(str, saved_runs))}
+        if untried_workloads:
+            result["untried"] = untried_workloads
+        print(json.dumps(result))
+    else:
+        print(_summary(tally))
+        _print_failures(campaign, tally, saved_runs)
+        if untried_workloads and not tally.found and not tally.showed_nothing:
+            names = ", ".join(untried_workloads)
+            print(f"no run of {names} could have shown a violation; raise --seeds or --time-limit")
+        if campaign.mutant is not None and not tally.found:
+            print(f"the planted bug {campaign.mutant} was not found; try more --seeds or another --nemesis")
+
+    if tally.found:
+        return EXIT_CODES[Validity.NO]
+    if tally.showed_nothing or untried_workloads:
+        return EXIT_CODES[Validity.VACUOUS]
+    return EXIT_CODES[Validity.YES if campaign.mutant is None else Validity.UNKNOWN]
+
+
+def _sweep_with_progress(campaign: Campaign, options: argparse.Namespace) -> Tally:
+    """Run the sweep. If it is interrupted or its executor fails, do not lose the violations found so far."""
     with _executor(options) as (executor, at_a_time):
-        shown = _Live(campaign.seeds, quiet=options.format == "json")
+        progress = _Progress(campaign.seeds, quiet=options.format == "json")
         try:
-            tally = sweep(campaign, executor, at_a_time, shown.show)
+            tally = sweep(campaign, executor, at_a_time, progress.show)
         except KeyboardInterrupt:
-            shown.status.clear()
+            progress.status.clear()
             if options.format == "text":
-                print(f"interrupted after {_summary(shown.latest)}")
-                _tell_failures(campaign, shown.latest, ())
+                print(f"interrupted after {_summary(progress.latest)}")
+                _print_failures(campaign, progress.latest, ())
             raise
         except ExecutorError as error:
-            tally = shown.latest
+            tally = progress.latest
             if not tally.found:
                 raise
             print(f"crosswind: {error}", file=sys.stderr)
-        shown.status.clear()
-    untried = [name for name in dict.fromkeys(options.workload or ()) if name not in tally.workloads]
-    kept = _keep(campaign, tally, options.keep)
-    if options.format == "json":
-        said = tally.to_json() | {"mutant": campaign.mutant, "runs": list(map(str, kept))}
-        print(json.dumps(said | {"untried": untried} if untried else said))
-    else:
-        print(_summary(tally))
-        _tell_failures(campaign, tally, kept)
-        if untried and not tally.found and not tally.showed_nothing:
-            print(
-                f"no run of {', '.join(untried)} could have shown a violation; raise --seeds or --time-limit"
-            )
-        if campaign.mutant is not None and not tally.found:
-            print(f"the planted bug {campaign.mutant} was not found; try more --seeds or another --nemesis")
-    if tally.found:
-        return EXIT_CODES[Validity.NO]
-    if tally.showed_nothing or untried:
-        return EXIT_CODES[Validity.VACUOUS]
-    return EXIT_CODES[Validity.YES if campaign.mutant is None else Validity.UNKNOWN]
+        progress.status.clear()
+    return tally
 
 
 def _executor(options: argparse.Namespace) -> AbstractContextManager[tuple[Executor, int]]:
@@ -141,13 +147,11 @@ def _executor(options: argparse.Namespace) -> AbstractContextManager[tuple[Execu
 
 
 def _campaign(options: argparse.Namespace) -> Campaign:
-    for flag, value, least in (
-        ("--seeds", options.seeds, 1),
-        ("--jobs", options.jobs, 1),
-        ("--keep", options.keep, 0),
-    ):
-        if value < least:
-            raise OptionError(f"{flag}={value}: expected a whole number of at least {least}")
+    """Check the flags of a sweep, and return them as a campaign. Raises OptionError or PlanError."""
+    expect_at_least("--seeds", options.seeds, 1)
+    expect_at_least("--jobs", options.jobs, 1)
+    expect_at_least("--keep", options.keep, 0)
+
     mutant = _mutant(options.mutant).name if options.mutant is not None else None
     campaign = Campaign(
         first=options.seed,
@@ -162,10 +166,12 @@ def _campaign(options: argparse.Namespace) -> Campaign:
         count_all=options.all,
         inside=not options.client_only,
     )
+
     for workload in campaign.workloads:
         known("workload", workload, ALL_WORKLOADS)
     for nemesis in campaign.nemeses:
         known("nemesis", nemesis, ALL_NEMESES)
+    # Making a plan checks it. The first and the last seed show whether all seeds are in range.
     for seed in (campaign.first, campaign.first + campaign.seeds - 1):
         campaign.plan(seed)
     return campaign
@@ -183,9 +189,11 @@ def _mutant(name: str) -> Mutant:
     return mutant
 
 
-class _Live:
+class _Progress:
     """Shows progress in one changing line on a terminal: seeds done, speed, violations.
-    latest: the last tally"""
+
+    latest: the last tally
+    """
 
     def __init__(self, seeds: int, *, quiet: bool) -> None:
         self._seeds = seeds
@@ -198,67 +206,67 @@ class _Live:
         if time.monotonic() - self._shown_s < SHOW_EVERY_S:
             return
         self._shown_s = time.monotonic()
-        pace = tally.simulated_s / max(tally.wall_s, 1e-9)
-        done = f"{tally.probes}/{self._seeds} seeds"
-        self.status.show(f"{done}  {pace:.0f} simulated s/s  {len(tally.found)} violations")
+        speed = tally.simulated_s / max(tally.wall_s, 1e-9)
+        seeds = f"{tally.probes}/{self._seeds} seeds"
+        self.status.show(f"{seeds}  {speed:.0f} simulated s/s  {len(tally.found)} violations")
 
 
 def _summary(tally: Tally) -> str:
-    per_cpu = tally.simulated_s / max(tally.cpu_s, 1e-9)
-    done = f"{count(tally.probes, 'seed')}, {count(tally.operations, 'operation')}"
-    said = (
-        f"{done}, {tally.simulated_s:.0f} simulated s in {tally.cpu_s:.1f} CPU s ({per_cpu:.0f} a CPU s),"
+    speed = tally.simulated_s / max(tally.cpu_s, 1e-9)
+    totals = f"{count(tally.probes, 'seed')}, {count(tally.operations, 'operation')}"
+    text = (
+        f"{totals}, {tally.simulated_s:.0f} simulated s in {tally.cpu_s:.1f} CPU s ({speed:.0f} a CPU s),"
         f" in {tally.wall_s:.1f} s; {count(len(tally.found), 'violation')}"
     )
     if not tally.probes:
-        said += "\nno run ended in time"
+        text += "\nno run ended in time"
     if tally.vacuous:
-        reasons = "; ".join(f"{reason}: {n}" for reason, n in tally.vacuous.most_common())
-        said += f"\n{count(tally.vacuous.total(), 'run')} could not have shown a violation ({reasons})"
-    for f, n in tally.never_ok.items():
-        said += f"\nnone of {n:,} {f} operations succeeded, so the sweep does not pass"
-    return said
+        reasons = "; ".join(f"{reason}: {times}" for reason, times in tally.vacuous.most_common())
+        text += f"\n{count(tally.vacuous.total(), 'run')} could not have shown a violation ({reasons})"
+    for f, times in tally.never_ok.items():
+        text += f"\nnone of {times:,} {f} operations succeeded, so the sweep does not pass"
+    return text
 
 
-def _keep(campaign: Campaign, tally: Tally, most: int) -> list[Path]:
-    """Rerun and save up to `most` failed seeds, and return their run directories. Stop if a run cannot be saved."""
-    kept = []
-    for one in sorted(tally.found, key=lambda one: one.plan.seed)[:most]:
+def _save_failed_runs(campaign: Campaign, tally: Tally, max_runs: int) -> list[Path]:
+    """Rerun and save the first failed seeds, and return their run directories. Stop if a run cannot be saved."""
+    directories = []
+    for failure in sorted(tally.found, key=lambda run: run.plan.seed)[:max_runs]:
         try:
-            kept.append(run_plan(one.plan, RUNS).directory)
+            directories.append(run_plan(failure.plan, RUNS).directory)
         except RecordError as error:
-            print(
-                f"crosswind: seed {one.plan.seed} was not saved: {error.__cause__ or error}", file=sys.stderr
-            )
+            reason = error.__cause__ or error
+            print(f"crosswind: seed {failure.plan.seed} was not saved: {reason}", file=sys.stderr)
             break
-    return kept
+    return directories
 
 
-def _tell_failures(campaign: Campaign, tally: Tally, kept: Sequence[Path]) -> None:
-    failures = sorted(tally.found, key=lambda one: one.plan.seed)
-    printed: set[tuple[str, str]] = set()
-    for number, one in enumerate(failures):
-        first_of_kind: dict[tuple[str, str], str] = {}
-        for finding in one.findings:
-            first_of_kind.setdefault((finding.by, finding.kind), finding.message)
+def _print_failures(campaign: Campaign, tally: Tally, saved_runs: Sequence[Path]) -> None:
+    """Print the failed seeds in order. saved_runs: the run directories of the first of them"""
+    failures = sorted(tally.found, key=lambda run: run.plan.seed)
+    printed_kinds: set[tuple[str, str]] = set()
+    for index, failure in enumerate(failures):
+        first_messages: dict[tuple[str, str], str] = {}  # {(checker, kind of violation): message}
+        for finding in failure.findings:
+            first_messages.setdefault((finding.by, finding.kind), finding.message)
+
         # A seed without a run directory is printed only if it shows something new.
-        if number >= len(kept) and printed.issuperset(first_of_kind):
+        is_saved = index < len(saved_runs)
+        if not is_saved and printed_kinds.issuperset(first_messages):
             continue
-        printed.update(first_of_kind)
+        printed_kinds.update(first_messages)
 
-        first, *others = [
-            f"{checker}: {kind}: {message}" for (checker, kind), message in first_of_kind.items()
-        ]
-        print(f"\nseed {one.plan.seed}: {first}")
-        for other in others:
-            print(f"  also:    {other}")
-        if number < len(kept):
-            print(f"  report:  {os.path.relpath(kept[number] / 'report.html')}")
-        print(f"  again:   {pasteable(one.plan.command)}")
-    if len(failures) > len(kept):
-        print(
-            f"\n{count(len(failures) - len(kept), 'more failing seed')} without a run directory (see --keep)"
-        )
+        lines = [f"{checker}: {kind}: {message}" for (checker, kind), message in first_messages.items()]
+        print(f"\nseed {failure.plan.seed}: {lines[0]}")
+        for line in lines[1:]:
+            print(f"  also:    {line}")
+        if is_saved:
+            print(f"  report:  {os.path.relpath(saved_runs[index] / 'report.html')}")
+        print(f"  again:   {pasteable(failure.plan.command)}")
+
+    unsaved_count = len(failures) - len(saved_runs)
+    if unsaved_count > 0:
+        print(f"\n{count(unsaved_count, 'more failing seed')} without a run directory (see --keep)")
 
 
 def add_mutant_arguments(parser: argparse.ArgumentParser) -> None:
@@ -276,14 +284,8 @@ def add_mutant_arguments(parser: argparse.ArgumentParser) -> None:
         metavar="N",
         help="searches for each mutant, each from other seeds (default 5)",
     )
-    parser.add_argument(
-        "--time-limit",
-        "--limit",
-        dest="limit",
-        type=duration_s,
-        default=60.0,
-        metavar="DURATION",
-        help="CPU time of one search (default 60s)",
+    add_time_limit(
+        parser, "CPU time of one search (default 60s)", dest="limit", alias="--limit", default=60.0
     )
     parser.add_argument(
         "--client-repeats",
@@ -301,8 +303,8 @@ def add_mutant_arguments(parser: argparse.ArgumentParser) -> None:
         metavar="DURATION",
         help="CPU time of one such search (default 30s)",
     )
-    parser.add_argument("--seed", type=int, default=1, metavar="N", help="the first seed (default 1)")
-    parser.add_argument("--jobs", type=int, default=1, metavar="N", help="processes (default 1)")
+    add_seed(parser, "the first seed (default 1)", default=1)
+    add_jobs(parser, "processes (default 1)", default=1)
     parser.add_argument(
         "--format", choices=("text", "json"), default="text", help="json: one object, printed at the end"
     )
@@ -335,41 +337,46 @@ def add_mutant_arguments(parser: argparse.ArgumentParser) -> None:
 
 def run_mutants(options: argparse.Namespace) -> int:
     """Test the mutants. Return exit code 0 if all were detected, and 1 otherwise. Raises PlanError, OptionError."""
-    chosen = [_mutant(name) for name in options.mutant] if options.mutant else list(MUTANTS.values())
+    mutants = [_mutant(name) for name in options.mutant] if options.mutant else list(MUTANTS.values())
     if options.list:
         width = max(map(len, MUTANTS))
-        for mutant in chosen:
+        for mutant in mutants:
             print(f"{mutant.name:<{width}}  {mutant.id}  {mutant.summary}")
         return 0
+
     if min(options.campaigns, options.seeds, options.repeats, options.jobs) < 1 or options.client_repeats < 0:
         raise OptionError(
             "--campaigns, --seeds, --repeats, --jobs: expected a whole number of at least 1; --client-repeats:"
             " expected at least 0"
         )
     if options.cluster == "local":
-        return _on_real_processes(chosen, options)
-    from crosswind.harness.search.kill_score import Effort, page, score, summary, table
+        return _on_real_processes(mutants, options)
+
+    from crosswind.harness.search.kill_score import Effort, Score, page, score, summary, table
 
     effort = Effort(
         options.repeats, options.limit, options.client_repeats, options.client_limit, options.seed
     )
-    scores = score(
-        chosen, effort, options.jobs, lambda one: print(f"{one.mutant.name} …", file=sys.stderr, flush=True)
-    )
+
+    def show_progress(result: Score) -> None:
+        print(f"{result.mutant.name} …", file=sys.stderr, flush=True)
+
+    scores = score(mutants, effort, options.jobs, show_progress)
+
     if options.write is not None:
         options.write.write_text(page(scores, shlex.join(["crosswind", *sys.argv[1:]])), encoding="utf-8")
     if options.format == "json":
-        print(json.dumps({"mutants": [one.to_json() for one in scores], "summary": summary(scores)}))
+        print(json.dumps({"mutants": [result.to_json() for result in scores], "summary": summary(scores)}))
     else:
         print(table(scores))
         print(summary(scores))
-    return 0 if all(one.killed for one in scores) else 1
+    return 0 if all(result.killed for result in scores) else 1
 
 
-def _on_real_processes(chosen: Sequence[Mutant], options: argparse.Namespace) -> int:
+def _on_real_processes(mutants: Sequence[Mutant], options: argparse.Namespace) -> int:
     from crosswind.harness.search.campaign import campaigns
 
-    shown = [mutant.name for mutant in chosen if mutant.nemeses]
-    if not shown:
+    names = [mutant.name for mutant in mutants if mutant.nemeses]
+    if not names:
         raise PlanError("these mutants cannot be searched for with --cluster=local; use --cluster=sim")
-    return 0 if campaigns(shown, options.campaigns, options.seeds, options.seed) else 1
+    return 0 if campaigns(names, options.campaigns, options.seeds, options.seed) else 1

@@ -20,7 +20,7 @@ from crosswind.clusters.machine.clock import HostClock
 from crosswind.clusters.machine.scratch import temporary
 from crosswind.clusters.machine.supervisor_client import python_env
 from crosswind.harness import on_hosts
-from crosswind.harness.adapters.system import subject
+from crosswind.harness.adapters.system import UserSystem
 from crosswind.harness.errors import PlanError
 from crosswind.harness.planning.network import HOSTS
 from crosswind.harness.planning.plan import Plan
@@ -50,17 +50,23 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 def run(options: argparse.Namespace) -> int:
     """Print a paragraph about each system. If a name is unknown, raise PlanError before printing anything."""
-    words = options.systems or SYSTEMS
-    for word in words:
-        subject(word)
-    labels = COLUMNS + MEASURED * options.measure
-    for number, word in enumerate(words):
-        cells = [*describe(word), *(measure(word) if options.measure else ())]
+    names = options.systems or SYSTEMS
+    for name in names:
+        UserSystem(name)  # This raises the PlanError.
+
+    labels = COLUMNS + MEASURED if options.measure else COLUMNS
+    for index, name in enumerate(names):
+        cells = describe(name)
+        if options.measure:
+            cells += measure(name)
         if options.markdown:
-            for row in [cells] if number else [labels, ["---"] * len(labels), cells]:
-                print_row(row)
+            if index == 0:
+                print_row(labels)
+                print_row(["---"] * len(labels))
+            print_row(cells)
         else:
             print_paragraph(dict(zip(labels, cells, strict=True)), has_faults=bool(options.systems))
+
     if not options.systems and not options.markdown:
         print("`crosswind systems NAME` also lists a system's faults.")
     return 0
@@ -72,25 +78,29 @@ def print_row(cells: Sequence[str]) -> None:
 
 def print_paragraph(cells: dict[str, str], *, has_faults: bool) -> None:
     """Print a system's cells at the width of the terminal. A command stays on one line, so that it can be copied."""
-    name, found, install = (cells.pop(it) for it in COLUMNS[:3])
-    print(f"{name.strip('`')}: {found}")
-    if has_faults or found.startswith("not installed"):
+    name = cells.pop("system")
+    installed_versions = cells.pop("version here")
+    install = cells.pop("to install")
+    print(f"{name.strip('`')}: {installed_versions}")
+    if has_faults or installed_versions.startswith("not installed"):
         for command in re.findall(r"`(.+?)`", install):
             print(f"  to install: {command}")
+
     width = min(shutil.get_terminal_size().columns, 100)
     for label, text in cells.items():
         if has_faults or label != "faults":
-            lines = f"  {label}: {text}"
-            print(textwrap.fill(lines, width, subsequent_indent="    ", break_on_hyphens=False))
+            line = f"  {label}: {text}"
+            print(textwrap.fill(line, width, subsequent_indent="    ", break_on_hyphens=False))
     print(flush=True)
 
 
 def describe(word: str) -> list[str]:
     """Return a system's table row, with one cell for each of COLUMNS. Raises PlanError for an unknown system."""
-    of = subject(word)
-    requires = of.description.requires
-    install = ", ".join(f"`{how}`" for how in dict.fromkeys(requires.values()))
-    return [f"`{word}`", versions(requires), install, ", ".join(of.workloads), ", ".join(of.nemeses[1:])]
+    system = UserSystem(word)
+    requires = system.description.requires
+    install = ", ".join(f"`{command}`" for command in dict.fromkeys(requires.values()))
+    faults = [name for name in system.nemeses if name != "none"]
+    return [f"`{word}`", versions(requires), install, ", ".join(system.workloads), ", ".join(faults)]
 
 
 def versions(requires: Mapping[str, str]) -> str:
@@ -103,7 +113,8 @@ def versions(requires: Mapping[str, str]) -> str:
 
 def _with_version(name: str) -> str:
     if jar := re.fullmatch(r"(.+)-(\d[\d.]*)\.jar", Path(name).name):
-        return f"{jar[1]} {jar[2]}"
+        library, jar_version = jar.groups()
+        return f"{library} {jar_version}"
     return f"{Path(name).stem} {version(name)}"
 
 
@@ -114,15 +125,16 @@ def version(name: str) -> str:
     """
     # A script may take any argument as a reason to start a server, so only programs of the PATH and binaries run.
     if shutil.which(name) and ("/" not in name or not _is_script(name)):
-        done = subprocess.run([name, "--version"], capture_output=True, text=True, timeout=20, check=False)
-        said = done.stdout + done.stderr
+        process = subprocess.run([name, "--version"], capture_output=True, text=True, timeout=20, check=False)
+        text = process.stdout + process.stderr
     elif "/" in name:
-        said = " ".join(file.name for file in Path(name).parent.glob(f"{Path(name).stem}-*"))
-        said += " " + " ".join(re.findall(r"-\d[\d.]*/", str(Path(name).resolve())))
+        text = " ".join(file.name for file in Path(name).parent.glob(f"{Path(name).stem}-*"))
+        text += " " + " ".join(re.findall(r"-\d[\d.]*/", str(Path(name).resolve())))
     else:
-        said = metadata.version(name) if find_spec(name) else ""
-    found = re.search(r"RELEASE\.[\d-]+|\d+(\.\d+)+", said)
-    return found[0] if found else "of unknown version"
+        text = metadata.version(name) if find_spec(name) else ""
+
+    match = re.search(r"RELEASE\.[\d-]+|\d+(\.\d+)+", text)
+    return match[0] if match else "of unknown version"
 
 
 def _is_script(path: str) -> bool:
@@ -137,7 +149,7 @@ def measure(word: str) -> list[str]:
     """
     try:
         plan = Plan(
-            subject(word).workloads[0],
+            UserSystem(word).workloads[0],
             ("none",),
             seed=1,
             system=word,
@@ -147,26 +159,32 @@ def measure(word: str) -> list[str]:
         )
     except PlanError:
         return ["–"] * len(MEASURED)
-    counts = [partial(operations_a_second, plan, links=links) for links in (True, False)]
-    rates = [f"{on_hosts.call(count) if plan.network == HOSTS else count():.0f}" for count in counts]
+
+    rates = []
+    for links in (True, False):
+        measure_rate = partial(operations_a_second, plan, links=links)
+        rate = on_hosts.call(measure_rate) if plan.network == HOSTS else measure_rate()
+        rates.append(f"{rate:.0f}")
     return [f"{first_operation_s(plan):.1f} s", *rates]
 
 
 def first_operation_s(plan: Plan) -> float:
     """Start a run, and return the seconds from launching its command to its first successful operation."""
     with temporary() as folder:
-        words = [f"--system={plan.system}", f"--workload={plan.workload}", "--nemesis=none", "--time-limit=3"]
+        flags = [f"--system={plan.system}", f"--workload={plan.workload}", "--nemesis=none", "--time-limit=3"]
         began_ns = time.monotonic_ns()
         subprocess.run(
-            [sys.executable, "-m", "pytest", *words],
+            [sys.executable, "-m", "pytest", *flags],
             cwd=folder,
             env=python_env(os.environ),
             capture_output=True,
             check=False,
         )
         calls = load(Path(folder, RUNS, "latest")).history.calls()
-        ended_ns = [call.completion.time_ns for call in calls if call.completion and call.type == "ok"]
-    return (min(ended_ns) - began_ns) / 1e9
+        success_times_ns = [
+            call.completion.time_ns for call in calls if call.completion and call.type == "ok"
+        ]
+    return (min(success_times_ns) - began_ns) / 1e9
 
 
 def operations_a_second(plan: Plan, *, links: bool) -> float:
@@ -174,15 +192,17 @@ def operations_a_second(plan: Plan, *, links: bool) -> float:
 
     links: whether the nodes are connected through the usual delay or proxies
     """
-    of = subject(plan.system)
+    system = UserSystem(plan.system)
     clock = HostClock()
     with temporary() as folder:
-        cluster = of.cluster(plan, Path(folder), links=links)
+        cluster = system.cluster(plan, Path(folder), links=links)
         trial = Trial(plan, clock)
         trial.prepare(cluster)
         clock.run(trial.run(cluster, None))
-    phases: dict[str, int] = trial.facts["phases"]
-    done = [
-        op for op in trial.recorder.ops if op.type == "ok" and phases["load"] <= op.time_ns <= phases["heal"]
+
+    load_start_ns = trial.facts["phases"]["load"]
+    load_end_ns = trial.facts["phases"]["heal"]
+    successes = [
+        op for op in trial.recorder.ops if op.type == "ok" and load_start_ns <= op.time_ns <= load_end_ns
     ]
-    return len(done) / ((phases["heal"] - phases["load"]) / 1e9)
+    return len(successes) / ((load_end_ns - load_start_ns) / 1e9)

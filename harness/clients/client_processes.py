@@ -41,25 +41,26 @@ class ClientProcesses:
     """The client processes of one run. word: the value of --system"""
 
     def __init__(self, word: str, count: int) -> None:
-        self._word = word
+        self._system_reference = word
         self._count = count
         self.listed = _listed(load(word))
-        self.cpu_s = [0.0] * count  # of each process, at its last answer
+        self.cpu_s = [0.0] * count  # The CPU time of each process, as of its last reply.
         self._processes: list[tuple[subprocess.Popen[bytes], socket.socket]] = []
-        self._turns = itertools.cycle(range(count))
+        self._round_robin = itertools.cycle(range(count))
 
     async def start(self) -> None:
+        """Start the processes, and wait until each has loaded the system and has sent its CPU time so far."""
         self._processes.extend(self._spawn() for _ in range(self._count))
         for number, (_, control) in enumerate(self._processes):
-            said = await asyncio.to_thread(control.recv, 64)
-            if not said:
+            greeting = await asyncio.to_thread(control.recv, 64)
+            if not greeting:
                 raise ClusterError(_ENDED)
-            self.cpu_s[number] = float(said)
+            self.cpu_s[number] = float(greeting)
 
     def _spawn(self) -> tuple[subprocess.Popen[bytes], socket.socket]:
         ours, theirs = socket.socketpair()
         with theirs:
-            command = [sys.executable, "-c", _MAIN, self._word, str(theirs.fileno()), *sys.path]
+            command = [sys.executable, "-c", _MAIN, self._system_reference, str(theirs.fileno()), *sys.path]
             return subprocess.Popen(command, pass_fds=[theirs.fileno()], start_new_session=True), ours
 
     def close(self) -> None:
@@ -70,13 +71,14 @@ class ClientProcesses:
 
     def client(self, nodes: Mapping[str, Node], routes: ClientRoutes, node: Node, _: object) -> _StandIn:
         """Construct a Client in one of the client processes, chosen round-robin, and return its local stand-in."""
-        number = next(self._turns)
+        number = next(self._round_robin)
         ours, theirs = socket.socketpair()
-        with theirs, contextlib.suppress(OSError):  # the first call tells if the process has ended
-            socket.send_fds(self._processes[number][1], [b"."], [theirs.fileno()])
+        with theirs, contextlib.suppress(OSError):  # If the process has ended, the first call reports that.
+            _, control = self._processes[number]
+            socket.send_fds(control, [b"."], [theirs.fileno()])
         client = _StandIn(self, number, _Channel(ours), nodes, routes)
         try:
-            client._ask("__init__", node.name, dict(nodes))
+            client._call_remote("__init__", node.name, dict(nodes))
         except BaseException:
             client.close()
             raise
@@ -123,12 +125,13 @@ class _StandIn:
         self.statements: list[str] = []
 
     def __getattr__(self, name: str) -> Callable[..., Any]:
-        return partial(self._ask, name)
+        return partial(self._call_remote, name)
 
-    def _ask(self, method: str, *arguments: Any) -> Any:
+    def _call_remote(self, method: str, *arguments: Any) -> Any:
+        """Call a method of the real client. Return its result, or raise a stand-in for its exception."""
         try:
             self._channel.send((method, arguments))
-            result, error, node, seen, statements, self._pool.cpu_s[self._number] = self._channel.receive()
+            result, error, node, seen_routes, statements, cpu_s = self._channel.receive()
         except (OSError, EOFError):
             raise ClusterError(_ENDED) from None
         except Exception as problem:
@@ -136,15 +139,19 @@ class _StandIn:
                 f"an argument or the result of Client.{method} cannot be pickled ({describe(problem)});"
                 " use plain values, or run without --client-processes"
             ) from None
+
+        self._pool.cpu_s[self._number] = cpu_s
         self.node = self._nodes.get(node)
-        self._routes.merge(seen)
+        self._routes.merge(seen_routes)
         self.statements += statements
         if error is None:
             return result
-        name, listed, text, trace = error
-        raised = _namesake(name, Exception if listed is None else self._pool.listed[listed])(text)
-        raised.add_note(trace)
-        raise raised
+
+        class_name, listed_index, message, trace = error
+        base_class = Exception if listed_index is None else self._pool.listed[listed_index]
+        exception = _stand_in_exception(class_name, base_class)(message)
+        exception.add_note(trace)
+        raise exception
 
 
 def _listed(system: Description) -> tuple[type[Exception], ...]:
@@ -154,12 +161,14 @@ def _listed(system: Description) -> tuple[type[Exception], ...]:
 
 
 @cache
-def _namesake(name: str, listed: type[Exception]) -> type[Exception]:
-    """Create a subclass of `listed` named `name`, to represent an exception from another process.
+def _stand_in_exception(name: str, base_class: type[Exception]) -> type[Exception]:
+    """Create a subclass of `base_class` named `name`, to represent an exception from another process.
 
     The original exception is not sent, since many exceptions cannot be pickled.
     """
-    return type(name, (listed,), {it: getattr(Exception, it) for it in ("__init__", "__str__", "__repr__")})
+    # The base class may need other arguments than a message, so these methods are taken from Exception.
+    methods = {method: getattr(Exception, method) for method in ("__init__", "__str__", "__repr__")}
+    return type(name, (base_class,), methods)
 
 
 def serve(word: str, descriptor: str) -> None:
@@ -168,48 +177,60 @@ def serve(word: str, descriptor: str) -> None:
     control = socket.socket(fileno=int(descriptor))
     with contextlib.suppress(OSError):
         control.sendall(b"%f" % time.process_time())
-        while received := socket.recv_fds(control, 1, 1)[1]:
-            channel = _Channel(socket.socket(fileno=received[0]))
+        while True:
+            _, descriptors, _, _ = socket.recv_fds(control, 1, 1)
+            if not descriptors:  # The harness has ended.
+                break
+            channel = _Channel(socket.socket(fileno=descriptors[0]))
             threading.Thread(target=server.serve, args=(channel,), daemon=True).start()
-    os._exit(0)  # without waiting for a driver's threads
+    os._exit(0)  # A normal exit would wait for the threads of a database driver.
 
 
 class _Server:
+    """The part of a client process that creates the real clients and calls their methods."""
+
     def __init__(self, system: Description) -> None:
-        self._make = system.Client
+        self._client_class = system.Client
         self._listed = _listed(system)
         self._loop = asyncio.new_event_loop() if is_async(system.Client) else None
         if self._loop is not None:
             threading.Thread(target=self._loop.run_forever, daemon=True).start()
 
     def serve(self, channel: _Channel) -> None:
+        """Create one client, and carry out the calls of its stand-in until the channel is closed."""
         with contextlib.suppress(OSError, EOFError), contextlib.ExitStack() as stack:
             stack.callback(channel.close)
-            _, (given, nodes) = channel.receive()
+
+            # The first call is that of the constructor.
+            _, (node_name, nodes) = channel.receive()
             routes = ClientRoutes(nodes)
             routes.watch()
             stack.callback(routes.close)
-            GIVEN.set(given)
-            result, (client, error) = None, self._call(self._make, nodes[given], routes.nodes())
+            GIVEN.set(node_name)
+            client, error = self._call(self._client_class, nodes[node_name], routes.nodes())
             if hasattr(client, "close"):
                 stack.callback(self._call, client.close)
+
+            # Each pass replies to the previous call, and then carries out the next.
+            result = None
             statements: list[str] = []
             while True:
                 node = getattr(client, "node", None)
-                rest = (
-                    error,
-                    node.name if isinstance(node, Node) else None,
-                    routes.seen,
-                    statements,
-                    time.process_time(),
-                )
+                used_node = node.name if isinstance(node, Node) else None
+                details = (error, used_node, routes.seen, statements, time.process_time())
                 try:
-                    channel.send((result, *rest))
-                except (pickle.PicklingError, TypeError, AttributeError):  # such as a generator
-                    channel.send((plain(result), *rest))
+                    channel.send((result, *details))
+                except (
+                    pickle.PicklingError,
+                    TypeError,
+                    AttributeError,
+                ):  # For example, the result is a generator.
+                    channel.send((plain(result), *details))
+
                 method, arguments = channel.receive()
                 if isinstance(client, SqlConnection):
-                    client.statements = statements = []
+                    statements = []
+                    client.statements = statements
                 result, error = self._call(getattr(client, method), *arguments)
 
     def _call(self, function: Callable[..., Any], *arguments: Any) -> tuple[Any, object]:
@@ -219,9 +240,11 @@ class _Server:
                 return function(*arguments), None
             return asyncio.run_coroutine_threadsafe(_awaited(function, arguments), self._loop).result(), None
         except Exception as error:
-            listed = next((self._listed.index(it) for it in type(error).__mro__ if it in self._listed), None)
-            trace = traceback.format_exc() if listed is None else ""
-            return None, (type(error).__name__, listed, str(error), trace)
+            # Both processes have the same list of classes, so the nearest listed base class is sent as its index.
+            listed_bases = [base for base in type(error).__mro__ if base in self._listed]
+            listed_index = self._listed.index(listed_bases[0]) if listed_bases else None
+            trace = traceback.format_exc() if listed_index is None else ""
+            return None, (type(error).__name__, listed_index, str(error), trace)
 
 
 async def _awaited(function: Callable[..., Any], arguments: tuple[Any, ...]) -> Any:

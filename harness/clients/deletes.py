@@ -43,60 +43,76 @@ async def decide_deletes(
         return {"method": method, "why_not": f"Client has no method {method}"}
     if load.plan.checks:
         return {"method": method, "why_not": "the run has checks of your own, which may not expect them"}
+
     until_s = now_s() + deadline_s
-    why = ""
+    reason = ""
     for node in nodes:
         client = load.unrecorded_client(node)
         try:
-            await _try(workload, client, until_s)
+            await _test_delete_method(workload, client, until_s)
         except _NoDelete as error:
-            why = why or str(error)
-        except Exception as error:  # without deletes the client may be right, and the rehearsal tells if not
-            why = f"a test call raised {describe(error)}"
+            reason = reason or str(error)
+        except Exception as error:
+            # The client may be correct apart from this method. If it is not, the rehearsal will show that.
+            reason = f"a test call raised {describe(error)}"
             break
         else:
             workload.deletes = True
             return {"method": method}
         finally:
             await client.close()
-    return {"method": method, "why_not": f"Client.{method} does not work as a delete: {why}", "unfit": True}
+    return {
+        "method": method,
+        "why_not": f"Client.{method} does not work as a delete: {reason}",
+        "unfit": True,
+    }
 
 
-async def _try(workload: Deleting, client: Client, until_s: float) -> None:
-    """Write three spare values, delete them in turn, and check by reads. Raises _NoDelete or the client's errors."""
+async def _test_delete_method(workload: Deleting, client: Client, until_s: float) -> None:
+    """Write three spare values, delete them in turn, and check by reads. Raises _NoDelete or the client's errors.
+
+    A spare value is one that the load never uses.
+    """
     delete = getattr(client, workload.delete_method)
     write = partial(workload.write_spare, client)
-    unread, first, second = [await _insist(client, write, until_s) for _ in range(3)]
+    unread, first, second = [await _retry(client, write, until_s) for _ in range(3)]
 
-    async def expect(spare: object, is_there: bool, otherwise: str, by_s: float) -> None:
-        while await _insist(client, partial(workload.has_spare, client, spare), by_s) != is_there:
+    async def expect(spare: object, *, present: bool, complaint: str, by_s: float) -> None:
+        while await _retry(client, partial(workload.has_spare, client, spare), by_s) != present:
             if now_s() >= by_s:
-                raise _NoDelete(otherwise)
+                raise _NoDelete(complaint)
             await asyncio.sleep(PAUSE_S)
 
     for spare in (first, second):
-        await expect(spare, True, f"reads did not find {spare} before it was called", until_s)
+        await expect(
+            spare, present=True, complaint=f"reads did not find {spare} before it was called", by_s=until_s
+        )
+
+    # The method must remove the value that it is given, and no other.
     for spare in (first, unread):
-        await _insist(client, partial(delete, spare), now_s() + SHOWS_WITHIN_S)
+        await _retry(client, partial(delete, spare), now_s() + SHOWS_WITHIN_S)
     try:
-        await expect(first, False, f"reads still found {first} afterwards", now_s() + SHOWS_WITHIN_S)
+        complaint = f"reads still found {first} afterwards"
+        await expect(first, present=False, complaint=complaint, by_s=now_s() + SHOWS_WITHIN_S)
     except _NoDelete as error:
-        # If only the spare that was read before stays, the method deletes, and the system has a stale cache.
-        await expect(unread, False, str(error), now_s())
-    await expect(second, True, f"called for {first}, it also deleted {second}", now_s() + SHOWS_WITHIN_S)
+        # If the value that was never read is gone, the method does delete, and the system has a stale cache.
+        await expect(unread, present=False, complaint=str(error), by_s=now_s())
+    complaint = f"called for {first}, it also deleted {second}"
+    await expect(second, present=True, complaint=complaint, by_s=now_s() + SHOWS_WITHIN_S)
+
     # The load also deletes what is not there. That may be refused, but it must not end the run.
     for spare in (second, first):
         with contextlib.suppress(_NoDelete):
-            await _insist(client, partial(delete, spare), now_s())
+            await _retry(client, partial(delete, spare), now_s())
 
 
-async def _insist(client: Client, call: Callable[[], Awaitable[_T]], until_s: float) -> _T:
+async def _retry(client: Client, call: Callable[[], Awaitable[_T]], until_s: float) -> _T:
     """Repeat a call until it is answered. Raises _NoDelete when the time is up."""
-    unanswered: tuple[type[Exception], ...] = (Fail, *client.uncertain)
+    retryable: tuple[type[Exception], ...] = (Fail, *client.uncertain)
     while True:
         try:
             return await call()
-        except unanswered as error:
+        except retryable as error:
             if now_s() >= until_s:
                 raise _NoDelete(f"a test call raised {describe(error)}") from None
         await client.close()

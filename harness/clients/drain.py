@@ -10,7 +10,7 @@ from crosswind.checkers.history import Op
 from crosswind.clusters.user.clients.threads import sleep
 from crosswind.workloads.workload import Drain, Operation, Reads, Stalled
 
-# After an answer without news, and after a failure.
+# The pauses after an answer that has no new data, and after a failure.
 EMPTY_PAUSE_S = 0.02
 FAILED_PAUSE_S = 0.25
 
@@ -53,11 +53,12 @@ async def run_drain(
     """
     drained = Drained()
     deadline_s = now_s() + within_s
-    last = ""
+    last_error = ""
     reads: Reads | None = None
     answer: Op | None = None
 
-    def following(client: Any) -> Operation:
+    def next_operation(client: Any) -> Operation:
+        """Give the last answer to the drain's generator, and return the operation that it asks for next."""
         nonlocal reads
         try:
             if reads is None or answer is None:
@@ -68,17 +69,21 @@ async def run_drain(
             raise _Done from None
 
     while now_s() < deadline_s:
-        before = answer
+        previous_answer = answer
         try:
-            answer = await caller.ask_drawn(following)
+            answer = await caller.ask_drawn(next_operation)
         except _Done:
             return drained
         except Stalled as stalled:
-            drained.unfinished = f"{stalled}{last}"
+            drained.unfinished = f"{stalled}{last_error}"
             return drained
+
         if answer.type == "ok":
             drained.ops.append(caller.invocation)
-            if before is not None and (before.f, before.value) == (answer.f, answer.value):
+            if previous_answer is not None and (previous_answer.f, previous_answer.value) == (
+                answer.f,
+                answer.value,
+            ):
                 await sleep(EMPTY_PAUSE_S)
         elif answer.error in declines:
             await sleep(EMPTY_PAUSE_S)
@@ -86,10 +91,10 @@ async def run_drain(
             drained.refused = True
             return drained
         else:
-            reads = None
-            last = f"; the last error: {answer.f}: {answer.error}"
+            reads = None  # The next operation starts the drain again.
+            last_error = f"; the last error: {answer.f}: {answer.error}"
             await sleep(FAILED_PAUSE_S)
-    drained.unfinished = f"it took over {within_s:.0f} s; raise catch_up_s if it needs longer{last}"
+    drained.unfinished = f"it took over {within_s:.0f} s; raise catch_up_s if it needs longer{last_error}"
     return drained
 
 

@@ -12,30 +12,32 @@ from crosswind.clusters.user.clients.threads import sleep
 from crosswind.harness.clients.load import PAUSE_S, Caller, Load
 from crosswind.workloads.keyed import Keyed
 
-# The load writes to all of so many keys by itself.
+# Up to this many keys, the load itself writes to all of them.
 FEW_KEYS = 100
 
 
 async def fill(load: Load, workload: Keyed, new_caller: Callable[[], Caller], within_s: float) -> RunFacts:
     """Write at full speed, and return how many keys were wanted and written in time."""
-    waiting = deque(workload.keys.live)
-    wanted = len(waiting)
-    if wanted <= FEW_KEYS:
+    unwritten_keys = deque(workload.keys.live)
+    key_count = len(unwritten_keys)
+    if key_count <= FEW_KEYS:
         return {}
+
     rng = Random(f"{load.plan.seed}/fill")
     deadline_s = time.monotonic() + within_s
-    written: list[str] = []
+    written_keys: list[str] = []
 
     async def write() -> None:
         async with new_caller() as caller:
-            while waiting and time.monotonic() < deadline_s:
-                key = waiting.popleft()
-                if (await caller.ask(*workload.write_of(key, rng))).type == "ok":
-                    written.append(key)
+            while unwritten_keys and time.monotonic() < deadline_s:
+                key = unwritten_keys.popleft()
+                answer = await caller.ask(*workload.write_of(key, rng))
+                if answer.type == "ok":
+                    written_keys.append(key)
                     continue
-                if key in workload.keys:  # many attempts retire it
-                    waiting.append(key)
+                if key in workload.keys:  # The workload retires a key after many attempts.
+                    unwritten_keys.append(key)
                 await sleep(PAUSE_S)
 
     await load.together(write() for _ in range(load.concurrency))
-    return {"fill": {"wanted": wanted, "written": len(written)}}
+    return {"fill": {"wanted": key_count, "written": len(written_keys)}}

@@ -48,7 +48,7 @@ class HistoryFile:
     def __init__(self, path: Path) -> None:
         self._path = path
         self._size = 0
-        self._lines = b""
+        self._buffer = b""
         self._problem = ""
         try:
             self._file = path.open("wb", buffering=0)
@@ -60,24 +60,34 @@ class HistoryFile:
             line = _encode(entry)
         except (TypeError, ValueError, OverflowError):  # such as a subclass of str, or half a surrogate pair
             line = json.dumps(msgspec.structs.asdict(entry), separators=(",", ":")).encode()
-        self._lines += line + b"\n"
+        self._buffer += line + b"\n"
 
     def flush(self) -> None:
-        lines = rest = self._lines
+        """Write the buffered lines to the file."""
+        lines = self._buffer
         if not lines:
             return
-        self._lines = b""
+        self._buffer = b""
+
+        unwritten = lines
         while not self._problem:
-            written = _write(self._file.fileno(), rest, len(rest))
-            if written == len(rest):
+            written = _write(self._file.fileno(), unwritten, len(unwritten))
+            if written == len(unwritten):
                 self._size += len(lines)
                 return
             if written >= 0:
-                rest = rest[written:]
-            elif (code := ctypes.get_errno()) != errno.EINTR:
-                self._problem = f"{os.strerror(code)}; make room there, or lower --rate or --time-limit"
-                with contextlib.suppress(OSError):  # keep whole lines, which a reader may have seen
-                    self._file.truncate(self._size + lines.rfind(b"\n", 0, len(lines) - len(rest)) + 1)
+                unwritten = unwritten[written:]
+                continue
+
+            error_number = ctypes.get_errno()
+            if error_number != errno.EINTR:
+                self._problem = (
+                    f"{os.strerror(error_number)}; make room there, or lower --rate or --time-limit"
+                )
+                # Remove a partly written line. Whole lines stay, because a reader may have seen them.
+                whole_lines_size = lines.rfind(b"\n", 0, len(lines) - len(unwritten)) + 1
+                with contextlib.suppress(OSError):
+                    self._file.truncate(self._size + whole_lines_size)
         raise RecordError(f"{self._path} cannot be written: {self._problem}")
 
     def close(self) -> None:

@@ -31,16 +31,17 @@ from crosswind.workloads.answers import ShapeError
 from crosswind.workloads.workload import Drain, Operation, Origin, Unfinished, Value, Workload
 
 OPEN_TIMEOUT_S = 5.0
-ASK_TWICE = 0.1  # share of a retrying client's commands that are sent again although answered
-PAUSE_S = 0.05  # before an operation that was refused is tried again
-COMMANDS_EVERY_S = 0.5  # of the workload that runs beside another
-# Without sessions: how far behind its pace a client may catch up, and its least pause before it connects anew.
-# At full speed, new connections would use up the host's ports.
+ASK_TWICE = 0.1  # The share of a retrying client's commands that are sent again although they were answered.
+PAUSE_S = 0.05  # The pause before a refused operation is tried again.
+COMMANDS_EVERY_S = 0.5  # The interval of the extra process that writes to the default nodes (see `Load`).
+# The next two apply to systems without sessions. A client that is behind its pace catches up by at most this time.
 CATCH_UP_S = 0.05
+# A client pauses this long before it reconnects. At full speed, new connections would use up the host's ports.
 RECONNECT_S = 0.02
-# So many clients hurry around a fault, or one for each key; more would mostly conflict. They poll so often.
+# In a "rush", some clients hurry for a moment around a fault. This many do, or one for each key if that is more.
+# Further clients would mostly conflict with each other.
 RUSHING = 4
-RUSH_POLL_S = 0.05
+RUSH_POLL_S = 0.05  # How often these clients check whether a rush has begun.
 
 
 class Load:
@@ -76,27 +77,37 @@ class Load:
         self.recovered = False
         self.last_write: Value = None
         self.commits: Commits | None = None
-        parts = len(plan.workloads)
-        part = len(self.loads)
+        self.meter: RateMeter | None = None
+        self.slow_connects = 0  # Only connections that began while no fault was active are counted.
+
+        workload_count = len(plan.workloads)
+        workload_index = len(self.loads)
         self.loads.append(self)
-        self.prefix = prefix_of(workload.name) if parts > 1 else ""
-        numbers = range(part * plan.concurrency // parts, (part + 1) * plan.concurrency // parts)
+        self.prefix = prefix_of(workload.name) if workload_count > 1 else ""
         self.workload = workload
-        self._by_role = {"": workload.beside() if workload.beside else workload, workload.role: workload}
+        # The role "" stands for the system's default nodes.
+        default_workload = workload.beside() if workload.beside else workload
+        self._workload_by_role = {"": default_workload, workload.role: workload}
         self.clients = clients or cast(Any, plan.subject).clients(cluster)
         self._recorder = recorder
-        self._draws = Random(f"{plan.seed}/workload/{workload.name}")
+        self._rng = Random(f"{plan.seed}/workload/{workload.name}")
+
+        # The plan's client slots are divided evenly among the workloads.
+        slot_numbers = range(
+            workload_index * plan.concurrency // workload_count,
+            (workload_index + 1) * plan.concurrency // workload_count,
+        )
+        self.concurrency = len(slot_numbers)
         sites = self.clients.sites(workload.role)
         self._site = next(iter(sites))
-        self._slots = [Slot.of(number, sites, workload.role) for number in numbers]
+        self._slots = [Slot.of(number, sites, workload.role) for number in slot_numbers]
+
+        # The first process in a slot has the slot's number as its id. All loads draw later ids from one counter.
+        first_free_id = plan.concurrency
         if workload.beside:
             self._slots.append(Slot(plan.concurrency, self._site))
-        self._processes: count[int] = (
-            first._processes if first else count(plan.concurrency + bool(workload.beside))
-        )
-        self.concurrency = len(numbers)
-        self.meter: RateMeter | None = None
-        self.slow_connects = 0  # of those that began while no fault was active
+            first_free_id += 1
+        self._process_ids: count[int] = first._process_ids if first else count(first_free_id)
 
     @property
     def is_calm(self) -> bool:
@@ -127,22 +138,22 @@ class Load:
                 if measure:
                     self.meter = RateMeter(self.plan, self._recorder, self.clients.cpu_s)
                     group.create_task(self.meter.watch(stopped))
-                for other in self.loads[1:]:
-                    other.meter = self.meter
-                    group.create_task(other._work(stop, stopped))
-                await self._work(stop, stopped)
+                for other_load in self.loads[1:]:
+                    other_load.meter = self.meter
+                    group.create_task(other_load._run_clients(stop, stopped))
+                await self._run_clients(stop, stopped)
         finally:
             stopped.cancel()
         self._recorder.flush()
 
-    async def _work(self, stop: asyncio.Event, stopped: asyncio.Future[Any]) -> None:
+    async def _run_clients(self, stop: asyncio.Event, stopped: asyncio.Future[Any]) -> None:
         self._now_s = asyncio.get_running_loop().time
         self._stopped = stopped
         if self._threaded:
             self._thread_sleep = sleep_until_done(stopped)
-        await self.together(
-            [*(self._occupy(slot, stop) for slot in self._slots), *(it(stop) for it in self.besides)]
-        )
+        clients = [self._run_slot(slot, stop) for slot in self._slots]
+        helpers = [helper(stop) for helper in self.besides]
+        await self.together(clients + helpers)
 
     async def recover(self, deadline_s: float) -> bool:
         """Try a write for each workload, and return whether the system acknowledged any of them in time.
@@ -154,8 +165,8 @@ class Load:
             load.recovered = await load.command(deadline_s)
 
         async with asyncio.TaskGroup() as group:
-            for other in self.loads[1:]:
-                group.create_task(recover(other))
+            for other_load in self.loads[1:]:
+                group.create_task(recover(other_load))
             await recover(self)
         return any(load.recovered for load in self.loads)
 
@@ -171,7 +182,7 @@ class Load:
     async def command(self, deadline_s: float, *, ask_twice: bool = False) -> bool:
         """Send a random write to check that the system is available. Return whether it was acknowledged in time."""
         writes = [self._draw_write]
-        return await self._insist("", writes, deadline_s, ask_twice=ask_twice) == 1
+        return await self._retry_until_ok("", writes, deadline_s, ask_twice=ask_twice) == 1
 
     async def rehearse(self, deadline_s: float) -> None:
         """Make each kind of operation succeed once before any fault, so that mistakes in a client show at once.
@@ -180,23 +191,26 @@ class Load:
         """
         workload = self.workload
         for f in workload.operations:
-            draw = partial(_draw_one, workload, f, self._draws)
-            if not await self._insist(workload.role, [draw], deadline_s):
-                last = self._insisted
-                raise RehearsalError(
+            draw = partial(_draw_one, workload, f, self._rng)
+            if not await self._retry_until_ok(workload.role, [draw], deadline_s):
+                message = (
                     f"before any fault, no {f or 'operation'} succeeded within {deadline_s:g} s;"
-                    f" the last attempt: {last.type}, {last.error}"
-                    + (f"; {CONNECT_FASTER}" if self.slow_connects else "")
+                    f" the last attempt: {self._last_attempt.type}, {self._last_attempt.error}"
                 )
+                if self.slow_connects:
+                    message += f"; {CONNECT_FASTER}"
+                raise RehearsalError(message)
 
     async def final_reads(self, deadline_s: float) -> tuple[int, int]:
         """Read everything that was ever written once more. Return how many reads were (wanted, answered)."""
         reads = self.workload.final_reads()
-        draws = [partial(_same, read) for read in reads]
-        answered = await self._insist(self.workload.role, draws, deadline_s)
-        drains = _method(self.workload, "drains")(first=True)
+        draws = [partial(_constant, read) for read in reads]
+        answered = await self._retry_until_ok(self.workload.role, draws, deadline_s)
+        drains = _method_or_default(self.workload, "drains")(first=True)
         for drain in drains:
-            answered += not (await self.drain(drain, self.caller(final=True), deadline_s, now_s)).unfinished
+            drained = await self.drain(drain, self.caller(final=True), deadline_s, now_s)
+            if not drained.unfinished:
+                answered += 1
         return len(reads) + len(drains), answered
 
     async def drain(
@@ -218,7 +232,7 @@ class Load:
                 is_refusal=is_refusal,
             )
 
-    async def _insist(
+    async def _retry_until_ok(
         self,
         role: str,
         draws: Sequence[Callable[[Client], Operation]],
@@ -234,19 +248,20 @@ class Load:
         workers in turn. Each retry generates a new operation, because an uncertain write may have taken effect. If the
         same value were written twice, a read would not show which write it saw.
         """
-        deadline = now_s() + deadline_s
-        done = 0
+        until_s = now_s() + deadline_s
+        successes = 0
         async with Caller(self, Slot(0, self._site, role=role)) as caller:
-            while done < len(draws) and now_s() < deadline:
-                if await caller.connect():
-                    self._insisted: Op = await caller.ask_drawn(draws[done], ask_twice=ask_twice)
-                    kind = self._insisted.type
-                    if kind == "ok":
-                        done = done + 1
-                        deadline = now_s() + deadline_s
-                    elif kind == "fail" or (kind == "info" and not self.clients.has_sessions):
-                        await asyncio.sleep(PAUSE_S)
-        return done
+            while successes < len(draws) and now_s() < until_s:
+                if not await caller.connect():
+                    continue
+                self._last_attempt: Op = await caller.ask_drawn(draws[successes], ask_twice=ask_twice)
+                outcome = self._last_attempt.type
+                if outcome == "ok":
+                    successes += 1
+                    until_s = now_s() + deadline_s
+                elif outcome == "fail" or (outcome == "info" and not self.clients.has_sessions):
+                    await asyncio.sleep(PAUSE_S)
+        return successes
 
     def caller(self, node: str | None = None, *, final: bool = False) -> Caller:
         """Return a client for single operations. It uses `node`, or any node if `node` is None."""
@@ -262,23 +277,32 @@ class Load:
 
         The key "read" is missing if the workload has no suitable read.
         """
-        read = self.workload.probe()
-        return {"write": self._draw_write, **({"read": partial(_same, read)} if read else {})}
+        probes: dict[str, Callable[..., Operation]] = {"write": self._draw_write}
+        if read := self.workload.probe():
+            probes["read"] = partial(_constant, read)
+        return probes
 
-    async def _occupy(self, slot: Slot, stop: asyncio.Event) -> None:
-        """Run one client process after another in this slot. Each ends when an operation's outcome is unknown."""
-        pace = Random(f"{self.plan.seed}/pace/{slot.number}")
-        is_load = slot.role == self.workload.role
-        mean_s = self.plan.concurrency / self.plan.least_rate if is_load else COMMANDS_EVERY_S
-        # Sessions make this safe: a late command has no effect once a later one was applied.
-        goes_on = slot.retry and not slot.role and self.clients.has_sessions
-        catch_up_s = 0.0 if self.clients.has_sessions else CATCH_UP_S
+    async def _run_slot(self, slot: Slot, stop: asyncio.Event) -> None:  # noqa: PLR0912
+        """Run one client process after another in this slot. Each ends when an operation's outcome is unknown.
+
+        This is the hot loop of a run, so its steps are not split into further methods.
+        """
+        rng = Random(f"{self.plan.seed}/pace/{slot.number}")
         now_s = self._now_s
-        meter = self.meter if is_load else None
-        due = now_s() + pace.random() * mean_s
+        is_main_load = (
+            slot.role == self.workload.role
+        )  # Otherwise it is the extra process for the default nodes.
+        meter = self.meter if is_main_load else None
+        mean_interval_s = self.plan.concurrency / self.plan.least_rate if is_main_load else COMMANDS_EVERY_S
+        catch_up_s = 0.0 if self.clients.has_sessions else CATCH_UP_S
+        # With sessions, a client can be kept after an unknown outcome: a late command has no effect once a later one
+        # was applied.
+        keeps_client = slot.retry and not slot.role and self.clients.has_sessions
+        rushing_slots = self._slots[: max(RUSHING, self.plan.keys or 0)]
+        may_rush = self.workload.name == self.plan.rushing and slot in rushing_slots
+
+        due_s = now_s() + rng.random() * mean_interval_s
         process = slot.number
-        rushing = self._slots[: max(RUSHING, self.plan.keys or 0)]
-        may_rush = self.workload.name == self.plan.rushing and slot in rushing
         while not stop.is_set():
             client = await self._open(slot, process)
             if client is None:
@@ -287,33 +311,40 @@ class Load:
             origin = Origin(process, load=True)
             try:
                 while True:
+                    # Wait until the operation is due.
                     if may_rush:
-                        due = await self._until_due_or_rush(due, stop)
-                    elif due > now_s() and not stop.is_set():
-                        await self._pause(due - now_s())
+                        due_s = await self._until_due_or_rush(due_s, stop)
+                    elif due_s > now_s() and not stop.is_set():
+                        await self._pause(due_s - now_s())
                     if stop.is_set():
-                        await self._last(client, slot, process)
+                        await self._run_closing_operation(client, slot, process)
                         return
+
+                    # The next operation is due after 0.5 to 1.5 times the mean interval.
                     if meter is not None:
-                        mean_s = self.plan.concurrency / meter.rate
-                    due = max(due + (0.5 + pace.random()) * mean_s, now_s() - catch_up_s)
+                        mean_interval_s = self.plan.concurrency / meter.rate
+                    due_s = max(due_s + (0.5 + rng.random()) * mean_interval_s, now_s() - catch_up_s)
+
+                    # Draw the operation, and carry it out.
                     woke_ns = self._recorder.now_ns()
-                    f, value = self._first(client, slot, origin) or self._draw(client, slot)
-                    twice = slot.retry and pace.random() < ASK_TWICE
-                    asked, answer = await self._operate(
-                        client, slot, process, f, value, ask_twice=twice, flush=False
+                    f, value = self._preparatory_operation(client, slot, origin) or self._draw(client, slot)
+                    ask_twice = slot.retry and rng.random() < ASK_TWICE
+                    invocation, completion = await self._operate(
+                        client, slot, process, f, value, ask_twice=ask_twice, flush=False
                     )
-                    self._recorder.commits += (
-                        may_rush and answer.type == "ok" and _writes(self.workload, f, value)
-                    )
-                    back_off_s = 0.0 if answer.type == "ok" else self._back_off_s(client, answer)
+
+                    # Count the outcome, and react to it.
+                    if may_rush and completion.type == "ok" and _is_write(self.workload, f, value):
+                        self._recorder.commits += 1
+                    back_off_s = 0.0 if completion.type == "ok" else self._back_off_s(client, completion)
                     if back_off_s:
-                        due = max(due, now_s() + back_off_s)
+                        due_s = max(due_s, now_s() + back_off_s)
                     if meter is not None:
-                        meter.note(slot.number, woke_ns, asked, answer, back_off_s)
-                    if answer.type == "info":
+                        meter.note(slot.number, woke_ns, invocation, completion, back_off_s)
+                    if completion.type == "info":
+                        # The operation may still take effect, so its process must never invoke another.
                         process = self._new_process()
-                        if not goes_on:
+                        if not keeps_client:
                             break
             finally:
                 await client.close()
@@ -336,38 +367,42 @@ class Load:
             await asyncio.wait((self._stopped,), timeout=seconds)
 
     def _back_off_s(self, client: Client, answer: Entry) -> float:
+        """Return how long a client pauses after an operation that did not succeed."""
         if self.clients.has_sessions:
             return 0.0
-        return 0.0 if answer.type == "fail" and getattr(client, "connected", True) else RECONNECT_S
+        keeps_connection = answer.type == "fail" and getattr(client, "connected", True)
+        return 0.0 if keeps_connection else RECONNECT_S
 
     async def _open(self, slot: Slot, process: int) -> Client | None:
+        """Create a client and open its session. Return None if the system refuses or does not answer."""
         client = self.clients.make(slot, process)
-        no_session: tuple[type[Exception], ...] = (Fail, *client.uncertain)
+        connect_errors: tuple[type[Exception], ...] = (Fail, *client.uncertain)
         try:
             await client.open(OPEN_TIMEOUT_S)
-        except no_session:
+        except connect_errors:
             await client.close()
             return None
         return client
 
-    def _first(self, client: Client, slot: Slot, origin: Origin) -> Operation | None:
-        return _method(self._by_role[slot.role], "first")(client, origin)  # type: ignore[no-any-return]
+    def _preparatory_operation(self, client: Client, slot: Slot, origin: Origin) -> Operation | None:
+        """Return the operation that a client must carry out before any drawn one, or None."""
+        return _method_or_default(self._workload_by_role[slot.role], "first")(client, origin)  # type: ignore[no-any-return]
 
     def _draw(self, client: Client, slot: Slot) -> Operation:
         if slot.role != self.workload.role:
             return self._draw_write(client)
-        return _method(self.workload, "draw_for")(client, self._draws, reads_only=slot.reads_only)  # type: ignore[no-any-return]
+        return _method_or_default(self.workload, "draw_for")(client, self._rng, reads_only=slot.reads_only)  # type: ignore[no-any-return]
 
     def _draw_write(self, client: Client | None = None) -> Operation:
         """Generate a random write for the system's regular nodes, as opposed to a workload's special role."""
-        workload = self._by_role[""]
-        return _draw_one(workload, workload.write, self._draws, client)
+        workload = self._workload_by_role[""]
+        return _draw_one(workload, workload.write, self._rng, client)
 
-    async def _last(self, client: Client, slot: Slot, process: int) -> None:
+    async def _run_closing_operation(self, client: Client, slot: Slot, process: int) -> None:
         """Carry out the operation that a client must do before it is closed, if there is one."""
-        last = self._by_role[slot.role].last(client)
-        if last is not None:
-            await self._operate(client, slot, process, *last, ask_twice=False)
+        operation = self._workload_by_role[slot.role].last(client)
+        if operation is not None:
+            await self._operate(client, slot, process, *operation, ask_twice=False)
 
     async def _operate(
         self,
@@ -380,48 +415,61 @@ class Load:
         ask_twice: bool,
         flush: bool = True,
     ) -> tuple[Entry, Entry]:
-        """Invoke and record one operation; return its invocation and its completion."""
+        """Invoke and record one operation. Return its invocation and its completion.
+
+        The completion is "ok" if the operation took effect, "fail" if it certainly did not, and "info" if that is
+        unknown.
+        """
         record = self._recorder.record
         client.ask_twice = ask_twice
-        workload = self._by_role[slot.role]
-        drawn = value
-        value = workload.recorded(drawn)
-        operation = f
-        f = self.prefix + f
-        asked = record(process, "invoke", f, value, slot.pinned)
-        is_calm = self.is_calm
+        workload = self._workload_by_role[slot.role]
+        recorded_f = self.prefix + f
+        recorded_value = workload.recorded(value)
+
+        invocation = record(process, "invoke", recorded_f, recorded_value, slot.pinned)
+        began_without_fault = self.is_calm
         try:
-            seen = await workload.call(client, operation, drawn)
+            result = await workload.call(client, f, value)
         except Fail as refusal:
-            self.slow_connects += is_calm and isinstance(refusal, SlowConnect)
-            return asked, record(
-                process, "fail", f, value, client.node, error=str(refusal), witness=client.index, flush=flush
+            if began_without_fault and isinstance(refusal, SlowConnect):
+                self.slow_connects += 1
+            completion = record(
+                process,
+                "fail",
+                recorded_f,
+                recorded_value,
+                client.node,
+                str(refusal),
+                client.index,
+                flush=flush,
             )
-        except client.uncertain as doubt:
-            if isinstance(doubt, ShapeError):  # a system may call every exception uncertain
+            return invocation, completion
+        except client.uncertain as error:
+            # A system may declare every exception uncertain, but an answer of the wrong shape is a bug in its client.
+            if isinstance(error, ShapeError):
                 raise
             if self.commits:
-                self.commits.doubt(value)
-            seen = doubt.value if isinstance(doubt, Unfinished) else value
-            return asked, record(
-                process, "info", f, seen, client.node, error=str(doubt) or type(doubt).__name__
-            )
-        except BaseException as broken:
-            # Cancelled, or a bug in the client: what became of the operation is not known either way.
-            record(process, "info", f, value, slot.pinned, error=repr(broken))
+                self.commits.doubt(recorded_value)
+            partial_result = error.value if isinstance(error, Unfinished) else recorded_value
+            message = str(error) or type(error).__name__
+            return invocation, record(process, "info", recorded_f, partial_result, client.node, error=message)
+        except BaseException as error:
+            # The task was cancelled, or the client has a bug. Either way, the operation's outcome is unknown.
+            record(process, "info", recorded_f, recorded_value, slot.pinned, error=repr(error))
             raise
         finally:
             if isinstance(client, UserClient) and client.statements:
-                self._recorder.record_statements(asked.index, client.statements)
-        answer = record(process, "ok", f, seen, client.node, None, client.index, flush=flush)
-        if operation == workload.write:
-            self.last_write = value
+                self._recorder.record_statements(invocation.index, client.statements)
+
+        completion = record(process, "ok", recorded_f, result, client.node, None, client.index, flush=flush)
+        if f == workload.write:
+            self.last_write = recorded_value
         if self.commits:
-            self.commits.note(asked.index, seen, process, answer.index)
-        return asked, answer
+            self.commits.note(invocation.index, result, process, completion.index)
+        return invocation, completion
 
     def _new_process(self) -> int:
-        return next(self._processes)
+        return next(self._process_ids)
 
 
 class Caller:
@@ -446,7 +494,7 @@ class Caller:
         if self._client is not None:
             try:
                 if error is None:
-                    await self._load._last(self._client, self._slot, self._process)
+                    await self._load._run_closing_operation(self._client, self._slot, self._process)
             finally:
                 await self._client.close()
 
@@ -459,7 +507,7 @@ class Caller:
 
     async def ask(self, f: str, value: Any, *, ask_twice: bool = False) -> Op:
         """Carry out and record one operation; return its completion."""
-        return await self.ask_drawn(partial(_same, (f, value)), ask_twice=ask_twice)
+        return await self.ask_drawn(partial(_constant, (f, value)), ask_twice=ask_twice)
 
     async def ask_drawn(self, draw: Callable[[Client], Operation], *, ask_twice: bool = False) -> Op:
         """Carry out the client's preparatory operations, and then the drawn one.
@@ -471,36 +519,45 @@ class Caller:
         client = self._client
         origin = Origin(self._process, final=self._final)
         while True:
-            first = self._load._first(client, self._slot, origin)
-            asked, answer = await self._load._operate(
-                client, self._slot, self._process, *(first or draw(client)), ask_twice=ask_twice
+            preparation = self._load._preparatory_operation(client, self._slot, origin)
+            f, value = preparation or draw(client)
+            invocation, completion = await self._load._operate(
+                client, self._slot, self._process, f, value, ask_twice=ask_twice
             )
-            self.invocation = asked.index
-            self.ok += answer.type == "ok"
-            if answer.type == "info":
+            self.invocation = invocation.index
+
+            if completion.type == "ok":
+                self.ok += 1
+            elif completion.type == "info":
                 self._client = None
                 await client.close()
-            if first is None or answer.type != "ok":
-                return answer.op()
+            if preparation is None or completion.type != "ok":
+                return completion.op()
 
 
-def _draw_one(workload: Workload, wanted: str, rng: Random, client: Client | None = None) -> Operation:
-    draw = _method(workload, "draw_for")
-    f, value = draw(client, rng)
-    while wanted and not (_writes(workload, f, value) if wanted == workload.write else f == wanted):
+def _draw_one(workload: Workload, wanted_f: str, rng: Random, client: Client | None = None) -> Operation:
+    """Draw operations until one has the name `wanted_f`, and return it. An empty name accepts any operation."""
+    draw = _method_or_default(workload, "draw_for")
+    while True:
         f, value = draw(client, rng)
-    return f, value
+        if not wanted_f:
+            return f, value
+        is_match = _is_write(workload, f, value) if wanted_f == workload.write else f == wanted_f
+        if is_match:
+            return f, value
 
 
-def _writes(workload: Workload, f: str, value: Any) -> bool:
+def _is_write(workload: Workload, f: str, value: Any) -> bool:
     """Return whether an operation is the workload's write. A transaction that only reads is not."""
-    return f == workload.write and (workload.name not in TRANSACTIONAL or any(it[0] != "r" for it in value))
+    if f != workload.write:
+        return False
+    return workload.name not in TRANSACTIONAL or any(micro_op[0] != "r" for micro_op in value)
 
 
-def _method(workload: Workload, name: str) -> Callable[..., Any]:
+def _method_or_default(workload: Workload, name: str) -> Callable[..., Any]:
     """Return a workload's method, or the default: workloads of older programs need not subclass Workload."""
     return getattr(workload, name, None) or partial(getattr(Workload, name), workload)
 
 
-def _same(operation: Operation, client: Client | None = None) -> Operation:
+def _constant(operation: Operation, client: Client | None = None) -> Operation:
     return operation

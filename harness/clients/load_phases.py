@@ -39,85 +39,109 @@ class AroundLoad:
         self._watch = watch
         self._plan: Plan = load.plan
         self._facts = load.facts
-        served = cluster.layout.served
-        catch_up_s = cluster.options.catch_up_s
-        self._calls = {
-            it: RollCall(it, cluster.nodes, served, catch_up_s, cluster.unready) for it in load.loads
-        }
-        self._of_each: dict[Load, RunFacts] = {it: {} for it in load.loads}
-        self._is_shared = len(load.loads) > 1
+        loads = load.loads
+        self._has_several_workloads = len(loads) > 1
+        self._roll_calls: dict[Load, RollCall] = {}
+        self._facts_by_load: dict[Load, RunFacts] = {}
+        for workload_load, name in zip(loads, self._plan.workloads, strict=True):
+            self._add_load(workload_load, name)
+        if self._has_several_workloads:
+            self._facts["workloads"] = {
+                workload_load.workload.name: facts for workload_load, facts in self._facts_by_load.items()
+            }
+
+    def _add_load(self, load: Load, workload_name: str) -> None:
+        """Create the roll call and the facts of one workload's load."""
+        cluster = self._cluster
+        self._roll_calls[load] = RollCall(
+            load, cluster.nodes, cluster.layout.served, cluster.options.catch_up_s, cluster.unready
+        )
+        self._facts_by_load[load] = {}
+
+        # Under a weak consistency model, the checker cannot tell that a commit was lost. The final reads then do.
         consistency = self._plan.consistency or cluster.options.consistency
-        for it, name in zip(load.loads, self._plan.workloads, strict=True):
-            if name in TRANSACTIONAL and consistency and hides_losses(consistency):
-                it.commits = Commits(consistency)
-        for it in (it for it in load.loads if it.workload.local):
-            self._of_each[it]["local"] = list(it.workload.local)
-            self._facts.setdefault("local", []).extend(it.prefix + f for f in it.workload.local)
-        if self._is_shared:
-            self._facts["workloads"] = {it.workload.name: facts for it, facts in self._of_each.items()}
+        if workload_name in TRANSACTIONAL and consistency and hides_losses(consistency):
+            load.commits = Commits(consistency)
+
+        if local_operations := load.workload.local:
+            self._facts_by_load[load]["local"] = list(local_operations)
+            self._facts.setdefault("local", []).extend(load.prefix + f for f in local_operations)
 
     async def begin(self, deadline_s: float) -> None:
         """Make sure that the workloads can run, and can share the system. Raises RehearsalError."""
         methods = self._cluster.description.client_methods
         nodes = self._cluster.layout.served
         if self._cluster.description.has_sql:
-            await reset_tables(next(iter(self._calls)), nodes, deadline_s)
-        for load in self._calls:
+            first_load = next(iter(self._roll_calls))
+            await reset_tables(first_load, nodes, deadline_s)
+        for load in self._roll_calls:
             workload = load.workload
             if isinstance(workload, Deleting):
                 deletes = await decide_deletes(load, workload, methods, nodes, deadline_s)
                 self._facts.setdefault("deletes", {})[workload.name] = deletes
-        for load in self._calls:
+
+        for load in self._roll_calls:
             await self._rehearse(load, deadline_s)
-        if self._is_shared:
-            await expect_apart(self._calls, deadline_s)
-        await _all(call.before() for call in self._calls.values())
-        await _all(self._prepare_keys(load, call) for load, call in self._calls.items())
+        if self._has_several_workloads:
+            await expect_apart(self._roll_calls, deadline_s)
+
+        await _run_concurrently(roll_call.before() for roll_call in self._roll_calls.values())
+        await _run_concurrently(
+            self._prepare_keys(load, roll_call) for load, roll_call in self._roll_calls.items()
+        )
 
     async def _rehearse(self, load: Load, deadline_s: float) -> None:
-        if not self._is_shared:
+        if not self._has_several_workloads:
             await load.rehearse(deadline_s)
             return
-        name = self._facts["rehearsing"] = load.workload.name
+        name = load.workload.name
+        # If the run ends during the rehearsal, this entry stays, and says which workload was being tried.
+        self._facts["rehearsing"] = name
         try:
             await load.rehearse(deadline_s)
         except RehearsalError as error:
             raise RehearsalError(f"{name}: {error}") from None
         del self._facts["rehearsing"]
 
-    async def _prepare_keys(self, load: Load, call: RollCall) -> None:
+    async def _prepare_keys(self, load: Load, roll_call: RollCall) -> None:
+        """If the workload has keys, write each of them once, and add the extra reads of rereads.py to its load."""
         workload = load.workload
-        if isinstance(workload, Keyed):
-            facts = self._of_each[load] if self._is_shared else self._facts
-            facts |= await fill(load, workload, call.caller, self._plan.time_limit_s)
-            rereads = Rereads(load, workload, call, self._cluster)
-            served = self._cluster.layout.served
-            load.besides.append(rereads.run)
-            if "pause" in self._plan.needs and len(served) > 1:
-                load.besides += [partial(rereads.at_pauses, node) for node in served] * SPARE_CLIENTS
+        if not isinstance(workload, Keyed):
+            return
+        facts = self._facts_by_load[load] if self._has_several_workloads else self._facts
+        facts |= await fill(load, workload, roll_call.caller, self._plan.time_limit_s)
+
+        rereads = Rereads(load, workload, roll_call, self._cluster)
+        load.besides.append(rereads.run)
+        served_nodes = self._cluster.layout.served
+        if "pause" in self._plan.needs and len(served_nodes) > 1:
+            for _ in range(SPARE_CLIENTS):
+                load.besides += [partial(rereads.at_pauses, node) for node in served_nodes]
 
     async def catch_up(self) -> None:
         """Wait, up to a deadline, until every node serves again. Skip workloads with no write after the faults."""
-        await _all(call.after() for load, call in self._calls.items() if load.recovered)
+        await _run_concurrently(
+            roll_call.after() for load, roll_call in self._roll_calls.items() if load.recovered
+        )
 
     async def end(self) -> RunFacts:
         """Wait for the plan's quiet time, and make the final reads."""
         if quiet_s := self._plan.quiet_s:
             async with self._watch.paused():
                 await asyncio.sleep(quiet_s)
-        await _all(map(self._read, self._calls))
-        return {} if self._is_shared else next(iter(self._of_each.values()))
+        await _run_concurrently(map(self._final_reads, self._roll_calls))
+        return {} if self._has_several_workloads else next(iter(self._facts_by_load.values()))
 
-    async def _read(self, load: Load) -> None:
-        call = self._calls[load]
-        facts = self._of_each[load]
+    async def _final_reads(self, load: Load) -> None:
+        roll_call = self._roll_calls[load]
+        facts = self._facts_by_load[load]
         if load.recovered:
-            facts |= {"final_reads": await call.final_reads(), "roll_call": call.facts}
+            facts |= {"final_reads": await roll_call.final_reads(), "roll_call": roll_call.facts}
         else:
             facts["recovered"] = False
 
 
-async def _all(works: Iterable[Coroutine[Any, Any, None]]) -> None:
+async def _run_concurrently(coroutines: Iterable[Coroutine[Any, Any, None]]) -> None:
     async with asyncio.TaskGroup() as group:
-        for work in works:
-            group.create_task(work)
+        for coroutine in coroutines:
+            group.create_task(coroutine)

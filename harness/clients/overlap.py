@@ -17,7 +17,7 @@ from crosswind.harness.clients.load import Caller, Load
 from crosswind.harness.clients.roll_call import RollCall
 from crosswind.harness.errors import SharedDataError
 
-# A workload's own write may show late, but only once. So many writes in a row must each change the answer.
+# A workload's own write may show late, but only once. So this many writes in a row must each change the answer.
 PROOFS = 3
 SHOWS_WITHIN_S = 0.2
 MOST_READS = 12
@@ -31,27 +31,29 @@ class _Reader:
     def __init__(self, load: Load, caller: Caller) -> None:
         self.load = load
         self._caller = caller
-        self._seen: set[str] = set()
+        self._seen_answers: set[str] = set()
 
     async def has_news(self) -> bool:
         """Read until an answer repeats, and return whether any answer was new. Raises SharedDataError.
 
         If the answers never repeat, they prove nothing, and the result is False.
         """
-        known = len(self._seen)
+        answers_before = len(self._seen_answers)
         read = self.load.workload.probe()
         if not read:
             return False
+
         for _ in range(MOST_READS):
             answer = await self._caller.ask(*read)
             if answer.type == "ok":
                 if self.load.workload.is_foreign(answer.value):
-                    raise _refusal([it for it in self.load.loads if it is not self.load], self.load, FOREIGN)
-                if repr(answer.value) in self._seen:
-                    return len(self._seen) > known
-                self._seen.add(repr(answer.value))
+                    other_loads = [load for load in self.load.loads if load is not self.load]
+                    raise _shared_data_error(other_loads, self.load, FOREIGN)
+                if repr(answer.value) in self._seen_answers:
+                    return len(self._seen_answers) > answers_before
+                self._seen_answers.add(repr(answer.value))
             elif answer.error in self.load.workload.declines:
-                return len(self._seen) > known
+                return len(self._seen_answers) > answers_before
         return False
 
 
@@ -59,27 +61,35 @@ async def expect_apart(calls: Mapping[Load, RollCall], deadline_s: float) -> Non
     """Raise SharedDataError if the writes of one workload change what another reads."""
     async with contextlib.AsyncExitStack() as stack:
         readers = [
-            _Reader(load, await stack.enter_async_context(call.caller())) for load, call in calls.items()
+            _Reader(load, await stack.enter_async_context(roll_call.caller()))
+            for load, roll_call in calls.items()
         ]
-        await _with_news(readers)
-        writers: list[Load] = []
-        for own in readers:
-            writers.insert(0, own.load)
-            await own.load.command(deadline_s)
-            await asyncio.sleep(SHOWS_WITHIN_S * (own is readers[-1]))
-            for reader in await _with_news(readers):
-                for writer in writers if reader is not own else ():
-                    if writer is not reader.load and await _changes(writer, reader, deadline_s):
-                        raise _refusal([writer], reader.load, CHANGED)
+        await _readers_with_news(readers)  # The first reads only learn what is already there.
+
+        # Each workload writes once. If another then reads something new, each earlier writer is a suspect, because a
+        # write may show late.
+        suspects: list[Load] = []  # The latest writer comes first.
+        for current in readers:
+            suspects.insert(0, current.load)
+            await current.load.command(deadline_s)
+            is_last_write = current is readers[-1]
+            await asyncio.sleep(SHOWS_WITHIN_S if is_last_write else 0)
+
+            for reader in await _readers_with_news(readers):
+                if reader is current:
+                    continue
+                for writer in suspects:
+                    if writer is not reader.load and await _writes_change_reads(writer, reader, deadline_s):
+                        raise _shared_data_error([writer], reader.load, CHANGED)
 
 
-async def _with_news(readers: Sequence[_Reader]) -> list[_Reader]:
+async def _readers_with_news(readers: Sequence[_Reader]) -> list[_Reader]:
     async with asyncio.TaskGroup() as group:
         reads = [group.create_task(reader.has_news()) for reader in readers]
     return [reader for reader, read in zip(readers, reads, strict=True) if read.result()]
 
 
-async def _changes(writer: Load, reader: _Reader, deadline_s: float) -> bool:
+async def _writes_change_reads(writer: Load, reader: _Reader, deadline_s: float) -> bool:
     for _ in range(PROOFS):
         await writer.command(deadline_s)
         await asyncio.sleep(SHOWS_WITHIN_S)
@@ -88,12 +98,13 @@ async def _changes(writer: Load, reader: _Reader, deadline_s: float) -> bool:
     return True
 
 
-def _refusal(writers: Sequence[Load], reader: Load, why: str) -> SharedDataError:
+def _shared_data_error(writers: Sequence[Load], reader: Load, template: str) -> SharedDataError:
+    """Record in the run's facts which workloads share data, and return the error to raise."""
     names = (*(writer.workload.name for writer in writers), reader.workload.name)
-    why = why.format(writer=names[0], reader=names[-1])
+    reason = template.format(writer=names[0], reader=names[-1])
     reader.facts["shared_data"] = list(names)
     return SharedDataError(
-        f"{listed(names)} cannot share a run: {why}. Make the Client keep their data apart,"
+        f"{listed(names)} cannot share a run: {reason}. Make the Client keep their data apart,"
         f" or run each workload separately with --workload={','.join(names)}",
         names,
     )

@@ -7,7 +7,7 @@ import os
 import time
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 from crosswind.harness.clients.auto_rate import AutoRate
 from crosswind.harness.clients.history_file import Entry
@@ -15,17 +15,27 @@ from crosswind.harness.clients.recorder import Recorder
 from crosswind.harness.defaults import AUTO_RATE, RATE
 from crosswind.harness.planning.plan import Plan
 
-REACHED = 0.9  # of the rate asked for
-BUSY_PROCESS = 0.7  # of one core, which is all that Python code in one process can use
-BUSY_MACHINE = 0.9  # of all cores
-COMPETES = 0.1  # of one core: a harness that uses less is hardly slowed by a busy machine
+REACHED = 0.9  # A load that gets this share of the requested rate has reached it.
+BUSY_PROCESS = 0.7  # A share of one core, which is all that Python code in one process can use.
+BUSY_MACHINE = 0.9  # A share of all cores.
+COMPETES = 0.1  # A share of one core. A harness that uses less is hardly slowed by a busy machine.
 SAMPLE_EVERY_S = 0.25
+
+
+class _Usage(NamedTuple):
+    """The readings of the clock and the CPU counters, or the differences between two such readings."""
+
+    wall_s: float = 0.0
+    harness_cpu_s: float = 0.0
+    clients_cpu_s: float = 0.0
+    idle_ticks: float = 0.0
+    all_ticks: float = 0.0
 
 
 class RateMeter:
     """Measures how the clients spend their time.
 
-    An operation is fault-free ("calm") if no fault has been active since the last success in the same client slot.
+    An operation is fault-free if no fault has been active since the last success in the same client slot.
 
     clients_cpu_s: returns the mean CPU time of the client processes, if there are any
     """
@@ -34,15 +44,25 @@ class RateMeter:
         self._plan = plan
         self._recorder = recorder
         self._clients_cpu_s = clients_cpu_s
+        # The time from one operation of a client to its next, at the requested rate.
         self._interval_ns = 1e9 * plan.concurrency / plan.least_rate
-        self._began_ns = self._ended_ns = recorder.now_ns()
-        self._last_ns = [self._began_ns] * plan.concurrency
-        self._fault_steps = [0] * plan.concurrency  # the recorder's count when each slot last succeeded
-        self._operations = self._calm = 0
-        # Sums over calm operations: all time, drawing and recording, calls, and calls beyond the interval.
-        self._all_ns = self._own_ns = self._call_ns = self._overrun_ns = 0.0
-        self._unanswered_ns = 0.0  # the part of the overrun in which clients got no answer or no connection
-        self._used = [0.0] * 5  # sums of `_usage` while no fault was active
+        self._began_ns = recorder.now_ns()
+        self._ended_ns = self._began_ns
+        self._operations = 0
+
+        # For each slot: when it last completed an operation, and the recorder's `fault_steps` at its last success.
+        self._last_completion_ns = [self._began_ns] * plan.concurrency
+        self._fault_steps = [0] * plan.concurrency
+
+        # These are sums over the fault-free operations.
+        self._fault_free_operations = 0
+        self._fault_free_ns = 0.0  # All the time of their slots, including the pauses.
+        self._harness_ns = 0.0  # The time for drawing and recording them.
+        self._call_ns = 0.0  # The time in the client's calls.
+        self._overrun_ns = 0.0  # The time by which calls exceeded the interval.
+        self._unanswered_ns = 0.0  # The part of the overrun in which clients got no answer or no connection.
+
+        self._fault_free_usage = _Usage()
         self._auto = AutoRate(recorder, plan.least_rate)
 
     @property
@@ -58,11 +78,12 @@ class RateMeter:
         recorder = self._recorder
         ended_ns = completion.time_ns
         self._operations += 1
-        if self._fault_steps[slot] == recorder.fault_steps:
+        is_fault_free = self._fault_steps[slot] == recorder.fault_steps
+        if is_fault_free:
             call_ns = ended_ns - invocation.time_ns
-            self._calm += 1
-            self._all_ns += ended_ns - self._last_ns[slot]
-            self._own_ns += invocation.time_ns - woke_ns
+            self._fault_free_operations += 1
+            self._fault_free_ns += ended_ns - self._last_completion_ns[slot]
+            self._harness_ns += invocation.time_ns - woke_ns
             self._call_ns += call_ns
             overrun_ns = max(0.0, call_ns + pause_s * 1e9 - self._interval_ns)
             self._overrun_ns += overrun_ns
@@ -70,7 +91,7 @@ class RateMeter:
                 self._unanswered_ns += overrun_ns
         elif completion.type == "ok" and not recorder.faults:
             self._fault_steps[slot] = recorder.fault_steps
-        self._last_ns[slot] = ended_ns
+        self._last_completion_ns[slot] = ended_ns
 
     async def watch(self, stopped: asyncio.Future[Any]) -> None:
         """Sample the use of the CPU, and adjust an automatic rate, until the load is stopped."""
@@ -80,73 +101,119 @@ class RateMeter:
             await self._sample(stopped)
 
     async def _sample(self, stopped: asyncio.Future[Any]) -> None:
+        """Add up the CPU usage of those intervals in which most operations were fault-free."""
         before = self._usage()
         while not stopped.done():
-            operations = self._operations
-            calm = self._calm
+            operations_before = self._operations
+            fault_free_before = self._fault_free_operations
             await asyncio.wait((stopped,), timeout=SAMPLE_EVERY_S)
             after = self._usage()
-            if not self._recorder.fault_steps or 2 * (self._calm - calm) > self._operations - operations:
-                self._used = [used + b - a for used, a, b in zip(self._used, before, after, strict=True)]
+
+            operations = self._operations - operations_before
+            fault_free_operations = self._fault_free_operations - fault_free_before
+            if not self._recorder.fault_steps or fault_free_operations > operations / 2:
+                readings = zip(self._fault_free_usage, before, after, strict=True)
+                self._fault_free_usage = _Usage(*(total + end - start for total, start, end in readings))
             before = after
         self._ended_ns = self._recorder.now_ns()
 
     def facts(self) -> dict[str, Any]:
         """Return the measurements, as reports/terminal/rate.py describes them."""
         plan = self._plan
-        length_s = max(1, self._ended_ns - self._began_ns) / 1e9
-        calm_s = max(1.0, self._all_ns) / 1e9 / plan.concurrency
-        wall_s, cpu_s, clients_s, idle, ticks = self._used
-        harness = max(cpu_s / (wall_s or 1), self._own_ns / 1e9 / calm_s)
-        clients = clients_s / (wall_s or 1)
-        machine = 1 - idle / ticks if ticks else 0.0
-        calls_explain = 2 * self._overrun_ns >= self._all_ns - self._calm * self._interval_ns
-        # Pinned threads wait for their core even while another is idle, so the machine need not be full.
-        crowded = ticks > 0 and harness > (1 - machine) * len(os.sched_getaffinity(0)) + COMPETES
-        # Each client may be one operation short by chance.
-        if self._operations + plan.concurrency >= REACHED * plan.least_rate * length_s:
-            limit = None
-        elif (
-            self._recorder.fault_steps and self._calm + plan.concurrency >= REACHED * plan.least_rate * calm_s
-        ):
-            limit = "faults"
-        elif max(harness, clients) >= BUSY_PROCESS:
-            limit = "harness" if harness >= clients else "client-processes"
-        elif crowded or (
-            machine >= BUSY_MACHINE and (max(harness, clients) >= COMPETES or not calls_explain)
-        ):
-            limit = "machine"
-        elif not calls_explain:
-            limit = "harness"
-        elif 2 * (plan.least_rate * calm_s - self._calm) < plan.least_rate * length_s - self._operations and (
-            self._recorder.fault_steps
-        ):  # most of the missing operations were due during faults
-            limit = "faults"
-        else:
-            limit = "unanswered" if 2 * self._unanswered_ns > self._overrun_ns else "system"
+        usage = self._fault_free_usage
+        wall_s = usage.wall_s or 1
+        harness_busy = max(usage.harness_cpu_s / wall_s, self._harness_ns / 1e9 / self._fault_free_s)
+        clients_busy = usage.clients_cpu_s / wall_s
+        machine_busy = 1 - usage.idle_ticks / usage.all_ticks if usage.all_ticks else 0.0
         return {
             "asked": plan.least_rate,
             "is_default": plan.rate in (RATE, AUTO_RATE),
-            "reached": round(self._operations / length_s, 1),
-            "between_faults": round(self._calm / calm_s, 1),
-            "limit": limit,
+            "reached": round(self._operations / self._length_s, 1),
+            "between_faults": round(self._fault_free_operations / self._fault_free_s, 1),
+            "limit": self._bottleneck(harness_busy, clients_busy, machine_busy),
             "concurrency": plan.concurrency,
-            "latency_ms": round(self._call_ns / max(1, self._calm) / 1e6, 3),
-            "harness_busy": round(min(1.0, harness), 2),
-            "clients_busy": round(min(1.0, clients), 2),
-            "machine_busy": round(machine, 2),
+            "latency_ms": round(self._call_ns / max(1, self._fault_free_operations) / 1e6, 3),
+            "harness_busy": round(min(1.0, harness_busy), 2),
+            "clients_busy": round(min(1.0, clients_busy), 2),
+            "machine_busy": round(machine_busy, 2),
         }
 
-    def _usage(self) -> tuple[float, ...]:
-        return time.monotonic(), time.process_time(), self._clients_cpu_s(), *_ticks()
+    def _bottleneck(self, harness_busy: float, clients_busy: float, machine_busy: float) -> str | None:
+        """Return what kept the load below the requested rate, or None if it reached that rate.
+
+        harness_busy and clients_busy are shares of one core. machine_busy is a share of all cores.
+        """
+        rate = self._plan.least_rate
+        had_faults = self._recorder.fault_steps > 0
+
+        slack = self._plan.concurrency  # Each client may be one operation short by chance.
+        if self._operations + slack >= REACHED * rate * self._length_s:
+            return None
+        if had_faults and self._fault_free_operations + slack >= REACHED * rate * self._fault_free_s:
+            return "faults"
+
+        busiest_process = max(harness_busy, clients_busy)
+        if busiest_process >= BUSY_PROCESS:
+            return "harness" if harness_busy >= clients_busy else "client-processes"
+
+        lost_ns = self._fault_free_ns - self._fault_free_operations * self._interval_ns
+        slow_calls_explain_it = self._overrun_ns >= lost_ns / 2
+        suffers_from_busy_machine = busiest_process >= COMPETES or not slow_calls_explain_it
+        is_machine_full = machine_busy >= BUSY_MACHINE
+        if self._lacks_idle_cores(harness_busy, machine_busy) or (
+            is_machine_full and suffers_from_busy_machine
+        ):
+            return "machine"
+        return self._cause_of_slow_calls() if slow_calls_explain_it else "harness"
+
+    def _cause_of_slow_calls(self) -> str:
+        """Return "faults", "unanswered" or "system", for a load that was limited by the time in its calls."""
+        rate = self._plan.least_rate
+        had_faults = self._recorder.fault_steps > 0
+        missing_operations = rate * self._length_s - self._operations
+        missing_between_faults = rate * self._fault_free_s - self._fault_free_operations
+        if had_faults and missing_between_faults < missing_operations / 2:
+            return "faults"
+        return "unanswered" if self._unanswered_ns > self._overrun_ns / 2 else "system"
+
+    def _lacks_idle_cores(self, harness_busy: float, machine_busy: float) -> bool:
+        """Return whether the harness uses clearly more CPU than the machine has left.
+
+        Pinned threads wait for their core even while another is idle, so the machine need not be full to slow them.
+        """
+        if self._fault_free_usage.all_ticks <= 0:
+            return False
+        idle_cores = (1 - machine_busy) * len(os.sched_getaffinity(0))
+        return harness_busy > idle_cores + COMPETES
+
+    @property
+    def _length_s(self) -> float:
+        return max(1, self._ended_ns - self._began_ns) / 1e9
+
+    @property
+    def _fault_free_s(self) -> float:
+        """Return the mean fault-free time of a client slot."""
+        return max(1.0, self._fault_free_ns) / 1e9 / self._plan.concurrency
+
+    def _usage(self) -> _Usage:
+        return _Usage(time.monotonic(), time.process_time(), self._clients_cpu_s(), *_cpu_ticks())
 
 
-def _ticks() -> tuple[int, int]:
+def _cpu_ticks() -> tuple[int, int]:
     """Return the idle ticks and all ticks of the cores that this process may use; zeros without Linux's /proc."""
     try:
         lines = Path("/proc/stat").read_bytes().splitlines()
     except OSError:
         return 0, 0
-    ours = tuple(b"cpu%d " % core for core in os.sched_getaffinity(0))
-    cores = [[int(word) for word in line.split()[1:9]] for line in lines if line.startswith(ours)]
-    return sum(core[3] + core[4] for core in cores), sum(map(sum, cores))
+
+    our_cores = tuple(b"cpu%d " % core for core in os.sched_getaffinity(0))
+    idle_ticks = 0
+    all_ticks = 0
+    for line in lines:
+        if line.startswith(our_cores):
+            # The columns after the core's name are user, nice, system, idle, iowait, irq, softirq and steal.
+            ticks = [int(column) for column in line.split()[1:9]]
+            idle, iowait = ticks[3:5]
+            idle_ticks += idle + iowait
+            all_ticks += sum(ticks)
+    return idle_ticks, all_ticks

@@ -20,8 +20,8 @@ from crosswind.harness.clients.history_file import Entry, HistoryFile
 from crosswind.reports.stored.record import RecordError
 from crosswind.reports.stored.statements import STATEMENTS
 
-RECENT = 10_000  # invocations whose times are kept, for the current rate
-RUSH_NS = 300_000_000
+RECENT = 10_000  # The times of this many invocations are kept, to compute the current rate.
+RUSH_NS = 300_000_000  # How long clients hurry after `Recorder.rush`.
 
 
 @dataclass
@@ -85,8 +85,11 @@ class Recorder:
         with self._lock:
             times_ns = list(self._invoked_ns)
             now_ns = self.now_ns()
-        recent = len(times_ns) - bisect_left(times_ns, now_ns - 1_000_000_000)
-        return recent if recent < RECENT else round(recent * 1e9 / max(1, now_ns - times_ns[0]))
+        in_last_second = len(times_ns) - bisect_left(times_ns, now_ns - 1_000_000_000)
+        if in_last_second < RECENT:
+            return in_last_second
+        # The kept times cover less than a second, so extrapolate from them.
+        return round(in_last_second * 1e9 / max(1, now_ns - times_ns[0]))
 
     def invoke(self, process: int, f: str, value: Any, node: str | None) -> Op:
         return self.record(process, "invoke", f, value, node).op()
@@ -111,9 +114,13 @@ class Recorder:
         The clients get that error instead.
         """
         self.acting += 1 if kind == "invoke" else -1
-        if (kind, value.get("action")) == ("info", "heal"):
+        # A fault is active from the invocation of its injection to the completion of its healing.
+        action = value.get("action")
+        if kind == "invoke" and action == "inject":
+            self.faults += 1
+        elif kind == "info" and action == "heal":
             self.rush()
-        self.faults += {("invoke", "inject"): 1, ("info", "heal"): -1}.get((kind, value.get("action", "")), 0)
+            self.faults -= 1
         self.fault_steps += 1
         with contextlib.suppress(RecordError):
             self.record(NEMESIS, kind, name, value, error=error)
@@ -135,19 +142,20 @@ class Recorder:
         With flush=False, it is buffered until the next write or `flush` call, which saves a system call.
         """
         with self._lock:
-            op = Entry(self.length, self.now_ns(), process, kind, f, value, node, error, witness)
+            entry = Entry(self.length, self.now_ns(), process, kind, f, value, node, error, witness)
             if self._file is None:
-                self.ops.append(op.op())
+                self.ops.append(entry.op())
             else:
-                self._file.append(op)
+                self._file.append(entry)
                 if flush:
                     self._file.flush()
             self.length += 1
+
             if process == NEMESIS:
-                return op
+                return entry
             if kind == "invoke":
-                self._invoked_ns.append(op.time_ns)
+                self._invoked_ns.append(entry.time_ns)
             else:
                 self.counts[kind] += 1
                 self.outcomes[outcome_of(kind, error)] += 1
-        return op
+        return entry

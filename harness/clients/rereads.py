@@ -20,14 +20,15 @@ from crosswind.harness.clients.roll_call import RollCall
 from crosswind.nemesis.in_force import in_force
 from crosswind.workloads.keyed import Keyed
 
-# The oldest keys are read after every crash, which tells the crash that lost them from those before it.
+# How many of the oldest, of the newest and of random keys are read after a crash. The oldest are the same each time,
+# which shows which crash lost them.
 OLDEST = 4
 NEWEST = 12
 DRAWN = 4
 POLL_S = 0.1
-# A node that has started gets so many attempts to serve.
+# A node that has started gets this many attempts to serve.
 TRIES = 30
-# So many clients are kept for each node, to read while it is paused.
+# This many clients are kept for each node, to read while it is paused.
 SPARE_CLIENTS = 2
 
 
@@ -46,19 +47,20 @@ class Rereads:
 
     async def run(self, stop: asyncio.Event) -> None:
         """Read after each start of a node, until the load is stopped."""
-        starts = dict(self._cluster.starts)
-        written = self._workload.keys.written
-        before = len(written)  # keys that were written before the fault
+        known_starts = dict(self._cluster.starts)
+        written_keys = self._workload.keys.written  # This list grows during the load.
+        count_before_fault = len(written_keys)
         while not stop.is_set():
-            now = dict(self._cluster.starts)
-            if started := [node for node in now if now[node] != starts.get(node)]:
-                starts = now
-                keys = self._sample(before)
+            starts = dict(self._cluster.starts)
+            restarted_nodes = [node for node in starts if starts[node] != known_starts.get(node)]
+            if restarted_nodes:
+                known_starts = starts
+                keys = self._sample(count_before_fault)
                 await self._read(None, keys, stop)
-                for node in filter(self._roll_call.serves_reads, started):
+                for node in filter(self._roll_call.serves_reads, restarted_nodes):
                     await self._read(node, keys, stop)
             elif self._load.is_calm:
-                before = len(written)
+                count_before_fault = len(written_keys)
             await sleep(POLL_S)
 
     async def at_pauses(self, node: str, stop: asyncio.Event) -> None:
@@ -67,18 +69,21 @@ class Rereads:
         A new connection would be served too late. So the client also reads once after each fault, to stay connected.
         """
         load = self._load
-        force = in_force(self._cluster)
-        before = load.last_write
-        connected_at = -1
+        active_faults = in_force(self._cluster)
+        write_before_pause = load.last_write
+        fault_steps_at_last_read = -1
         async with self._roll_call.caller(node) as caller:
             while not stop.is_set():
-                write = load.last_write
-                steps = load.fault_steps
-                if force.silenced.get(node) != "paused":
-                    before = write
-                if write is not before or (write and load.is_calm and steps != connected_at):
-                    await caller.ask(*self._workload.read_of(self._workload.key_of(write)))
-                    connected_at = steps
+                last_write = load.last_write
+                fault_steps = load.fault_steps
+                if active_faults.silenced.get(node) != "paused":
+                    write_before_pause = last_write
+
+                node_missed_a_write = last_write is not write_before_pause
+                may_have_lost_connection = load.is_calm and fault_steps != fault_steps_at_last_read
+                if node_missed_a_write or (last_write and may_have_lost_connection):
+                    await caller.ask(*self._workload.read_of(self._workload.key_of(last_write)))
+                    fault_steps_at_last_read = fault_steps
                 await sleep(POLL_S)
 
     def _sample(self, count: int) -> list[str]:
@@ -86,17 +91,19 @@ class Rereads:
 
         The keys that a crash is most likely to lose come first.
         """
-        places = range(count)
-        chosen = [*places[: -NEWEST - 1 : -1], *places[:OLDEST], *self._rng.sample(places, min(DRAWN, count))]
-        return [self._workload.keys.written[at] for at in dict.fromkeys(chosen)]
+        indices = range(count)
+        newest = reversed(indices[-NEWEST:])
+        oldest = indices[:OLDEST]
+        drawn = self._rng.sample(indices, min(DRAWN, count))
+        return [self._workload.keys.written[index] for index in dict.fromkeys([*newest, *oldest, *drawn])]
 
     async def _read(self, node: str | None, keys: Sequence[str], stop: asyncio.Event) -> None:
         """Read keys at one node, giving up after a few failures. With node=None, read at any node and never give up."""
-        done = failed = 0
+        successes = failures = 0
         async with self._roll_call.caller(node) as caller:
-            while done < len(keys) and not stop.is_set() and (node is None or failed < TRIES):
-                if (await caller.ask(*self._workload.read_of(keys[done]))).type == "ok":
-                    done += 1
+            while successes < len(keys) and not stop.is_set() and (node is None or failures < TRIES):
+                if (await caller.ask(*self._workload.read_of(keys[successes]))).type == "ok":
+                    successes += 1
                 else:
-                    failed += 1
+                    failures += 1
                     await sleep(POLL_S)

@@ -23,10 +23,10 @@ from crosswind.workloads.workload import Drain, Operation, Value
 # A node that has just started may need a moment. One that refuses so often before any fault is a follower.
 FIRST_TRIES = 4
 PAUSE_S = 0.25
-DRAIN_TIMES = 4  # a drain may take so many times catch_up_s
-READS_A_CLIENT = 5  # more final reads than these are shared among several clients
+DRAIN_TIMES = 4  # A drain may take this many times catch_up_s.
+READS_A_CLIENT = 5  # More final reads than these are shared among several clients.
 
-# How a node answered: the completion's type and the first words of its error.
+# A "manner" is how a node answered: the completion's type, followed by the first two words of its error.
 Manner = tuple[str, ...]
 SERVED: Manner = ("ok",)
 UNREACHABLE: Manner = ("fail", "no", "connection")
@@ -54,11 +54,13 @@ class RollCall:
         self._catch_up_s = catch_up_s
         self._unready = unready
         self._served = served
-        self._before: dict[str, dict[str, Manner]] = {}  # {probe: {node: manner}}
+        self._manners_before: dict[str, dict[str, Manner]] = {}  # {probe: {node: manner}}
         self._stuck: dict[str, dict[str, Any]] = {}
-        self._refusing: set[str] = set()  # nodes that refuse reads as followers
+        self._refusing_nodes: set[str] = set()  # nodes that refuse reads as followers
         self._callers: list[Caller] = []
-        self._lost: list[dict[str, Any]] = []  # the commits that final reads lacked to the last
+        self._lost_commits: list[
+            dict[str, Any]
+        ] = []  # Those that the final reads still lacked at the deadline.
 
     @property
     def facts(self) -> dict[str, Any]:
@@ -66,16 +68,21 @@ class RollCall:
 
         The entry "ok" counts the successful operations that the roll calls added to the history.
         """
-        extra = sum(caller.ok for caller in self._callers)
-        return {"nodes": list(self._nodes), "catch_up_s": self._catch_up_s, "stuck": self._stuck, "ok": extra}
+        successes = sum(caller.ok for caller in self._callers)
+        return {
+            "nodes": list(self._nodes),
+            "catch_up_s": self._catch_up_s,
+            "stuck": self._stuck,
+            "ok": successes,
+        }
 
     async def before(self) -> None:
         """Learn how each node answers while nothing is broken."""
-        await self._each(self._learn)
+        await self._on_each_node(self._learn)
 
     async def after(self) -> None:
         """Wait for each node to answer as it did before the faults, and record the nodes that miss the deadline."""
-        await self._each(self._expect)
+        await self._on_each_node(self._wait_until_healthy)
 
     async def final_reads(self) -> dict[str, Any]:
         """Make the final reads at every node that serves clients.
@@ -83,44 +90,57 @@ class RollCall:
         Return how many reads were wanted, how many were answered, and the history indices of their invocations.
         """
         reads = self._workload.final_reads()
-        absent = {*self._stuck, *self._refusing}
-        serving = [node for node in self._served if node not in absent and len(self._served) > 1]
+        # A single node needs no reads of its own, because the first round below already goes there.
+        serving_nodes = []
+        if len(self._served) > 1:
+            unable_nodes = {*self._stuck, *self._refusing_nodes}
+            serving_nodes = [node for node in self._served if node not in unable_nodes]
         clock = asyncio.get_running_loop().time
-        late_s = clock() + self._catch_up_s
-        answers: list[int | None] = []
+        repeat_until_s = clock() + self._catch_up_s
+        invocations: list[int | None] = []  # None stands for a read without an answer.
 
         async def read(caller: Caller, share: Sequence[tuple[str, Value]]) -> None:
-            answers.extend(await self._read_all(caller, share, late_s, clock))
+            invocations.extend(await self._read_all(caller, share, repeat_until_s, clock))
 
-        # Clients that may turn to any node go first: each read needs an answer, even if all nodes refuse some.
-        # Very many reads must not make up for a load in which nothing succeeded.
-        anywhere = self.caller if len(reads) > FEW_KEYS else self._load.caller
-        await self._load.together(read(anywhere(final=True), share) for share in self._shares(reads, 1))
+        # The first round uses clients that may turn to any node: each read needs an answer, even if all nodes refuse
+        # some. These reads count towards coverage only if they are few, because very many reads must not make up for a
+        # load in which nothing succeeded.
+        new_caller = self.caller if len(reads) > FEW_KEYS else self._load.caller
+        await self._load.together(
+            read(new_caller(final=True), share) for share in self._divide_reads(reads, 1)
+        )
+
+        # The second round repeats the reads at each node.
         await self._load.together(
             read(self.caller(node, final=True), share)
-            for node in serving
-            for share in self._shares(reads, len(serving))
+            for node in serving_nodes
+            for share in self._divide_reads(reads, len(serving_nodes))
         )
-        ops = sorted(index for index in answers if index is not None)
-        drains = await self._drains(serving, clock)
-        unfinished = [drain.unfinished for drain in drains if drain.unfinished]
-        return {
-            "wanted": len(answers) + len(drains),
-            "answered": len(ops) + len(drains) - len(unfinished),
-            "ops": sorted([*ops, *(index for drain in drains for index in drain.ops)]),
-            **({"unfinished": unfinished} if unfinished else {}),
-            **({"lost": self._lost} if self._lost else {}),
-        }
+        drains = await self._drains(serving_nodes, clock)
 
-    async def _drains(self, serving: Sequence[str], now_s: Callable[[], float]) -> list[Drained]:
+        answered_reads = [index for index in invocations if index is not None]
+        drain_reads = [index for drain in drains for index in drain.ops]
+        unfinished = [drain.unfinished for drain in drains if drain.unfinished]
+        summary: dict[str, Any] = {
+            "wanted": len(invocations) + len(drains),
+            "answered": len(answered_reads) + len(drains) - len(unfinished),
+            "ops": sorted(answered_reads + drain_reads),
+        }
+        if unfinished:
+            summary["unfinished"] = unfinished
+        if self._lost_commits:
+            summary["lost"] = self._lost_commits
+        return summary
+
+    async def _drains(self, serving_nodes: Sequence[str], now_s: Callable[[], float]) -> list[Drained]:
         """Run the workload's drains, first through any node and then on each serving node.
 
         The result omits the drains that a follower refused.
         """
-        ended: list[Drained] = []
+        results: list[Drained] = []
 
         async def run(node: str | None, drains: Sequence[Drain]) -> None:
-            refusals = self._healthy("read", node) if node else set()
+            refusals = self._healthy_manners("read", node) if node else set()
             for drain in drains:
                 drained = await self._load.drain(
                     drain,
@@ -131,129 +151,152 @@ class RollCall:
                 )
                 if drained.unfinished and node:
                     drained.unfinished = f"at {node}, {drained.unfinished}"
-                ended.extend([] if drained.refused else [drained])
+                if not drained.refused:
+                    results.append(drained)
 
-        if first := self._workload.drains(first=True):
-            await self._load.together([run(None, first)])
-            if not any(it.unfinished for it in ended):
-                await self._load.together([run(node, self._workload.drains(first=False)) for node in serving])
-        return ended
+        if first_drains := self._workload.drains(first=True):
+            await self._load.together([run(None, first_drains)])
+            if not any(result.unfinished for result in results):
+                await self._load.together(
+                    [run(node, self._workload.drains(first=False)) for node in serving_nodes]
+                )
+        return results
 
-    def _shares(self, reads: Sequence[tuple[str, Value]], nodes: int) -> list[Sequence[tuple[str, Value]]]:
+    def _divide_reads(
+        self, reads: Sequence[tuple[str, Value]], nodes: int
+    ) -> list[Sequence[tuple[str, Value]]]:
         """Divide one node's reads among its clients. The reads of a user-defined workload keep their order.
 
         nodes: how many nodes share the load's concurrency
         """
-        most = 1 if isinstance(self._workload, OwnWorkload) else max(1, self._load.concurrency // nodes)
-        clients = min(most, 1 + len(reads) // READS_A_CLIENT)
-        return [reads[first::clients] for first in range(clients)]
+        max_clients = (
+            1 if isinstance(self._workload, OwnWorkload) else max(1, self._load.concurrency // nodes)
+        )
+        client_count = min(max_clients, 1 + len(reads) // READS_A_CLIENT)
+        return [reads[first::client_count] for first in range(client_count)]
 
     async def _learn(self, node: str) -> None:
+        """Record how a node answers each probe before the faults."""
         async with self.caller(node) as caller:
-            for name, draw in self._probes(node).items():
-                for tries in range(FIRST_TRIES):
-                    await asyncio.sleep(PAUSE_S * bool(tries))
+            for probe, draw in self._probes(node).items():
+                for attempt in range(FIRST_TRIES):
+                    await asyncio.sleep(PAUSE_S if attempt else 0)
                     manner = self._manner(await caller.ask_drawn(draw))
                     if manner == SERVED:
                         break
-                self._before.setdefault(name, {})[node] = manner
+                self._manners_before.setdefault(probe, {})[node] = manner
 
-    async def _expect(self, node: str) -> None:
+    async def _wait_until_healthy(self, node: str) -> None:
+        """Repeat each probe until the node answers in a healthy manner. At the deadline, record it as stuck."""
         deadline_s = now_s() + self._catch_up_s
         async with self.caller(node) as caller:
-            for name, draw in self._probes(node).items():
-                healthy = self._healthy(name, node)
-                while (manner := self._manner(answer := await caller.ask_drawn(draw))) not in healthy:
+            for probe, draw in self._probes(node).items():
+                healthy_manners = self._healthy_manners(probe, node)
+                while True:
+                    answer = await caller.ask_drawn(draw)
+                    manner = self._manner(answer)
+                    if manner in healthy_manners:
+                        break
                     if now_s() >= deadline_s:
                         self._stuck[node] = {
                             "why": f"{answer.f}: {answer.error}",
                             "op": caller.invocation,
-                            "may_follow": _is_refusal(manner) and any(map(_is_refusal, healthy)),
+                            # The node may be a follower that words its refusal differently than before.
+                            "may_follow": _is_refusal(manner) and any(map(_is_refusal, healthy_manners)),
                         }
                         return
                     await asyncio.sleep(PAUSE_S)
-                if name == "read" and manner != SERVED:
-                    self._refusing.add(node)
-        # A client that turns to other nodes by itself has not asked this one.
-        while why := await self._unready(node):
+                if probe == "read" and manner != SERVED:
+                    self._refusing_nodes.add(node)
+
+        # A client may turn to other nodes by itself, so the probes alone do not prove that this node is ready.
+        while reason := await self._unready(node):
             if now_s() >= deadline_s:
-                self._stuck[node] = {"why": why, "op": None, "may_follow": False}
+                self._stuck[node] = {"why": reason, "op": None, "may_follow": False}
                 return
             await asyncio.sleep(PAUSE_S)
 
     def _probes(self, node: str) -> dict[str, Callable[..., Operation]]:
         return self._load.probes() if node in self._served else {}
 
-    def _healthy(self, probe: str, node: str) -> set[Manner]:
+    def _healthy_manners(self, probe: str, node: str) -> set[Manner]:
         """Return the kinds of answer that count as healthy for this node.
 
         Silence counts as a follower's normal behaviour only if a single node serves.
         """
-        before = self._before.get(probe) or self._before["write"]
-        one_serves = list(before.values()).count(SERVED) <= 1
-        return {
-            SERVED,
-            before.get(node, SERVED),
-            *(way for way in before.values() if one_serves or _is_refusal(way)),
-        }
+        manner_of_node = self._manners_before.get(probe) or self._manners_before["write"]
+        manners = list(manner_of_node.values())
+        healthy_manners = {SERVED, manner_of_node.get(node, SERVED)}
+        # The node may have become a follower, so it may also answer as the other followers did.
+        if manners.count(SERVED) <= 1:
+            healthy_manners.update(manners)
+        else:
+            healthy_manners.update(filter(_is_refusal, manners))
+        return healthy_manners
 
     async def _read_all(
-        self, caller: Caller, reads: Sequence[tuple[str, Value]], late_s: float, now_s: Callable[[], float]
+        self,
+        caller: Caller,
+        reads: Sequence[tuple[str, Value]],
+        repeat_until_s: float,
+        now_s: Callable[[], float],
     ) -> list[int | None]:
         """Run the reads, and return the history index of each read's invocation, or None if it got no answer in time.
 
         Reads that a follower refuses are omitted.
-        late_s: until this time, a read is repeated if its result lacks acknowledged elements
+        repeat_until_s: until this time, a read is repeated if its result lacks acknowledged elements
         """
         node = caller.pinned
-        refusals = self._healthy("read", node) if node else set()
-        found: list[int | None] = []
+        refusals = self._healthy_manners("read", node) if node else set()
+        invocations: list[int | None] = []
         async with caller:
-            for done, read in enumerate(reads):
-                deadline_s = max(now_s(), late_s) + self._catch_up_s
+            for position, read in enumerate(reads):
+                deadline_s = max(now_s(), repeat_until_s) + self._catch_up_s
                 while True:
-                    too_late = now_s() >= late_s
+                    too_late = now_s() >= repeat_until_s
                     answer = await caller.ask(*read)
                     if answer.type == "ok" and self._accept(answer, caller, too_late=too_late):
-                        found.append(caller.invocation)
+                        invocations.append(caller.invocation)
                         break
                     if answer.type != "ok" and self._manner(answer) in refusals:
                         break
                     if now_s() >= deadline_s:
-                        return found + [None] * (len(reads) - done)
+                        unanswered_count = len(reads) - position
+                        return invocations + [None] * unanswered_count
                     await sleep(PAUSE_S)
-        return found
+        return invocations
 
     def _accept(self, answer: Op, caller: Caller, *, too_late: bool) -> bool:
         """Return whether a final read needs no repetition. If time is up, record the commit that it lacks."""
-        missed = self._load.commits.missed_by(answer.value) if self._load.commits else None
-        if missed and too_late:
-            self._lost.append(missed | {"read": caller.invocation})
-        return too_late or (not missed and self._workload.is_complete(answer.value))
+        missing_commit = self._load.commits.missed_by(answer.value) if self._load.commits else None
+        if missing_commit and too_late:
+            self._lost_commits.append(missing_commit | {"read": caller.invocation})
+        return too_late or (not missing_commit and self._workload.is_complete(answer.value))
 
     def _manner(self, answer: Op) -> Manner:
         """Classify an answer. Ignore names, addresses and numbers, so that all followers' refusals compare equal."""
         if answer.type == "ok" or answer.error in self._workload.declines:
             return SERVED
         words = re.findall(r"[\w-]+(?:\.[\w-]+)*", answer.error or "")
-        return answer.type, *[word.lower() for word in words if word.isalpha() and word not in self._nodes][
-            :2
-        ]
+        plain_words = [word.lower() for word in words if word.isalpha() and word not in self._nodes]
+        return answer.type, *plain_words[:2]
 
     def serves_reads(self, node: str) -> bool:
         """Return whether clients use several nodes and this node answered reads before the faults."""
-        return len(self._served) > 1 and self._before.get("read", {}).get(node) == SERVED
+        return len(self._served) > 1 and self._manners_before.get("read", {}).get(node) == SERVED
 
     def caller(self, node: str | None = None, *, final: bool = False) -> Caller:
         """Return a client whose operations do not count towards the load's coverage."""
         self._callers.append(self._load.caller(node, final=final))
         return self._callers[-1]
 
-    async def _each(self, ask: Callable[[str], Coroutine[Any, Any, None]]) -> None:
+    async def _on_each_node(self, ask: Callable[[str], Coroutine[Any, Any, None]]) -> None:
         async with asyncio.TaskGroup() as group:
             for node in self._nodes:
                 group.create_task(ask(node))
 
 
 def _is_refusal(manner: Manner) -> bool:
-    return manner[0] == "fail" and manner != UNREACHABLE
+    """Return whether the node itself refused the request, as opposed to not being reached or not answering."""
+    outcome = manner[0]
+    return outcome == "fail" and manner != UNREACHABLE

@@ -31,8 +31,10 @@ async def reset_tables(load: Load, nodes: Sequence[str], deadline_s: float) -> N
                 " check Client.connect, and the rights of its user"
             )
         await asyncio.sleep(PAUSE_S)
+
+    # The accounts are written last, so a node that shows their balances has all tables.
     until_s = now_s() + _REPLICATES_WITHIN_S
-    for node in nodes:  # the accounts are written last
+    for node in nodes:
         while now_s() < until_s:
             result = await _call(load, node, "balances")
             if result and not isinstance(result, Exception):

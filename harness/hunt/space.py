@@ -12,7 +12,7 @@ from typing import Any
 from msgspec.structs import asdict, replace
 
 from crosswind.clusters.user.backends.running import RunningCluster
-from crosswind.harness.adapters.system import Subject, backend_of, supported
+from crosswind.harness.adapters.system import UserSystem, backend_of, supported
 from crosswind.harness.defaults import NODES
 from crosswind.harness.errors import PlanError
 from crosswind.harness.planning import machines
@@ -90,7 +90,7 @@ class Space:
 
     def __init__(self, options: Options) -> None:
         system = None if options.system == ORCHESTRATOR else subject(options.system)
-        if not isinstance(system, Subject):
+        if not isinstance(system, UserSystem):
             raise PlanError(f"--system={ORCHESTRATOR}: a hunt cannot test this system; use `crosswind sweep`")
         self.options = options
         self.system = system

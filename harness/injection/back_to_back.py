@@ -22,7 +22,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iter
 from dataclasses import replace
 from functools import partial
 from random import Random
-from typing import Any
+from typing import Any, NamedTuple
 
 from crosswind._polling import until
 from crosswind.checkers.run_facts import RunFacts
@@ -35,7 +35,7 @@ from crosswind.nemesis import NEMESES
 from crosswind.nemesis.bursts import CALM_AT_END_S, FAILOVER_S, pairs
 from crosswind.nemesis.does import declared
 from crosswind.nemesis.in_force import in_force
-from crosswind.nemesis.nemesis import CLIENT, SERIES, Adaptive, Evidence, Follows, Step
+from crosswind.nemesis.nemesis import CLIENT, SERIES, Adaptive, Evidence, Follows, Nemesis, Step
 from crosswind.nemesis.pairs import (
     DURING,
     OTHERS,
@@ -55,26 +55,34 @@ from crosswind.nemesis.states import POLL_S
 from crosswind.nemesis.targets import aimed_at
 from crosswind.nemesis.turns import Turn, Turns
 
-# A fault goes on for so long after it has had its effect, so that clients can see what it has broken.
+# A fault goes on for this long after it has had its effect, so that clients can see what it has broken.
 LINGER_S = 0.5
-# A fault that takes no node away lasts until so many operations have succeeded under it, or so long.
+# A fault that takes no node away lasts until this many operations have succeeded under it, or at most this long.
 EXPOSED = 60
 EXPOSED_WITHIN_S = 2.0
-# Clients work at least so long on the healed system, so that the next fault finds new data.
+# Clients work at least this long on the healed system, so that the next fault finds new data.
 CALM_S = 0.3
-# How long a crash waits for its point.
+# How long a crash waits for its crash point.
 APPROACH_S = 3.0
-# Beside the wait for a failover: a restart, or the timeout of a client's request.
+# The time that is allowed besides a failover, for a restart or for the timeout of a client's request.
 SLACK_S = 1.0
 LEADER_POLL_S = 0.1
-# Clients that hurry commit so often before a fault, or try so long. Reads succeed sooner, while old locks still stand.
+# Before a fault, the clients that hurry must commit this many transactions, or try for this long. Commits are counted
+# because reads succeed sooner, while old locks still stand.
 RUN_UP = 5
 RUN_UP_WITHIN_S = 1.2
 _SHORTEST_S = 0.001
 # Faults that need one of these can keep a system from serving.
-_OUTAGES = frozenset({"kill", "pause", "cut", "members", "throttle", "user-code"})
+_OUTAGE_CAPABILITIES = frozenset({"kill", "pause", "cut", "members", "throttle", "user-code"})
 # Those that need one of these also wait for an election, or for a node to catch up.
-_SLOW = frozenset({"elections", "members", "points", "disk-files"})
+_SLOW_CAPABILITIES = frozenset({"elections", "members", "points", "disk-files"})
+# A kind of fault is dropped after this many turns in a row in which it found no node to hit.
+_MAX_TURNS_WITHOUT_TARGET = 2
+
+
+class _Action(NamedTuple):
+    name: str  # "inject" or "heal"
+    started_s: float
 
 
 class BackToBack(Injector):
@@ -92,86 +100,110 @@ class BackToBack(Injector):
         plan: Plan,
         after_step: Callable[[], Awaitable[None]],
     ) -> None:
-        known = plan.faults()
-        self._aimed = plan.aimed_faults
+        nemeses = plan.faults()
+        self._aimed_faults = plan.aimed_faults
         super().__init__(
             () if isinstance(turns, Turns) else turns,
             cluster,
             recorder,
             plan.length_s,
             done_within_s=math.inf,
-            known=known,
+            known=nemeses,
             after_step=after_step,
             tried=plan.tried,
         )
         self._turns = turns if isinstance(turns, Turns) else None
         if self._turns is not None:
-            self._adaptive = {name: it for name, it in known.items() if isinstance(it, Adaptive)}
-            self._numbers = itertools.count()
-        asked = self._turns.words if self._turns else list(map(_word_of, _turns_in(self._schedule)))
-        self._words = kinds_in(asked)
-        self._asked_pairs = list(dict.fromkeys(filter(Pair.parse, asked)))
-        self._pairs: list[dict[str, Any]] = []  # those whose second half began (checkers/runs/pairs.py)
-        self._away: set[str] = set()  # the nodes that the active faults have ended, paused or cut off
-        # While an inject or a heal is under way: when it began, and which of the two it is.
-        self._acting: tuple[float, str] | None = None
+            self._adaptive = {
+                name: nemesis for name, nemesis in nemeses.items() if isinstance(nemesis, Adaptive)
+            }
+            self._step_numbers = itertools.count()
+
+        # What the plan asks for. A "kind" is a fault's name with its aim, such as "kill" or "kill:api".
+        turn_names = self._turns.words if self._turns else list(map(_name_of_turn, _turns_in(self._schedule)))
+        self._kinds = kinds_in(turn_names)
+        self._requested_pairs = list(dict.fromkeys(filter(Pair.parse, turn_names)))
         self._has_limit = plan.has_time_limit
         self._may_skip = plan.may_skip
         self._failover_s = plan.pace * FAILOVER_S / 2
-        self._patience_s = 2 * self._failover_s + SLACK_S  # votes may split
+        self._election_timeout_s = 2 * self._failover_s + SLACK_S  # Two failovers, because votes may split.
         self._rushes = bool(plan.rushing)
         self._has_background = plan.background_maintenance
         self._has_replicas = plan.subject.has_replicas
-        self._visits: Counter[tuple[str, str]] = Counter()  # {(pair, node): how often it was chosen}
-        self._series: dict[str, Iterator[Step]] = {}
-        self._proven: Counter[str] = Counter()
-        self._no_target: Counter[str] = Counter()  # {word: how many of its last turns hit no node}
-        self._reached: set[str] = set()
-        self._took_s: dict[str, float] = {}  # {word: how long its last turn took}
-        self._served_between: list[int] = []
-        self._served_before = 0  # operations that had succeeded when the last fault was healed
-        self._began = 0.0
-        self._is_calm = False  # clients have been served since the last fault
-        self._ended = "stopped"  # why the faults have ended: also "time", "unserved" or "stuck"
+
+        # The state of the run.
+        self._start_s = 0.0
+        self._current_action: _Action | None = None  # The inject or heal that is under way.
+        self._unavailable_nodes: set[str] = set()  # The active faults have killed, paused or cut off these.
+        self._has_recovered = False  # Whether clients have been served since the last fault.
+        self._served_before = 0  # How many operations had succeeded when the last fault was healed.
+        self._visits: Counter[tuple[str, str]] = Counter()  # {(pair, node): how often the node was chosen}
+        self._series: dict[str, Iterator[Step]] = {}  # {kind: the coming faults of its adaptive nemesis}
+        self._turns_without_target: Counter[str] = Counter()  # {kind: how many of its last turns hit no node}
+        self._last_duration_s: dict[str, float] = {}  # {kind or pair: how long its last turn took}
+
+        # The results, for `facts`.
+        self._attempted_kinds: set[str] = set()
+        self._proven: Counter[str] = Counter()  # {kind: how many of its faults had a proven effect}
+        self._started_pairs: list[
+            dict[str, Any]
+        ] = []  # Their second fault began; see checkers/runs/pairs.py.
+        self._served_between: list[int] = []  # For each turn, how many operations succeeded since the last.
+        self._end_reason = (
+            "stopped"  # Why the faults have ended. It may also be "time", "unserved" or "stuck".
+        )
 
     @property
     def schedule(self) -> Schedule:
         """Return the faults as they happened."""
-        return tuple(itertools.chain(*self._happened.values()))
+        return tuple(itertools.chain(*self._actual_steps.values()))
 
     @property
     def facts(self) -> RunFacts:
         """Return the injector's facts, plus the proven kinds and how many operations succeeded before each fault."""
-        reached = self._reached
-        said = {
-            "proven": {word: self._proven[word] for word in self._words if self._proven[word]},
-            "unproven": [word for word in self._words if word in reached and not self._proven[word]],
-            "not_reached": [word for word in self._words if word not in reached],
+        attempted = self._attempted_kinds
+        summary: dict[str, Any] = {
+            "proven": {kind: self._proven[kind] for kind in self._kinds if self._proven[kind]},
+            "unproven": [kind for kind in self._kinds if kind in attempted and not self._proven[kind]],
+            "not_reached": [kind for kind in self._kinds if kind not in attempted],
             "served_between": self._served_between,
-            "ended": self._ended,
+            "ended": self._end_reason,
             "may_skip": self._may_skip,
-        } | ({"asked_pairs": self._asked_pairs, "pairs": self._pairs} if self._asked_pairs else {})
-        return super().facts | {"back_to_back": said}
+        }
+        if self._requested_pairs:
+            summary["asked_pairs"] = self._requested_pairs
+            summary["pairs"] = self._started_pairs
+        facts = super().facts
+        facts["back_to_back"] = summary
+        return facts
 
     async def run(self) -> None:
-        self._began = now_s()
+        self._start_s = now_s()
         self._served_before = self._recorder.counts["ok"]
         for nemesis in self._adaptive.values():
             await nemesis.begin(self._cluster, self._tried)
-        ended = await (self._replay() if self._turns is None else self._take_turns(self._turns))
-        self._ended = "stuck" if self.stuck else ended
-        if self._ended == "time" and not (self._turns and self._has_limit):
-            await self._is_served(self._patience_s)
+
+        if self._turns is None:
+            end_reason = await self._replay()
+        else:
+            end_reason = await self._take_turns(self._turns)
+        self._end_reason = "stuck" if self.stuck else end_reason
+
+        # Let the system recover from the last fault, unless that could exceed the user's time limit.
+        must_keep_limit = self._turns and self._has_limit
+        if self._end_reason == "time" and not must_keep_limit:
+            await self._wait_for_recovery(self._election_timeout_s)
         await asyncio.sleep(CALM_AT_END_S)
 
     async def _replay(self) -> str:
-        for halves in _turns_in(self._schedule):
+        """Inject the faults of a fixed schedule. Return why it stopped, as `_take_turns` does."""
+        for faults in _turns_in(self._schedule):
             if self.stuck:
-                self.left_out += [half.inject.number for half in halves]
+                self.left_out += [fault.inject.number for fault in faults]
                 continue
-            await self._is_served(SERVES_WITHIN_S)
-            await self._sleep_until(self._began + halves[0].inject.at_s)
-            await self._take(halves, math.inf)
+            await self._wait_for_recovery(SERVES_WITHIN_S)
+            await self._sleep_until(self._start_s + faults[0].inject.at_s)
+            await self._take_turn(faults, math.inf)
         return "time"
 
     async def _take_turns(self, turns: Turns) -> str:
@@ -181,213 +213,293 @@ class BackToBack(Injector):
         A kind is dropped after two consecutive attempts without a target node. This happens to `upgrade`, for example,
         when all nodes are already upgraded.
         """
-        for number, words in enumerate(turns.rounds()):
-            is_first = number == 0
-            skipped = False
-            until_s = math.inf if is_first and not self._has_limit else self._began + self._time_limit_s
-            waiting = deque(
-                (word, False) for word in words if self._no_target[word] < 2 for _ in range(self._times(word))
+        for round_number, turn_names in enumerate(turns.rounds()):
+            is_first_round = round_number == 0
+            # Unless the user has set a time limit, the first round takes as long as it needs.
+            until_s = (
+                math.inf if is_first_round and not self._has_limit else self._start_s + self._time_limit_s
             )
-            if not waiting:
+            queue = deque((name, False) for name in self._turns_of_round(turn_names))
+            if not queue:
                 break
-            while waiting:
-                word, is_again = waiting.popleft()
-                within_s = SERVES_WITHIN_S + self._patience_s if math.isinf(until_s) else until_s - now_s()
-                if self.stuck or not await self._is_served(within_s):
-                    return "unserved" if within_s > self._patience_s else "time"
-                if self._reached and now_s() + self._expected_s(word) + CALM_AT_END_S > until_s:
-                    skipped = True
+
+            is_out_of_time = False
+            while queue:
+                name, is_retry = queue.popleft()
+                timeout_s = until_s - now_s()
+                if math.isinf(timeout_s):
+                    timeout_s = SERVES_WITHIN_S + self._election_timeout_s
+                if self.stuck or not await self._wait_for_recovery(timeout_s):
+                    # The system is blamed only if it had enough time to recover.
+                    return "unserved" if timeout_s > self._election_timeout_s else "time"
+
+                # The run's first fault always begins. After a later one is skipped, a shorter one may still fit.
+                if self._attempted_kinds and now_s() + self._expected_s(name) + CALM_AT_END_S > until_s:
+                    is_out_of_time = True
                     continue
-                halves = self._draw(turns, word, long=is_again or (not is_first and turns.is_long()))
-                await self._sleep_until(self._began + halves[0].earliest_s)
-                left_s = until_s - now_s() - CALM_AT_END_S - SLACK_S
-                since_s = now_s()
-                proven = self._proven.total()
-                await self._take(
-                    [Turn(halve.inject, min(halve.least_s, left_s)) for halve in halves], APPROACH_S
-                )
-                self._took_s[word] = now_s() - since_s - min(max(halve.least_s for halve in halves), left_s)
-                if is_first and not is_again and self._proven.total() - proven < len(halves):
-                    waiting.append((word, True))
-            if skipped:
+
+                is_long = is_retry or (not is_first_round and turns.is_long())
+                is_proven = await self._draw_and_take_turn(turns, name, until_s, long=is_long)
+                if is_first_round and not is_retry and not is_proven:
+                    queue.append((name, True))
+            if is_out_of_time:
                 break
         return "time"
 
-    def _times(self, word: str) -> int:
+    def _turns_of_round(self, names: Sequence[str]) -> list[str]:
+        """Return the name of each turn of a round: without dropped kinds, and with repetitions."""
+        turn_names = []
+        for name in names:
+            if self._turns_without_target[name] < _MAX_TURNS_WITHOUT_TARGET:
+                turn_names += [name] * self._turn_count(name)
+        return turn_names
+
+    async def _draw_and_take_turn(self, turns: Turns, name: str, until_s: float, *, long: bool) -> bool:
+        """Carry out the next fault or pair with this name. Return whether each of its faults had a proven effect."""
+        drawn_faults = self._draw(turns, name, long=long)
+        await self._sleep_until(self._start_s + drawn_faults[0].earliest_s)
+
+        # Shorten the faults to the time that is left.
+        left_s = until_s - now_s() - CALM_AT_END_S - SLACK_S
+        faults = [Turn(fault.inject, min(fault.least_s, left_s)) for fault in drawn_faults]
+
+        started_s = now_s()
+        proven_before = self._proven.total()
+        await self._take_turn(faults, APPROACH_S)
+        # The drawn length differs from turn to turn, so it is left out of the estimate for the next one.
+        self._last_duration_s[name] = now_s() - started_s - max(fault.least_s for fault in faults)
+        return self._proven.total() - proven_before >= len(faults)
+
+    def _turn_count(self, name: str) -> int:
         """Return how many turns in a row a fault or pair gets.
 
         A fault of links involves both of their ends. But a restart under a fault within one node, such as a wrong
-        clock, says nothing about the other nodes. So it visits each, unless replicas elect the node that matters.
+        clock, says nothing about the other nodes. So such a pair gets a turn for each node, unless replicas elect the
+        node that matters.
         """
-        pair = Pair.parse(word)
-        if (
-            pair is None
-            or pair.on != SAME
-            or (self._has_replicas and "elections" in self._cluster.capabilities)
-        ):
+        pair = Pair.parse(name)
+        if pair is None or pair.on != SAME:
             return 1
-        first, second = (declared(self._nemesis(self._aimed[kind].name)) for kind in pair[:2])
-        is_within = not takes_away(first) and not first.harms & {"links", "connections"}
-        return (
-            len(aimed_at(self._cluster, self._aimed[pair.first].aim)) if is_within and second.restarts else 1
-        )
+        if self._has_replicas and "elections" in self._cluster.capabilities:
+            return 1
 
-    def _draw(self, turns: Turns, word: str, *, long: bool) -> list[Turn]:
-        """Return the next fault of a kind, or the two faults of a pair. A pair cycles through its variants."""
-        pair = Pair.parse(word)
+        first = declared(self._nemesis_of_kind(pair.first))
+        second = declared(self._nemesis_of_kind(pair.second))
+        is_within_one_node = not takes_away(first) and not first.harms & {"links", "connections"}
+        if is_within_one_node and second.restarts:
+            return len(aimed_at(self._cluster, self._aimed_faults[pair.first].aim))
+        return 1
+
+    def _draw(self, turns: Turns, name: str, *, long: bool) -> list[Turn]:
+        """Return the next fault of a kind, or the two faults of a pair."""
+        pair = Pair.parse(name)
         if pair is None:
-            halves = [turns.next(word, long=long or self._is_own(word))]
-        else:
-            places = ways(pair, self._known, self._cluster.roles)
-            way = places[sum(it["name"] in map(str, places) for it in self._pairs) % len(places)]
-            faults = [self._nemesis(self._aimed[kind].name) for kind in pair[:2]]
-            longs = [long or self._is_own(kind) for kind in pair[:2]]
-            halves = turns.next_pair(way, faults, long=longs, nodes=self._times(word))
-        steps = [replace(half.inject, number=next(self._numbers)) for half in halves]
-        if pair is not None:
-            steps[1] = replace(steps[1], follows=Follows(steps[0].number, way.when, way.on))
-            if self._ends_all_shards(*steps):
-                steps[1] = replace(steps[1], target="all")
-        return [replace(half, inject=step) for half, step in zip(halves, steps, strict=True)]
+            fault = turns.next(name, long=long or self._is_user_fault(name))
+            return [replace(fault, inject=replace(fault.inject, number=next(self._step_numbers)))]
 
-    def _is_own(self, word: str) -> bool:
+        # A pair cycles through its variants, such as "@same" and "@others".
+        variants = ways(pair, self._nemeses, self._cluster.roles)
+        variant_names = {str(variant) for variant in variants}
+        earlier_turns = sum(started["name"] in variant_names for started in self._started_pairs)
+        variant = variants[earlier_turns % len(variants)]
+
+        kinds = (pair.first, pair.second)
+        first, second = turns.next_pair(
+            variant,
+            [self._nemesis_of_kind(kind) for kind in kinds],
+            long=[long or self._is_user_fault(kind) for kind in kinds],
+            nodes=self._turn_count(name),
+        )
+        first_step = replace(first.inject, number=next(self._step_numbers))
+        follows = Follows(first_step.number, variant.when, variant.on)
+        second_step = replace(second.inject, number=next(self._step_numbers), follows=follows)
+        if self._ends_all_shards(first_step, second_step):
+            second_step = replace(second_step, target="all")
+        return [replace(first, inject=first_step), replace(second, inject=second_step)]
+
+    def _nemesis_of_kind(self, kind: str) -> Nemesis:
+        return self._nemesis(self._aimed_faults[kind].name)
+
+    def _is_user_fault(self, kind: str) -> bool:
         """Return whether a fault is user-defined. The harness cannot tell when such a fault has taken effect."""
-        return self._aimed[word].name not in NEMESES
+        return self._aimed_faults[kind].name not in NEMESES
 
-    def _expected_s(self, word: str) -> float:
+    def _expected_s(self, name: str) -> float:
         """Estimate how many seconds it takes to inject, hold and heal a fault or a pair of faults."""
-        if pair := Pair.parse(word):
-            return self._took_s.get(word, self._expected_s(pair.first) + self._expected_s(pair.second))
-        needs = self._nemesis(self._aimed[word].name).needs
-        failovers = 2 if needs & _SLOW else bool(needs & _OUTAGES)
-        return self._took_s.get(word, failovers * (self._failover_s + SLACK_S) + LINGER_S)
+        if name in self._last_duration_s:
+            return self._last_duration_s[name]
+        if pair := Pair.parse(name):
+            return self._expected_s(pair.first) + self._expected_s(pair.second)
 
-    async def _is_served(self, within_s: float) -> bool:
+        needs = self._nemesis_of_kind(name).needs
+        if needs & _SLOW_CAPABILITIES:
+            failovers = 2
+        elif needs & _OUTAGE_CAPABILITIES:
+            failovers = 1
+        else:
+            failovers = 0
+        return failovers * (self._failover_s + SLACK_S) + LINGER_S
+
+    async def _wait_for_recovery(self, within_s: float) -> bool:
         """Wait until clients are served again and, if the system has leaders, a node leads. Return False on timeout."""
-        if self._is_calm:
+        if self._has_recovered:
             return True
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(within_s):
-                await self._is_led(())
-                self._is_calm, _ = await asyncio.gather(self._serves(math.inf), asyncio.sleep(CALM_S))
-                return self._is_calm
+                await self._wait_for_leader(())
+                self._has_recovered, _ = await asyncio.gather(
+                    self._wait_until_served(math.inf), asyncio.sleep(CALM_S)
+                )
+                return self._has_recovered
         return False
 
-    async def _is_led(self, without: Collection[str]) -> None:
+    async def _wait_for_leader(self, without: Collection[str]) -> None:
         """Wait until a node that is not in `without` is the leader. Return at once if the system has no leaders."""
-        while "elections" in self._cluster.capabilities and not set(await self._leaders()) - set(without):
+        if "elections" not in self._cluster.capabilities:
+            return
+        while not any(leader not in without for leader in await self._leaders()):
             await asyncio.sleep(LEADER_POLL_S)
 
     async def _leaders(self) -> list[str]:
-        said = await self._cluster.statuses() if "elections" in self._cluster.capabilities else {}
-        return [node for node, it in said.items() if it["role"] == "leader"]
+        if "elections" not in self._cluster.capabilities:
+            return []
+        statuses = await self._cluster.statuses()
+        return [node for node, status in statuses.items() if status["role"] == "leader"]
 
-    async def _take(self, halves: Sequence[Turn], approach_s: float) -> None:
+    async def _take_turn(self, faults: Sequence[Turn], approach_s: float) -> None:
         """Carry out one fault, or a pair."""
-        self._reached.update(half.inject.word for half in halves)
+        self._attempted_kinds.update(fault.inject.word for fault in faults)
         self._served_between.append(self._recorder.counts["ok"] - self._served_before)
-        if follows := halves[-1].inject.follows:
-            await self._take_pair(halves[0], halves[1], follows, approach_s)
+        if follows := faults[-1].inject.follows:
+            await self._take_pair(faults[0], faults[1], follows, approach_s)
         else:
-            async with self._active(halves[0], approach_s) as begun:
-                if begun is None:
+            async with self._fault_active(faults[0], approach_s) as evidence:
+                if evidence is None:  # The fault never began, so it does not count as a turn.
                     self._served_between.pop()
                     return
         self._served_before = self._recorder.counts["ok"]
 
-    async def _take_pair(self, one: Turn, two: Turn, follows: Follows, approach_s: float) -> None:
+    async def _take_pair(self, first: Turn, second: Turn, follows: Follows, approach_s: float) -> None:
         """Inject a pair of faults. The second begins while the first is active, or right after it is healed."""
-        among = aimed_at(self._cluster, one.inject.aim)
-        shared = [it for it in aimed_at(self._cluster, two.inject.aim) if it in among]
-        word = _word_of([one, two])
-        node, leads = await self._choose(one.inject, shared if follows.on == SAME and shared else among, word)
-        async with asyncio.TaskGroup() as group:
-            async with self._active(one, approach_s, node, leads=leads) as begun:
-                if begun is None or not begun.nodes or one.inject.number in self._failed:
-                    return
-                hit = sorted(begun.nodes, key=lambda it: it != node)
-                follow = partial(self._follow, one.inject, hit, two, follows, approach_s)
-                if follows.when == DURING:
-                    await self._is_done_or_hindered(one.inject, group.create_task(follow()))
-            if follows.when != DURING:
-                await follow()
+        candidates: Sequence[str] = aimed_at(self._cluster, first.inject.aim)
+        common_nodes = [node for node in aimed_at(self._cluster, second.inject.aim) if node in candidates]
+        if follows.on == SAME and common_nodes:
+            candidates = common_nodes
+        target, is_leader = await self._choose_node(first.inject, candidates, _name_of_turn([first, second]))
 
-    async def _choose(self, step: Step, among: Sequence[str], pair: str) -> tuple[str, bool]:
+        async with asyncio.TaskGroup() as group:
+            async with self._fault_active(first, approach_s, target, leads=is_leader) as evidence:
+                if evidence is None or not evidence.nodes or first.inject.number in self._inject_errors:
+                    return
+                hit_nodes = sorted(evidence.nodes, key=lambda node: node != target)  # The target comes first.
+                run_second = partial(
+                    self._run_second_fault, first.inject, hit_nodes, second, follows, approach_s
+                )
+                if follows.when == DURING:
+                    await self._wait_until_done_or_blocked(first.inject, group.create_task(run_second()))
+            if follows.when != DURING:
+                await run_second()
+
+    async def _choose_node(self, step: Step, candidates: Sequence[str], pair: str) -> tuple[str, bool]:
         """Choose the target node for one fault of a pair. Return the node and whether it is a leader.
 
         A pair that comes again goes to the next node, since a node with a special job need not be a leader.
         """
         leaders = await self._leaders() if len(self._cluster.nodes) > 1 else []
-        fitting = [it for it in among if (it in leaders) == wants_leader(step)] or among
-        fewest = min(self._visits[pair, it] for it in fitting)
-        fitting = [it for it in fitting if self._visits[pair, it] == fewest]
-        node = Random(repr(sorted(step.options.items()))).choice(fitting)
-        self._visits[pair, node] += 1
-        return node, node in leaders
+        with_wanted_role = [node for node in candidates if (node in leaders) == wants_leader(step)]
+        candidates = with_wanted_role or candidates
+        fewest_visits = min(self._visits[pair, node] for node in candidates)
+        least_visited = [node for node in candidates if self._visits[pair, node] == fewest_visits]
 
-    async def _follow(
-        self, first: Step, hit: Sequence[str], turn: Turn, follows: Follows, approach_s: float
+        # The step's options seed the choice, so that a replay of the step makes the same one.
+        target = Random(repr(sorted(step.options.items()))).choice(least_visited)
+        self._visits[pair, target] += 1
+        return target, target in leaders
+
+    async def _run_second_fault(
+        self, first: Step, hit_nodes: Sequence[str], turn: Turn, follows: Follows, approach_s: float
     ) -> None:
-        """Inject and heal a pair's second fault. hit: the first fault's target node, followed by the nodes it hit"""
+        """Inject and heal a pair's second fault.
+
+        hit_nodes: the nodes that the first fault hit, beginning with its target
+        """
         step = turn.inject
-        among: Sequence[str] = aimed_at(self._cluster, step.aim)
-        if follows.on == OTHERS:
-            among = [it for it in among if it not in hit] or [it for it in among if it != hit[0]]
-        elif follows.on == SAME:
-            among = [it for it in hit if it in among][:1]
-        if self.stuck or not among:
+        candidates = _second_fault_candidates(aimed_at(self._cluster, step.aim), hit_nodes, follows.on)
+        if self.stuck or not candidates:
             return
-        fault = self._nemesis(step.nemesis)
-        name = str(Pair(first.word, step.word, follows.when, follows.on))
-        node, leads = await self._choose(step, among, f"end of {name}") if follows.on else ("", False)
-        made = {"first": first.number, "second": step.number, "when": follows.when, "on": follows.on}
-        self._pairs.append({"name": name, "node": node, **made})
-        # A fault of all nodes hits that one too, and some losses show only if no node is spared.
-        may_be_wide = follows.on == SAME or self._ends_all_shards(first, step)
-        stays_wide = may_be_wide and step.target == "all" and step.nemesis not in self._adaptive
-        if stays_wide and not is_fragile(self._nemesis(first.nemesis), fault):
-            node = ""
-        if self._has_background and self._away and follows.on == OTHERS and declared(fault).restarts:
-            # A checkpoint must keep what a node still owes to the one that is away.
-            self.next_to_restart = [node] if node else among
-            await until(
-                lambda: not self.next_to_restart,
-                SLACK_S,
-                POLL_S,
-                what="maintenance on the node that restarts next",
-            )
-            self.next_to_restart = ()
-        async with self._active(turn, approach_s, node, leads=leads):
+
+        nemesis = self._nemesis(step.nemesis)
+        pair_name = str(Pair(first.word, step.word, follows.when, follows.on))
+        target = ""  # Without a target, the fault chooses its nodes as it does outside a pair.
+        is_leader = False
+        if follows.on:
+            target, is_leader = await self._choose_node(step, candidates, f"end of {pair_name}")
+        self._started_pairs.append(
+            {
+                "name": pair_name,
+                "node": target,
+                "first": first.number,
+                "second": step.number,
+                "when": follows.when,
+                "on": follows.on,
+            }
+        )
+
+        # A fault of all nodes hits the target too, and some losses show only if no node is spared.
+        may_hit_all = follows.on == SAME or self._ends_all_shards(first, step)
+        hits_all = may_hit_all and step.target == "all" and step.nemesis not in self._adaptive
+        if hits_all and not is_fragile(self._nemesis(first.nemesis), nemesis):
+            target = ""
+
+        # A checkpoint must keep what a node still owes to an unavailable one. To test that, one precedes the restart.
+        restarts_other_node = follows.on == OTHERS and declared(nemesis).restarts
+        if self._has_background and self._unavailable_nodes and restarts_other_node:
+            await self._wait_for_maintenance([target] if target else candidates)
+
+        async with self._fault_active(turn, approach_s, target, leads=is_leader):
             pass
-        # Its node is to work under the first half too.
-        if follows.when == DURING and takes_away(declared(fault)):
-            within_s = self._failover_s + SLACK_S if self._has_replicas else 0.0
-            least_s = CALM_S if self._ends_all_shards(first, step) else SLACK_S
-            await asyncio.gather(self._serves(within_s), asyncio.sleep(least_s))
+
+        # The node that has come back must also work for a while under the first fault.
+        if follows.when == DURING and takes_away(declared(nemesis)):
+            timeout_s = self._failover_s + SLACK_S if self._has_replicas else 0.0
+            min_wait_s = CALM_S if self._ends_all_shards(first, step) else SLACK_S
+            await asyncio.gather(self._wait_until_served(timeout_s), asyncio.sleep(min_wait_s))
+
+    async def _wait_for_maintenance(self, nodes: Sequence[str]) -> None:
+        """Give background maintenance a moment to visit these nodes. It clears `next_to_restart` when it is done."""
+        self.next_to_restart = nodes
+        await until(
+            lambda: not self.next_to_restart,
+            SLACK_S,
+            POLL_S,
+            what="maintenance on the node that restarts next",
+        )
+        self.next_to_restart = ()
 
     def _ends_all_shards(self, first: Step, second: Step) -> bool:
         """Return whether a pair kills all other shards while one is dead. Any of them may coordinate its commits."""
         is_during = second.follows is not None and second.follows.when == DURING
         return not self._has_replicas and is_during and first.nemesis == second.nemesis == Kill.name
 
-    async def _is_done_or_hindered(self, first: Step, second: asyncio.Task[None]) -> None:
+    async def _wait_until_done_or_blocked(self, first: Step, second: asyncio.Task[None]) -> None:
         """Wait until the second fault of a pair has ended, or until the first fault seems to block it.
 
         For example, a node that restarts during a partition may never become ready. That is not the node's failure.
         """
-        may_block = self._away or "throttle" in self._nemesis(first.nemesis).needs
-        heal_s = self._failover_s + SLACK_S if may_block else 2 * self._patience_s
-        limits_s = {"inject": self._patience_s, "heal": heal_s}
+        may_block = self._unavailable_nodes or "throttle" in self._nemesis(first.nemesis).needs
+        heal_timeout_s = self._failover_s + SLACK_S if may_block else 2 * self._election_timeout_s
+        timeouts_s = {"inject": self._election_timeout_s, "heal": heal_timeout_s}
 
-        def is_hindered() -> bool:
-            return self._acting is not None and now_s() - self._acting[0] > limits_s[self._acting[1]]
+        def is_blocked() -> bool:
+            action = self._current_action
+            return action is not None and now_s() - action.started_s > timeouts_s[action.name]
 
         await until(
-            lambda: second.done() or is_hindered(), math.inf, POLL_S, what="the second fault of a pair"
+            lambda: second.done() or is_blocked(), math.inf, POLL_S, what="the second fault of a pair"
         )
 
     @contextlib.asynccontextmanager
-    async def _active(
+    async def _fault_active(
         self, turn: Turn, approach_s: float, node: str = "", *, leads: bool = False
     ) -> AsyncIterator[Evidence | None]:
         """Inject a fault and keep it active during the `with` block. Then heal it, and record its steps.
@@ -395,113 +507,158 @@ class BackToBack(Injector):
         Yield the evidence of the injection, or None if the condition that triggers the fault never occurred.
         node: the target node, if the fault is part of a pair. leads: whether that node is the leader
         """
-        step = turn.inject
-        since_s = now_s()
-        most_s = math.inf
-        await self._wait_for_state(step, self._began)
+        started_s = now_s()
+        step = await self._prepare_fault(turn.inject, approach_s, node, leads=leads)
+        if step is None:
+            yield None
+            return
+
+        # Record the fault now with an assumed length, in case the run ends before it is healed.
+        self._has_recovered = False
+        step = replace(step, at_s=round(started_s - self._start_s, 3))
+        self._record_steps(step, LINGER_S)
+
+        # Inject the fault. What it has done shows in the difference between the effects before and after.
         adaptive = self._adaptive.get(step.nemesis)
-        fault = self._nemesis(step.nemesis)
+        effects = in_force(self._cluster)
+        cut_count_before = len(effects.cut)
+        silenced_before = set(effects.silenced.items())
+        with self._timed("inject"):
+            evidence = await self.act(step)
+            if not adaptive:
+                await self._run_after_step()
+        if evidence.nodes:
+            self._turns_without_target[step.word] = 0
+        else:
+            self._turns_without_target[step.word] += 1
+        max_hold_s = math.inf
+        if adaptive:
+            step, max_hold_s = adaptive.resolved(self._cluster, step, evidence)
+            self._active_faults[step.number] = step
+
+        # Hold it until it has had its effect, the `with` block has ended, and its drawn length has passed.
+        injected_s = now_s()
+        is_injected = not self.stuck and step.number not in self._inject_errors
+        try:
+            if is_injected:
+                separates_nodes = any(CLIENT not in link for link in effects.cut[cut_count_before:])
+                newly_silenced = dict(effects.silenced.items() - silenced_before)
+                await self._hold(step, newly_silenced, evidence.nodes if separates_nodes else (), max_hold_s)
+            yield evidence
+            left_s = injected_s + min(turn.least_s, max_hold_s) - now_s() if is_injected else 0.0
+            await asyncio.sleep(max(0.0, left_s))
+        finally:
+            heal_step = self._record_steps(step, now_s() - injected_s)
+
+        with self._timed("heal"):
+            heal_evidence = await self.act(heal_step)
+            await self._run_after_step()
+        if heal_evidence.took_effect:
+            self._proven[step.word] += 1
+        if not self._active_faults:
+            self._unavailable_nodes.clear()
+
+    async def _prepare_fault(self, step: Step, approach_s: float, node: str, *, leads: bool) -> Step | None:
+        """Make a drawn step concrete, and wait for the moment to inject it. Return None if that moment never came."""
+        await self._wait_for_state(step, self._start_s)
+
+        adaptive = self._adaptive.get(step.nemesis)
+        nemesis = self._nemesis(step.nemesis)
         if adaptive and step.target == SERIES:
             series = self._series.setdefault(step.word, adaptive.series(self._cluster, step))
             step = replace(next(series), number=step.number, when="", follows=step.follows)
-        if node and is_aimed(fault):
-            step = narrowed(step, fault, leads=leads)
+        if node and is_aimed(nemesis):
+            step = narrowed(step, nemesis, leads=leads)
             self._aims[step.number] = node
-        if self._rushes and not self._away and (step.follows is None or step.follows.when == DURING):
+
+        must_begin_at_once = step.follows is not None and step.follows.when != DURING
+        if self._rushes and not self._unavailable_nodes and not must_begin_at_once:
             await self._run_up()
-        if adaptive and not await adaptive.approach(
-            self._cluster, self._aimed_step(step), self._serves, approach_s
-        ):
-            yield None
-            return
-        self._is_calm = False
-        step = replace(step, at_s=round(since_s - self._began, 3))
-        self._note(step, LINGER_S)
-        force = in_force(self._cluster)
-        cuts = len(force.cut)
-        silenced = set(force.silenced.items())
-        with self._timed("inject"):
-            begun = await self.act(step)
-            if not adaptive:
-                await self._operate()
-        self._no_target[step.word] = 0 if begun.nodes else self._no_target[step.word] + 1
+
         if adaptive:
-            step, most_s = adaptive.resolved(self._cluster, step, begun)
-            self._open[step.number] = step
-        held_s = now_s()
-        try:
-            if is_sound := not self.stuck and step.number not in self._failed:
-                parts_nodes = any(CLIENT not in link for link in force.cut[cuts:])
-                silences = dict(force.silenced.items() - silenced)
-                await self._hold(step, silences, begun.nodes if parts_nodes else (), most_s)
-            yield begun
-            await asyncio.sleep(max(0.0, held_s + min(turn.least_s, most_s) - now_s()) if is_sound else 0.0)
-        finally:
-            heal = self._note(step, now_s() - held_s)
-        with self._timed("heal"):
-            has_effect = (await self.act(heal)).took_effect
-            await self._operate()
-        self._proven[step.word] += has_effect
-        if not self._open:
-            self._away.clear()
+            aimed_step = self._aimed_step(step)
+            if not await adaptive.approach(self._cluster, aimed_step, self._wait_until_served, approach_s):
+                return None
+        return step
 
     async def _run_up(self) -> None:
         """Make clients hurry until their transactions commit one after another."""
-        enough = self._recorder.commits + RUN_UP
+        target_commits = self._recorder.commits + RUN_UP
 
         def is_reached() -> bool:
             self._recorder.rush()
-            return self._recorder.commits >= enough
+            return self._recorder.commits >= target_commits
 
         await until(is_reached, RUN_UP_WITHIN_S, POLL_S, what="a series of commits")
 
     @contextlib.contextmanager
     def _timed(self, action: str) -> Iterator[None]:
-        self._acting = now_s(), action
+        self._current_action = _Action(action, now_s())
         try:
             yield
         finally:
-            self._acting = None
+            self._current_action = None
 
-    def _note(self, inject: Step, lasts_s: float) -> Step:
+    def _record_steps(self, inject: Step, duration_s: float) -> Step:
         """Add a fault's inject and heal steps to the recorded schedule, and return the heal step."""
-        heal = replace(inject, at_s=round(inject.at_s + max(lasts_s, _SHORTEST_S), 3), action="heal", when="")
-        self._happened[inject.number] = [inject, heal]
+        heal = replace(
+            inject, at_s=round(inject.at_s + max(duration_s, _SHORTEST_S), 3), action="heal", when=""
+        )
+        self._actual_steps[inject.number] = [inject, heal]
         return heal
 
     async def _hold(
-        self, step: Step, silences: Mapping[str, str], parted: Sequence[str], most_s: float
+        self, step: Step, silenced: Mapping[str, str], partitioned: Sequence[str], max_hold_s: float
     ) -> None:
         """Wait until the active fault has had its effect, or until no effect can be expected any more.
 
         If enough nodes are unaffected, wait until one of them leads and clients are served. If nodes are paused, slow
         or partitioned, also wait long enough for timeouts to expire.
-        silences: {node: how this fault stopped it, such as "paused"}. parted: the nodes that this fault partitioned
+
+        silenced:    {node: how this fault stopped it, such as "paused"}
+        partitioned: the nodes that this fault cut off
         """
-        hit = {*silences, *parted}
-        since_s = now_s()
-        self._away |= hit
-        stalls = "paused" in silences.values() or "throttle" in self._nemesis(step.nemesis).needs
-        least_s = self._failover_s if parted or stalls else 0.0
-        if not hit:
+        started_s = now_s()
+        hit_nodes = {*silenced, *partitioned}
+        self._unavailable_nodes |= hit_nodes
+        stalls_nodes = "paused" in silenced.values() or "throttle" in self._nemesis(step.nemesis).needs
+        min_hold_s = self._failover_s if partitioned or stalls_nodes else 0.0
+
+        if not hit_nodes:
             counts = self._recorder.counts
-            enough = counts["ok"] + EXPOSED
+            target_successes = counts["ok"] + EXPOSED
             await until(
-                lambda: counts["ok"] >= enough,
-                min(most_s, EXPOSED_WITHIN_S),
+                lambda: counts["ok"] >= target_successes,
+                min(max_hold_s, EXPOSED_WITHIN_S),
                 POLL_S,
                 what="operations that succeed under the fault",
             )
-        elif self._has_replicas and _leaves_enough(self._away, self._cluster.roles):
+        elif self._has_replicas and _leaves_enough(self._unavailable_nodes, self._cluster.roles):
             with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(min(most_s, self._patience_s)):
-                    await self._is_led(self._away)
-                    await self._serves(math.inf)
-        effect_s = now_s() if hit else since_s
-        is_all_away = not self._has_replicas and hit < self._away == set(self._cluster.nodes)
-        linger_s = 0.0 if is_all_away else LINGER_S
-        until_s = min(since_s + most_s, max(since_s + least_s, effect_s + linger_s))
-        await asyncio.sleep(max(0.0, until_s - now_s()))
+                async with asyncio.timeout(min(max_hold_s, self._election_timeout_s)):
+                    await self._wait_for_leader(self._unavailable_nodes)
+                    await self._wait_until_served(math.inf)
+        effect_at_s = now_s() if hit_nodes else started_s
+
+        # If this fault and an earlier one together have taken all shards away, clients can see nothing more.
+        has_earlier_fault = hit_nodes < self._unavailable_nodes
+        is_every_node_unavailable = self._unavailable_nodes == set(self._cluster.nodes)
+        took_last_shards = not self._has_replicas and has_earlier_fault and is_every_node_unavailable
+        linger_s = 0.0 if took_last_shards else LINGER_S
+
+        wanted_end_s = max(started_s + min_hold_s, effect_at_s + linger_s)
+        end_s = min(started_s + max_hold_s, wanted_end_s)
+        await asyncio.sleep(max(0.0, end_s - now_s()))
+
+
+def _second_fault_candidates(nodes: Sequence[str], hit_nodes: Sequence[str], on: str) -> Sequence[str]:
+    """Return those of `nodes` that a pair's second fault may hit. hit_nodes begins with the first fault's target."""
+    if on == OTHERS:
+        unharmed_nodes = [node for node in nodes if node not in hit_nodes]
+        return unharmed_nodes or [node for node in nodes if node != hit_nodes[0]]
+    if on == SAME:
+        return [node for node in hit_nodes if node in nodes][:1]
+    return nodes
 
 
 def _turns_in(schedule: Sequence[Step]) -> list[list[Turn]]:
@@ -511,23 +668,24 @@ def _turns_in(schedule: Sequence[Step]) -> list[list[Turn]]:
     """
     turns: dict[int, list[Turn]] = {}
     for inject, heal in pairs(schedule):
-        least_s = 0.0 if inject.target == SERIES else heal.at_s - inject.at_s
+        min_length_s = 0.0 if inject.target == SERIES else heal.at_s - inject.at_s
         if inject.follows and len(turns.get(inject.follows.step, ())) == 1:
-            turns[inject.follows.step].append(Turn(inject, least_s))
+            turns[inject.follows.step].append(Turn(inject, min_length_s))
         else:
-            turns[inject.number] = [Turn(replace(inject, follows=None), least_s)]
+            turns[inject.number] = [Turn(replace(inject, follows=None), min_length_s)]
     return list(turns.values())
 
 
-def _word_of(halves: Sequence[Turn]) -> str:
-    first = halves[0].inject
-    last = halves[-1].inject
-    return (
-        str(Pair(first.word, last.word, last.follows.when, last.follows.on)) if last.follows else first.word
-    )
+def _name_of_turn(faults: Sequence[Turn]) -> str:
+    first = faults[0].inject
+    last = faults[-1].inject
+    if not last.follows:
+        return first.word
+    return str(Pair(first.word, last.word, last.follows.when, last.follows.on))
 
 
-def _leaves_enough(hit: Collection[str], roles: Mapping[str, str]) -> bool:
+def _leaves_enough(hit_nodes: Collection[str], roles: Mapping[str, str]) -> bool:
     """Return whether at least half of the nodes of each role are not hit, so that the system may go on."""
-    sizes = Counter(roles.values())
-    return all(2 * count <= sizes[role] for role, count in Counter(map(roles.__getitem__, hit)).items())
+    role_sizes = Counter(roles.values())
+    hits_by_role = Counter(roles[node] for node in hit_nodes)
+    return all(hits <= role_sizes[role] / 2 for role, hits in hits_by_role.items())

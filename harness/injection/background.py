@@ -23,7 +23,7 @@ from crosswind.nemesis.nemesis import Step
 from crosswind.nemesis.operator.maintenance import BACKGROUND, CanMaintain, Maintenance, in_background
 from crosswind.nemesis.states import POLL_S
 
-GAP_S = (0.02, 0.2)
+GAP_S = (0.02, 0.2)  # The range of the random pause between two actions.
 # An action may block clients while it lasts, so they get this multiple of its shortest time for themselves.
 REST = 3
 
@@ -40,7 +40,7 @@ class Background:
         self._injector = injector
         self._nemesis = plan.subject.nemesis(Maintenance.name)
         self._rng = Random(f"{plan.seed}/background")
-        self._served = 0
+        self._successes_after_last_action = 0
         self.facts: dict[str, dict[str, Any]] = {
             name: {"tried": 0, "succeeded": 0, "last": "the run ended before its turn", "spans_ns": []}
             for name in in_background(self._cluster.actions())
@@ -51,28 +51,36 @@ class Background:
 
         An action on the leader gets no further turn if the leader has changed after most of its turns.
         """
-        shortest_s: dict[str, float] = {}
-        deposed = Counter[str]()
-        names = deque(self._rng.sample(list(self.facts), len(self.facts)))
+        shortest_s: dict[str, float] = {}  # {action: the duration of its fastest success}
+        leader_changes = Counter[str]()
+        queue = deque(self._rng.sample(list(self.facts), len(self.facts)))
         await self._wait(now_s(), stop)
-        while names and not stop.is_set():
-            await self._before_restart(names)
-            name = names.popleft()
-            leader = await self._cluster.leader() if "leader" in self._cluster.actions()[name][1] else None
-            began_s = now_s()
+        while queue and not stop.is_set():
+            await self._before_restart(queue)
+
+            name = queue.popleft()
+            leader = await self._cluster.leader() if self._takes(name, "leader") else None
+            started_s = now_s()
             if not self._injector.needs_quiet and await self._act(name):
-                shortest_s[name] = min(now_s() - began_s, shortest_s.get(name, float("inf")))
+                shortest_s[name] = min(now_s() - started_s, shortest_s.get(name, float("inf")))
             await self._wait(now_s() + self._rng.uniform(*GAP_S) + REST * shortest_s.get(name, 0), stop)
-            deposed[name] += leader is not None and leader != await self._cluster.leader()
-            if 2 * deposed[name] <= self.facts[name]["tried"]:
-                names.append(name)
+
+            if leader is not None and leader != await self._cluster.leader():
+                leader_changes[name] += 1
+            if leader_changes[name] <= self.facts[name]["tried"] / 2:
+                queue.append(name)
+
+    def _takes(self, action: str, parameter: str) -> bool:
+        """Return whether the method of an action has a parameter with this name."""
+        _, parameters = self._cluster.actions()[action]
+        return parameter in parameters
 
     async def _before_restart(self, names: Iterable[str]) -> None:
         """Run each action for single nodes on the nodes that a fault is about to restart, while that fault waits."""
         injector = self._injector
-        actions = self._cluster.actions()
         for name, node in product(names, injector.next_to_restart):
-            if "node" in actions[name][1] and injector.next_to_restart and not injector.needs_quiet:
+            # The fault may stop waiting at any time, and then clears `next_to_restart`.
+            if self._takes(name, "node") and injector.next_to_restart and not injector.needs_quiet:
                 await self._act(name, node)
         injector.next_to_restart = ()
 
@@ -80,23 +88,31 @@ class Background:
         """Wait for the time, and until clients are served again, unless a fault may be what keeps them waiting."""
 
         def is_due() -> bool:
-            serves = self._recorder.counts["ok"] > self._served or bool(self._recorder.faults)
+            has_served = self._recorder.counts["ok"] > self._successes_after_last_action or bool(
+                self._recorder.faults
+            )
             is_time = now_s() >= due_s or bool(self._injector.next_to_restart)
-            return stop.is_set() or (is_time and serves and not self._injector.needs_quiet)
+            return stop.is_set() or (is_time and has_served and not self._injector.needs_quiet)
 
         await until(is_due, float("inf"), POLL_S, what="the next maintenance to be due")
 
     async def _act(self, name: str, node: str = "") -> bool:
+        """Run one action, record it in the facts, and return whether it succeeded."""
         options = {"action": name, "pick": draw_pick(self._rng), "seed": self._rng.randrange(2**32)}
         step = Step(BACKGROUND, 0.0, Maintenance.name, "inject", "one", options, aim=node)
         facts = self.facts[name]
         facts["tried"] += 1
-        facts["spans_ns"].append(span := [self._recorder.now_ns(), None])
+
+        span_ns = [self._recorder.now_ns(), None]  # Its end stays None if the run ends during the action.
+        facts["spans_ns"].append(span_ns)
         await self._nemesis.inject(self._cluster, step)
         evidence = await self._nemesis.heal(self._cluster, step)
-        span[1] = self._recorder.now_ns()
-        facts |= {"succeeded": facts["succeeded"] + evidence.took_effect, "last": evidence.summary}
+        span_ns[1] = self._recorder.now_ns()
+
+        if evidence.took_effect:
+            facts["succeeded"] += 1
+        facts["last"] = evidence.summary
         if "bug" in evidence.facts:
             facts["bug"] = evidence.summary
-        self._served = self._recorder.counts["ok"]
+        self._successes_after_last_action = self._recorder.counts["ok"]
         return evidence.took_effect

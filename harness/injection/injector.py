@@ -1,4 +1,8 @@
-"""Injects a schedule's faults into a cluster, records each step, and always heals the faults at the end."""
+"""Injects a schedule's faults into a cluster, records each step, and always heals the faults at the end.
+
+A fault is two steps with the same number: one injects it, and one heals it. An *adaptive* nemesis, such as the one for
+crash points, decides only during the run what its faults are. Its steps may stand for a whole *series* of faults.
+"""
 
 from __future__ import annotations
 
@@ -22,15 +26,15 @@ from crosswind.nemesis.pairs import is_fragile
 from crosswind.nemesis.schedule import Schedule, in_order
 from crosswind.nemesis.states import POLL_S, reached, serving
 
-# A fault that takes longer to begin or to end keeps the rest of the schedule waiting: starting three nodes takes
-# about a second, but many on a busy host.
+# If injecting or healing a fault takes longer than this, the rest of the schedule is postponed. Starting three nodes
+# takes about a second, but many seconds on a busy host.
 DONE_WITHIN_S = 1.0
-# In less than this the clock may not move, and a sleep would not end.
+# In a shorter time the clock may not move, and a loop that sleeps until a deadline would not end.
 _CLOCK_TICK_S = 1e-6
-# A single step of an adaptive nemesis waits so long for the system to serve, and then goes ahead.
+# A single step of an adaptive nemesis waits this long for the system to serve clients, and then goes ahead.
 SERVES_WITHIN_S = 20.0
 # Faults that need one of these never overlap with an adaptive one: both would end and start the same processes.
-_OF_PROCESSES = frozenset({"kill", "pause", "clock", "members", "throttle"})
+_PROCESS_CAPABILITIES = frozenset({"kill", "pause", "clock", "members", "throttle"})
 
 
 class Injector:
@@ -55,50 +59,54 @@ class Injector:
         after_step: Callable[[], Awaitable[None]] | None = None,
         tried: Sequence[Mapping[str, Any]] = (),
     ) -> None:
-        self._known = known
+        self._nemeses = known
         self._after_step = after_step
         self._done_within_s = done_within_s
         self._schedule = schedule
         self._time_limit_s = time_limit_s
         self._cluster = cluster
         self._recorder = recorder
-        in_force(cluster).now_ns = recorder.now_ns
-        if math.isfinite(time_limit_s):  # otherwise it serves a scripted test, which has no load
-            in_force(cluster).succeeded = lambda: recorder.counts["ok"]
         self._tried = tried
-        self._adaptive: dict[str, Adaptive] = {
-            name: nemesis
-            for name in dict.fromkeys(step.nemesis for step in schedule)
-            if isinstance(nemesis := self._nemesis(name), Adaptive)
-        }
-        self._numbers = itertools.count(max((step.number for step in schedule), default=0) + 1)
-        self._happened: dict[int, list[Step]] = {}  # {number of a step: the steps that it became}
+
+        in_force(cluster).now_ns = recorder.now_ns
+        if math.isfinite(time_limit_s):  # A scripted test has no time limit, and no load.
+            in_force(cluster).succeeded = lambda: recorder.counts["ok"]
+
+        self._adaptive: dict[str, Adaptive] = {}
+        for name in dict.fromkeys(step.nemesis for step in schedule):
+            nemesis = self._nemesis(name)
+            if isinstance(nemesis, Adaptive):
+                self._adaptive[name] = nemesis
         self._has_series = any(step.target == SERIES for step in schedule)
-        self._is_over = False  # the load has ended
-        self._turn = asyncio.Lock()  # held during an adaptive fault
-        self._open: dict[int, Step] = {}
-        self._aims: dict[
-            int, str
-        ] = {}  # {number of a half of a pair: the node that it is aimed at in this run}
-        self._failed: dict[int, str] = {}  # {step's number: why its inject failed}
-        self._injected: dict[int, Evidence] = {}
-        # What went wrong, in words; whether a fault could not be healed, so that no more are injected; and the
-        # numbers of the steps that were left out.
-        self.errors: list[str] = []
-        self.raised: list[Exception] = []  # by the faults' inject and heal
-        self.stuck = False
+        self._adaptive_lock = asyncio.Lock()  # It is held during an adaptive fault.
+        self._is_load_over = False
+        # The faults of a series get numbers that the schedule does not use.
+        self._step_numbers = itertools.count(max((step.number for step in schedule), default=0) + 1)
+
+        # The keys of these dicts are the numbers of steps.
+        self._actual_steps: dict[int, list[Step]] = {}  # The steps that a scheduled fault became in this run.
+        self._active_faults: dict[int, Step] = {}
+        self._aims: dict[int, str] = {}  # The node at which one fault of a pair is aimed in this run.
+        self._inject_errors: dict[int, str] = {}
+        self._inject_evidence: dict[int, Evidence] = {}
+
+        self.errors: list[str] = []  # A sentence for each inject or heal that failed.
+        self.raised: list[Exception] = []  # The exceptions of these failures.
+        self.stuck = (
+            False  # A fault could not be healed, or must be the last one. No more faults are injected.
+        )
         self.late_s = 0.0
-        self.left_out: list[int] = []
-        self.next_to_restart: Sequence[str] = ()  # the nodes that background maintenance is to visit first
+        self.left_out: list[int] = []  # The numbers of the steps that were skipped.
+        self.next_to_restart: Sequence[str] = ()  # The nodes that background maintenance must visit first.
 
     @property
     def now(self) -> list[str]:
-        return [step.label for step in self._open.values()]
+        return [step.label for step in self._active_faults.values()]
 
     @property
     def needs_quiet(self) -> bool:
         """Return whether maintenance must wait, since another action runs, or a node may lack its data."""
-        faults = [self._nemesis(step.nemesis) for step in self._open.values()]
+        faults = [self._nemesis(step.nemesis) for step in self._active_faults.values()]
         return (
             self.stuck
             or is_fragile(*faults)
@@ -108,160 +116,184 @@ class Injector:
     @property
     def schedule(self) -> Schedule:
         """Return a schedule that repeats this run. Adaptive steps are replaced by the steps that really happened."""
-        gone = {*self._happened, *(self.left_out if self._has_series else ())}
-        kept = [step for step in self._schedule if step.number not in gone]
-        return (
-            in_order([*kept, *itertools.chain(*self._happened.values())]) if self._happened else tuple(kept)
-        )
+        omitted_numbers = set(self._actual_steps)
+        if self._has_series:
+            omitted_numbers.update(self.left_out)
+        unchanged_steps = [step for step in self._schedule if step.number not in omitted_numbers]
+        if not self._actual_steps:
+            return tuple(unchanged_steps)
+        return in_order([*unchanged_steps, *itertools.chain(*self._actual_steps.values())])
 
     @property
     def facts(self) -> RunFacts:
         """Return what adaptive nemeses have learned."""
-        each = (one.facts(self._cluster) for one in self._adaptive.values())
-        return cast(RunFacts, {key: fact for facts in each for key, fact in facts.items()})
+        facts: dict[str, Any] = {}
+        for nemesis in self._adaptive.values():
+            facts.update(nemesis.facts(self._cluster))
+        return cast(RunFacts, facts)
 
     def _nemesis(self, name: str) -> Nemesis:
-        return self._known.get(name) or NEMESES[name]
+        return self._nemeses.get(name) or NEMESES[name]
 
     async def run(self) -> None:
         """Play the schedule. Each nemesis has its own timeline, so that its slow steps do not delay the others."""
         names = dict.fromkeys(step.word for step in self._schedule)
-        began = now_s()
+        start_s = now_s()
         for nemesis in self._adaptive.values():
             await nemesis.begin(self._cluster, self._tried)
         async with asyncio.TaskGroup() as group:
             for name in names:
                 steps = [step for step in self._schedule if step.word == name]
-                play = self._adapt if steps[0].nemesis in self._adaptive else self._play
-                group.create_task(play(steps, began))
+                play = self._play_adaptive_steps if steps[0].nemesis in self._adaptive else self._play_steps
+                group.create_task(play(steps, start_s))
 
     async def heal(self) -> None:
         """Heal every fault that is still active. If one heal fails, keep its error and heal the rest."""
-        self._is_over = True
-        for number in list(self._open):
-            step = self._open[number]
+        self._is_load_over = True
+        for number in list(self._active_faults):
+            step = self._active_faults[number]
             await self.act(replace(step, action="heal"))
 
-    async def _play(self, steps: Sequence[Step], began: float) -> None:
+    async def _play_steps(self, steps: Sequence[Step], start_s: float) -> None:
         """Execute the scheduled steps of one nemesis.
 
         A fault lasts as long as the schedule says, even if it begins late because the previous one ended late.
         A fault that could begin only after the time limit is left out.
         If a fault waits for a state that never comes, it counts as a fault without effect.
         """
-        injected: dict[int, tuple[Step, float]] = {}
-        may_drop = (
-            self._has_series or not self._adaptive
-        )  # a replay of adaptive steps takes as long as it needs
+        injected: dict[int, tuple[Step, float]] = {}  # {number: (inject step, when it was done)}
+        # A replay of adaptive steps takes as long as it needs, so it skips nothing for lack of time.
+        has_deadline = self._has_series or not self._adaptive
         for step in steps:
             if step.action == "inject":
-                await self._sleep_until(began + step.at_s)
-                if self.stuck or (may_drop and now_s() >= began + self._time_limit_s + self.late_s):
+                await self._sleep_until(start_s + step.at_s)
+                is_too_late = has_deadline and now_s() >= start_s + self._time_limit_s + self.late_s
+                if self.stuck or is_too_late:
                     self.left_out.append(step.number)
                     continue
-                came = await self._wait_for_state(step, began)
-                if not await self._gets_turn(step):
+                state_came = await self._wait_for_state(step, start_s)
+                if not await self._wait_for_adaptive_fault(step):
                     self.left_out.append(step.number)
                     continue
-                if self._has_series:  # a replay must keep the order of all faults
-                    later_s = now_s() - began - step.at_s
-                    pair = [one for one in steps if one.number == step.number]
-                    self._happened[step.number] = [
-                        replace(one, at_s=round(one.at_s + later_s, 3)) for one in pair
-                    ]
-                await self.act(step, "" if came else f"the state {step.when} did not come in time")
-                await self._operate()
+
+                if self._has_series:
+                    self._record_actual_times(step, steps, start_s)
+                await self.act(step, "" if state_came else f"the state {step.when} did not come in time")
+                await self._run_after_step()
                 injected[step.number] = step, now_s()
             elif step.number in injected:
-                begun, since = injected.pop(step.number)
-                await asyncio.sleep(max(0.0, since + step.at_s - begun.at_s - now_s()))
-                await self._wait_for_state(step, began)
+                inject_step, injected_s = injected.pop(step.number)
+                heal_due_s = injected_s + step.at_s - inject_step.at_s
+                await asyncio.sleep(max(0.0, heal_due_s - now_s()))
+                await self._wait_for_state(step, start_s)
                 await self.act(step)
-                await self._operate()
+                await self._run_after_step()
 
-    async def _adapt(self, steps: Sequence[Step], began: float) -> None:
+    def _record_actual_times(self, inject: Step, steps: Sequence[Step], start_s: float) -> None:
+        """Record that a fault begins now, so that a replay keeps its order among the faults of a series."""
+        delay_s = now_s() - start_s - inject.at_s
+        self._actual_steps[inject.number] = [
+            replace(step, at_s=round(step.at_s + delay_s, 3))
+            for step in steps
+            if step.number == inject.number
+        ]
+
+    async def _play_adaptive_steps(self, steps: Sequence[Step], start_s: float) -> None:
         """Run the steps of a nemesis that chooses its faults during the run.
 
         A step that stands for a series of faults keeps injecting until the time of its heal step. A single fault is
         never skipped for lack of time. If it begins late, all later steps are delayed too.
         """
         for inject, heal in pairs(steps):
-            await self._sleep_until(began + inject.at_s)
-            await self._wait_for_state(inject, began)
+            await self._sleep_until(start_s + inject.at_s)
+            await self._wait_for_state(inject, start_s)
             if inject.target == SERIES:
-                until_s = began + heal.at_s
+                until_s = start_s + heal.at_s
                 for step in self._adaptive[inject.nemesis].series(self._cluster, inject):
-                    if self.stuck or now_s() >= until_s or not await self._serves(until_s - now_s()):
+                    if (
+                        self.stuck
+                        or now_s() >= until_s
+                        or not await self._wait_until_served(until_s - now_s())
+                    ):
                         break
-                    await self._resolve(
-                        replace(step, number=next(self._numbers), when=""), heal, began, until_s
-                    )
+                    numbered_step = replace(step, number=next(self._step_numbers), when="")
+                    await self._run_adaptive_fault(numbered_step, heal, start_s, until_s)
             elif self.stuck:
                 self.left_out.append(inject.number)
             else:
-                await self._serves(SERVES_WITHIN_S)
-                self.late_s = max(self.late_s, now_s() - began - inject.at_s)
-                await self._resolve(inject, heal, began, math.inf)
+                await self._wait_until_served(SERVES_WITHIN_S)
+                self.late_s = max(self.late_s, now_s() - start_s - inject.at_s)
+                await self._run_adaptive_fault(inject, heal, start_s, math.inf)
 
-    async def _resolve(self, step: Step, heal: Step, began: float, until_s: float) -> None:
+    async def _run_adaptive_fault(self, step: Step, heal: Step, start_s: float, until_s: float) -> None:
         """Inject and heal one fault of an adaptive nemesis, and record the steps as they really happened.
 
         heal: the scheduled heal step of this fault, or of the series that the fault belongs to
         """
         nemesis = self._adaptive[step.nemesis]
-        async with self._turn:
-            while any(map(self._hits_processes, self._open.values())):
+        async with self._adaptive_lock:
+            while any(map(self._hits_processes, self._active_faults.values())):
                 await asyncio.sleep(POLL_S)
-            at_s = round(now_s() - began, 3)
-            if self.stuck or not await nemesis.approach(self._cluster, step, self._serves, until_s - now_s()):
+            at_s = round(now_s() - start_s, 3)
+            if self.stuck or not await nemesis.approach(
+                self._cluster, step, self._wait_until_served, until_s - now_s()
+            ):
                 return
-            done, lasts_s = nemesis.resolved(self._cluster, step, await self.act(step))
-            if heal.target != SERIES:
+
+            # Only the injection shows what the fault really was, such as the point at which the node crashed.
+            evidence = await self.act(step)
+            actual_step, duration_s = nemesis.resolved(self._cluster, step, evidence)
+            if heal.target != SERIES:  # A single fault keeps its scheduled times.
                 at_s = step.at_s
-                lasts_s = heal.at_s - step.at_s
-            self._open[step.number] = done
-            healing = replace(done, at_s=round(at_s + lasts_s, 6), action="heal")
-            self._happened.setdefault(heal.number, []).extend([replace(done, at_s=at_s), healing])
-            await asyncio.sleep(lasts_s)
-            await self.act(healing)
+                duration_s = heal.at_s - step.at_s
+            self._active_faults[step.number] = actual_step
+            actual_heal = replace(actual_step, at_s=round(at_s + duration_s, 6), action="heal")
+            self._actual_steps.setdefault(heal.number, []).extend(
+                [replace(actual_step, at_s=at_s), actual_heal]
+            )
+
+            await asyncio.sleep(duration_s)
+            await self.act(actual_heal)
             if self._after_step is not None and not self.stuck:
                 await self._after_step()
 
-    async def _gets_turn(self, step: Step) -> bool:
+    async def _wait_for_adaptive_fault(self, step: Step) -> bool:
         """Delay a scheduled process fault until no adaptive fault is active. Return whether it may still begin."""
         if not (self._adaptive and self._hits_processes(step)):
             return True
-        async with self._turn:
+        async with self._adaptive_lock:
             return not self.stuck
 
-    async def _serves(self, within_s: float) -> bool:
-        return not self._is_over and await serving(lambda: self._recorder.counts["ok"], within_s)
+    async def _wait_until_served(self, within_s: float) -> bool:
+        """Wait until clients are served. Return False after the timeout, or if the load has ended."""
+        return not self._is_load_over and await serving(lambda: self._recorder.counts["ok"], within_s)
 
     def _hits_processes(self, step: Step) -> bool:
         """Return whether a fault may kill or pause processes. Every user-defined fault is assumed to do so."""
-        return step.nemesis not in NEMESES or bool(NEMESES[step.nemesis].needs & _OF_PROCESSES)
+        return step.nemesis not in NEMESES or bool(NEMESES[step.nemesis].needs & _PROCESS_CAPABILITIES)
 
-    async def _operate(self) -> None:
+    async def _run_after_step(self) -> None:
         if self._after_step is not None and not self.stuck:
-            due = self._due()
+            deadline_s = self._step_deadline_s()
             await self._after_step()
-            self._count_delay(due)
+            self._count_delay(deadline_s)
 
-    def _due(self) -> float:
+    def _step_deadline_s(self) -> float:
         """Return the deadline for a step that begins now, minus the schedule's delay so far."""
         return now_s() - self.late_s + self._done_within_s
 
-    def _count_delay(self, due: float) -> None:
+    def _count_delay(self, deadline_s: float) -> None:
         """Update the schedule's delay after a step. If several nemeses are late at once, the slowest counts."""
-        self.late_s = max(self.late_s, now_s() - due)
+        self.late_s = max(self.late_s, now_s() - deadline_s)
 
-    async def _sleep_until(self, due: float) -> None:
-        while (left_s := due + self.late_s - now_s()) > _CLOCK_TICK_S:
+    async def _sleep_until(self, due_s: float) -> None:
+        """Sleep until a scheduled time plus the schedule's delay, which may grow meanwhile."""
+        while (left_s := due_s + self.late_s - now_s()) > _CLOCK_TICK_S:
             await asyncio.sleep(left_s)
 
-    async def _wait_for_state(self, step: Step, began: float) -> bool:
+    async def _wait_for_state(self, step: Step, start_s: float) -> bool:
         """Wait for the state that a step needs. Return whether the cluster reached it before the time limit."""
-        left_s = began + self._time_limit_s + self.late_s - now_s()
+        left_s = start_s + self._time_limit_s + self.late_s - now_s()
         return not step.when or await reached(self._cluster, step.when, left_s)
 
     def _aimed_step(self, step: Step) -> Step:
@@ -273,57 +305,65 @@ class Injector:
         hindered: if not empty, skip the action and record the step as failed with this reason
         """
         nemesis = self._nemesis(step.nemesis)
-        act: Callable[..., Any] = nemesis.inject if step.action == "inject" else nemesis.heal
-        said = {"step": step.number, "action": step.action, "target": step.target}
-        said |= {"aim": step.aim} if step.aim else {}
-        if step.action == "inject":
-            self._open[step.number] = step
+        is_inject = step.action == "inject"
+        description = {"step": step.number, "action": step.action, "target": step.target}
+        if step.aim:
+            description["aim"] = step.aim
+
+        if is_inject:
+            self._active_faults[step.number] = step
         else:
             in_force(self._cluster).end_span(step.number)
         log.info("fault #%d: %s %s %s", step.number, step.action, step.nemesis, step.target)
-        self._recorder.nemesis("invoke", step.nemesis, said)
-        due = self._due()
-        failed = None
+        self._recorder.nemesis("invoke", step.nemesis, description)
+
+        action: Callable[..., Any] = nemesis.inject if is_inject else nemesis.heal
+        deadline_s = self._step_deadline_s()
+        failure = None
         try:
             if hindered:
                 raise TimeoutError(hindered)
             with waiting_for(f"fault #{step.number} ({step.nemesis}) to {step.action}"):
-                evidence: Evidence = await act(self._cluster, self._aimed_step(step))
-            if step.action == "inject":
-                self._injected[step.number] = evidence
+                evidence: Evidence = await action(self._cluster, self._aimed_step(step))
+            if is_inject:
+                self._inject_evidence[step.number] = evidence
         except Exception as error:
-            failed = f"{step.action} failed: {error}"
-            self.errors.append(f"{step.nemesis} {step.target}: {failed}")
+            failure = f"{step.action} failed: {error}"
             self.raised.append(error)
-            evidence = Evidence(took_effect=False, nodes=(), summary=failed)
-            if step.action == "inject":
-                self._failed[step.number] = failed
-            else:
-                self.stuck = True
-                if begun := self._injected.get(step.number):  # it took effect nevertheless
-                    evidence = replace(begun, summary=f"{begun.summary}; {failed}")
+            evidence = self._record_failure(step, failure)
         finally:
-            if step.action == "heal":
-                self._open.pop(step.number, None)
-        self.stuck |= evidence.is_last
+            if not is_inject:
+                self._active_faults.pop(step.number, None)
+
+        if evidence.is_last:
+            self.stuck = True
         if step.nemesis not in self._adaptive:
-            self._count_delay(due)
-        if step.action == "heal" and step.number in self._failed:  # the heal's evidence is the final one
-            evidence = replace(evidence, took_effect=False, summary=self._failed[step.number])
+            self._count_delay(deadline_s)
+        # Checkers take the heal's evidence as the final one, so it must also show that the injection had failed.
+        if not is_inject and step.number in self._inject_errors:
+            evidence = replace(evidence, took_effect=False, summary=self._inject_errors[step.number])
+
         log.info("fault #%d: %s", step.number, evidence.summary)
-        self._recorder.nemesis(
-            "info",
-            step.nemesis,
-            said
-            | {
-                "nodes": list(evidence.nodes),
-                "took_effect": evidence.took_effect,
-                "summary": evidence.summary,
-                "evidence": evidence.facts,
-            },
-            failed,
-        )
+        outcome = {
+            "nodes": list(evidence.nodes),
+            "took_effect": evidence.took_effect,
+            "summary": evidence.summary,
+            "evidence": evidence.facts,
+        }
+        self._recorder.nemesis("info", step.nemesis, description | outcome, failure)
         return evidence
+
+    def _record_failure(self, step: Step, failure: str) -> Evidence:
+        """Record that a step has failed, and return the evidence for it."""
+        self.errors.append(f"{step.nemesis} {step.target}: {failure}")
+        if step.action == "inject":
+            self._inject_errors[step.number] = failure
+        else:
+            self.stuck = True
+            # The fault had its effect although it could not be healed.
+            if inject_evidence := self._inject_evidence.get(step.number):
+                return replace(inject_evidence, summary=f"{inject_evidence.summary}; {failure}")
+        return Evidence(took_effect=False, nodes=(), summary=failure)
 
 
 Harm = Injector  # its name in earlier releases

@@ -24,13 +24,15 @@ from crosswind.checkers.verdict import Validity
 from crosswind.reports.stored.record import HISTORY, RecordError, RunDirectory, is_keyed, is_long, load
 
 POLL_S = 0.1
-# Workloads without keys, and several in one run, are judged from their beginning each time: for this share of the
-# time, and up to this size.
-_SHARE = 0.04
+# A workload without keys, or a run with several workloads, must be judged from its beginning each time. The follower
+# spends at most this share of the time on judging, and gives up on such a history when it has this size.
+_JUDGING_SHARE = 0.04
 MOST_JUDGED_AGAIN_BYTES = 20_000_000
-# A follower that takes longer to finish is stuck.
-_FINISH_S = 120
-_LEAST_BYTES_A_SECOND = 500_000
+# A follower is stuck if it takes longer to finish than this time, plus the time to read the history at this speed.
+_FINISH_TIMEOUT_S = 120
+_MIN_BYTES_PER_SECOND = 500_000
+_STDIN = 0
+_STDOUT = 1
 
 
 class Follower:
@@ -44,18 +46,26 @@ class Follower:
     def poll(self) -> bool:
         """Start the follower process if it is now needed. Return whether it found a violation since the last call."""
         if self._process is None and (self._fail_fast or is_long(self._path)):
-            with contextlib.suppress(OSError):  # then the run is judged afterwards
-                self._process = subprocess.Popen(
-                    [sys.executable, "-P", "-m", __name__, self._path, *["fail-fast"] * self._fail_fast],
-                    stdin=subprocess.PIPE,
-                    stdout=subprocess.PIPE,
-                    bufsize=0,
-                    env=os.environ | {"OPENBLAS_NUM_THREADS": "1"},
-                    start_new_session=True,  # after Ctrl-C the run is still judged
-                )
-                assert self._process.stdout is not None
-                os.set_blocking(self._process.stdout.fileno(), False)
-        return bool(self._process and self._process.stdout and self._process.stdout.read(1))
+            with contextlib.suppress(OSError):  # Without a follower, the run is judged afterwards.
+                self._start()
+        if self._process is None or self._process.stdout is None:
+            return False
+        return bool(self._process.stdout.read(1))
+
+    def _start(self) -> None:
+        command: list[str | Path] = [sys.executable, "-P", "-m", __name__, self._path]
+        if self._fail_fast:
+            command.append("fail-fast")
+        self._process = subprocess.Popen(
+            command,
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            bufsize=0,
+            env=os.environ | {"OPENBLAS_NUM_THREADS": "1"},
+            start_new_session=True,  # Ctrl-C must not end the follower, because the run is still judged.
+        )
+        assert self._process.stdout is not None
+        os.set_blocking(self._process.stdout.fileno(), False)
 
     def finish(self) -> bool:
         """Wait for the digest and the columns of a long history, and return whether they were written."""
@@ -64,9 +74,9 @@ class Follower:
             return False
         try:
             process.stdin.write(b"\n")
-            return (
-                process.wait(_FINISH_S + (self._path / HISTORY).stat().st_size / _LEAST_BYTES_A_SECOND) == 0
-            )
+            history_bytes = (self._path / HISTORY).stat().st_size
+            exit_code = process.wait(_FINISH_TIMEOUT_S + history_bytes / _MIN_BYTES_PER_SECOND)
+            return exit_code == 0
         except (BrokenPipeError, subprocess.TimeoutExpired):
             return False
 
@@ -86,13 +96,16 @@ def _remove_parts(path: Path, pid: int) -> None:
 
 def _listen(path: Path, complete: threading.Event) -> None:
     """Note when the history is complete, and end this process when the harness has ended."""
-    parent = os.getppid()  # a process that the harness has forked may keep the pipe open
-    while os.getppid() == parent:
-        if select.select([0], [], [], 1.0)[0]:
-            if not os.read(0, 1):
+    # The end of stdin is not enough, because a process that the harness has forked may keep the pipe open.
+    harness_pid = os.getppid()
+    while os.getppid() == harness_pid:
+        readable, _, _ = select.select([_STDIN], [], [], 1.0)
+        if readable:
+            if not os.read(_STDIN, 1):
                 break
             complete.set()
-    for _ in range(3):  # the main thread may add a file meanwhile
+
+    for _ in range(3):  # The main thread may add a file meanwhile.
         _remove_parts(path, os.getpid())
     os._exit(1)
 
@@ -102,35 +115,43 @@ def _is_violated(path: Path) -> bool:
     from crosswind.harness.judging.judge import data_verdicts, parts_of
 
     run = load(path)
-    parts = parts_of(run).values()
-    if parts and "load" not in run.history.facts["phases"]:  # they may yet turn out to share data
+    parts = list(parts_of(run).values())
+    # Before the load begins, several workloads may still turn out to share data, which would look like a violation.
+    if parts and "load" not in run.history.facts["phases"]:
         return False
-    return any(verdict.valid is Validity.NO for part in parts or [run] for verdict in data_verdicts(part))
+    verdicts = (verdict for part in parts or [run] for verdict in data_verdicts(part))
+    return any(verdict.valid is Validity.NO for verdict in verdicts)
 
 
 def _follow(path: Path, *, fail_fast: bool) -> None:
+    """Run as the follower process: scan the history as it grows, and write its digest when it is complete."""
     complete = threading.Event()
     threading.Thread(target=_listen, args=(path, complete), daemon=True).start()
 
     def until_complete(scan: Scan) -> None:
-        looking = fail_fast
-        keyed = is_keyed(path)
-        due_s = 0.0
-        if looking and not keyed:  # or the first look would seem dear, and the second come late
+        is_judging = fail_fast
+        has_keys = is_keyed(path)
+        if is_judging and not has_keys:
+            # Otherwise the first check would include this import and seem slow, and the second would come late.
             importlib.import_module("crosswind.harness.judging.judge")
+
+        def finds_violation() -> bool:
+            if has_keys:
+                return scan.is_violated()
+            return scan.bytes < MOST_JUDGED_AGAIN_BYTES and _is_violated(path)
+
+        next_check_s = 0.0
         while not complete.is_set():
-            if not scan.advance() or scan.bytes + BLOCK_BYTES > (path / HISTORY).stat().st_size:
+            has_caught_up = not scan.advance() or scan.bytes + BLOCK_BYTES > (path / HISTORY).stat().st_size
+            if has_caught_up:
                 complete.wait(POLL_S)
-            if looking and time.monotonic() >= due_s:
-                began_s = time.process_time()
-                if (
-                    scan.is_violated()
-                    if keyed
-                    else scan.bytes < MOST_JUDGED_AGAIN_BYTES and _is_violated(path)
-                ):
-                    os.write(1, b"\n")
-                    looking = False
-                due_s = time.monotonic() + (time.process_time() - began_s) / _SHARE
+
+            if is_judging and time.monotonic() >= next_check_s:
+                cpu_before_s = time.process_time()
+                if finds_violation():
+                    os.write(_STDOUT, b"\n")
+                    is_judging = False
+                next_check_s = time.monotonic() + (time.process_time() - cpu_before_s) / _JUDGING_SHARE
 
     RunDirectory(path).write_digest(until_complete)
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 from dataclasses import replace
 from functools import partial
-from typing import Any
+from typing import Any, cast
 
 from crosswind._bugs import FAILED_CHECKER, InternalError
 from crosswind.checkers import (
@@ -43,8 +43,8 @@ from crosswind.workloads import WORKLOADS
 from crosswind.workloads.own import OwnWorkload
 from crosswind.workloads.workload import Workload
 
-# Anomalies that the final reads could still explain away, since an element may only be late.
-_UNTIL_THE_END = {"set-full": ("lost-element", "revived-element"), "total-queue": ("lost-element",)}
+# {model: the anomalies that the final reads could still explain away, since an element may only be late}
+_NEED_FINAL_READS = {"set-full": ("lost-element", "revived-element"), "total-queue": ("lost-element",)}
 
 
 def judge(run: Run, crash: str | None = None, **options: Any) -> list[Verdict]:
@@ -57,40 +57,55 @@ def judge(run: Run, crash: str | None = None, **options: Any) -> list[Verdict]:
     Raises RecordError if the run's workload or nemeses are unknown, or if the options do not apply to the run.
     """
     crash = crash or _crash_of(run.meta)
+    facts = run.history.facts
     parts = parts_of(run)
-    requested = [*(() if parts else _workload(run).checkers), *_checkers_of_nemeses(run)]
+
+    names = _checker_names(run, has_parts=bool(parts))
+    verdicts = [_check(name, CHECKERS[name], run.history) for name in CHECKERS if name in names]
+    if facts.get("back_to_back", {}).get("may_skip"):
+        # Such a run may leave a fault out, and `coverage` says so. That fault's checker then has nothing to judge.
+        optional_checkers = _checkers_of_nemeses(run)
+        verdicts = [
+            verdict
+            for verdict in verdicts
+            if verdict.checker not in optional_checkers or verdict.valid is not Validity.VACUOUS
+        ]
+    verdicts += _verdicts_of_parts(run, options) if parts else model_verdicts(run, **options)
+    verdicts += _stored_user_verdicts(run)
+
+    # A run that did not go as planned must not pass.
+    if stop_reason := facts.get("stopped_early"):
+        if worst(verdicts) is Validity.NO:  # The rest of the planned faults and operations were not needed.
+            verdicts = [verdict for verdict in verdicts if verdict.valid is not Validity.VACUOUS]
+        else:
+            crash = crash or f"it was stopped ({stop_reason}), but the whole history shows no violation"
+    if lost_machines := _lost_machines(facts):
+        verdicts = list(map(_as_inconclusive, verdicts))
+        crash = lost_machines
+    if crash is not None:
+        verdicts.insert(0, Verdict("run", Validity.UNKNOWN, f"the run did not finish: {crash}"))
+
+    return with_statements(run, _with_warnings(verdicts, run.history))
+
+
+def _checker_names(run: Run, *, has_parts: bool) -> set[str]:
+    """Return the checkers that judge the run as a whole. has_parts: whether it has several workloads"""
+    workload_checkers = () if has_parts else _workload(run).checkers
+    requested = [*workload_checkers, *_checkers_of_nemeses(run)]
     if run.meta["plan"].get("system", ORCHESTRATOR) == ORCHESTRATOR:
         names = {*RUN_CHECKERS, *requested}
     else:
         names = {*OF_ANY_SYSTEM, *requested} - set(OF_THE_ORCHESTRATOR)
-    if run.history.facts.get("logs"):  # the class names log files or patterns
+
+    if run.history.facts.get("logs"):  # The system's class names log files or patterns.
         names.add("logs")
     if run.is_simulated:
         names |= set(OF_THE_SIMULATOR)
-        if run.history.facts.get("workers") == []:  # a swarm's cluster need not have any
+        if (
+            run.history.facts.get("workers") == []
+        ):  # With the nemesis `swarm`, a cluster need not have workers.
             names.discard("workers")
-    verdicts = [_check(name, CHECKERS[name], run.history) for name in CHECKERS if name in names]
-    if run.history.facts.get("back_to_back", {}).get("may_skip"):
-        # Such a run may leave a fault out, and `coverage` says so. That fault's checker then has nothing to judge.
-        optional = _checkers_of_nemeses(run)
-        verdicts = [
-            verdict
-            for verdict in verdicts
-            if verdict.checker not in optional or verdict.valid is not Validity.VACUOUS
-        ]
-    verdicts += _of_parts(run, options) if parts else model_verdicts(run, **options)
-    verdicts += _own_verdicts(run)
-    if stopped := run.history.facts.get("stopped_early"):
-        if worst(verdicts) is Validity.NO:  # the planned faults and operations were not needed
-            verdicts = [verdict for verdict in verdicts if verdict.valid is not Validity.VACUOUS]
-        else:
-            crash = crash or f"it was stopped ({stopped}), but the whole history shows no violation"
-    if lost := _lost_machines(run.history.facts):
-        verdicts = list(map(_in_doubt, verdicts))
-        crash = lost
-    if crash is not None:
-        verdicts.insert(0, Verdict("run", Validity.UNKNOWN, f"the run did not finish: {crash}"))
-    return with_statements(run, _with_warnings(verdicts, run.history))
+    return names
 
 
 def _lost_machines(facts: Mapping[str, Any]) -> str:
@@ -102,7 +117,7 @@ def _lost_machines(facts: Mapping[str, Any]) -> str:
     )
 
 
-def _in_doubt(verdict: Verdict) -> Verdict:
+def _as_inconclusive(verdict: Verdict) -> Verdict:
     """Change any verdict other than yes to unknown, for a run that lost one of its machines.
 
     The checkers do not know that the machine was lost, so they could blame the system for the consequences.
@@ -124,27 +139,34 @@ def parts_of(run: Run) -> dict[str, Run]:
     }
 
 
-def _of_parts(run: Run, options: dict[str, Any]) -> list[Verdict]:
+def _verdicts_of_parts(run: Run, options: dict[str, Any]) -> list[Verdict]:
     """Judge each workload of a shared run. An option goes to the workloads that take it."""
     facts = run.history.facts
-    verdicts = []
-    if "load" not in facts.get("phases", ()):  # they are not yet known to keep their data apart
+    # Before the load begins, the workloads are not yet known to keep their data apart.
+    if "load" not in facts.get("phases", ()):
         return []
+
+    verdicts = []
     for name, part in parts_of(run).items():
-        own = [_check("coverage", workload_coverage, part.history)]
+        part_verdicts = [_check("coverage", workload_coverage, part.history)]
+        # If the whole system did not recover, the run's own `progress` verdict already says so.
         progress = _check("progress", workload_progress, part.history)
-        own += [progress] if progress.valid is not Validity.YES and facts.get("recovered") else []
-        own += data_verdicts(part, **_taken(part, options))
-        verdicts += [replace(verdict, workload=name) for verdict in own]
+        if progress.valid is not Validity.YES and facts.get("recovered"):
+            part_verdicts.append(progress)
+        part_verdicts += data_verdicts(part, **_accepted_options(part, options))
+        verdicts += [replace(verdict, workload=name) for verdict in part_verdicts]
     return verdicts
 
 
-def _taken(run: Run, options: dict[str, Any]) -> dict[str, Any]:
+def _accepted_options(run: Run, options: dict[str, Any]) -> dict[str, Any]:
+    """Return the options without those that apply only to other models than the run's."""
     model = model_of(run)
     if not model:
         return {}
     return {
-        name: it for name, it in options.items() if name in judge_of(model).options or name not in OPTIONS
+        name: value
+        for name, value in options.items()
+        if name in judge_of(model).options or name not in OPTIONS
     }
 
 
@@ -160,21 +182,26 @@ def _with_warnings(verdicts: list[Verdict], history: History) -> list[Verdict]:
     If the run found a violation, remove the warnings which say that a pass would prove little.
     """
     outcome = worst(verdicts)
-    of_run = [_no_failover(history) if outcome is Validity.YES else "", shortfall(history.facts)]
-    of_run += [
+    run_warnings = [
+        _no_failover_warning(history) if outcome is Validity.YES else "",
+        shortfall(history.facts),
         overrun(history.facts),
         *history.facts.get("misspelled", ()),
         *about_deletes(history, verdicts),
     ]
 
     def warnings(verdict: Verdict) -> tuple[str, ...]:
-        own = [it for it in verdict.warnings if not (outcome is Validity.NO and it.endswith(SAYS_LITTLE))]
-        return (*own, *filter(None, of_run if verdict.name == "coverage" else ()))
+        result = list(verdict.warnings)
+        if outcome is Validity.NO:
+            result = [warning for warning in result if not warning.endswith(SAYS_LITTLE)]
+        if verdict.name == "coverage":
+            result += [warning for warning in run_warnings if warning]
+        return tuple(result)
 
     return [replace(verdict, warnings=warnings(verdict)) for verdict in verdicts]
 
 
-def _no_failover(history: History) -> str:
+def _no_failover_warning(history: History) -> str:
     """Return a warning if the run had faults that can depose a leader, but no other node ever took over."""
     if not any(fault.does.deposes for fault in history.faults()) or not can_fail_over(history):
         return ""
@@ -195,34 +222,47 @@ def model_verdicts(run: Run, **options: Any) -> list[Verdict]:
                 f"{run.path}: this run's workload does not accept {', '.join(options)}; omit these options"
             )
         return []
+
     checker = partial(judge_as, model=model, **_model_options(run, model, options))
     try:
-        verdict = _check(model, checker, in_memory(run.history), refuses=bool(options))
+        verdict = _check(model, checker, in_memory(run.history), raise_history_errors=bool(options))
     except HistoryError as error:
         raise RecordError(f"{run.path}: {error}") from None
-    if _crash_of(run.meta) and "final_reads" not in run.history.facts and not options.get("linearizable"):
-        return [_without(verdict, _UNTIL_THE_END.get(model, ()))]
-    return [verdict] if verdict.valid is Validity.NO else [verdict, *lost_commits(run.history)]
+
+    ended_before_final_reads = _crash_of(run.meta) and "final_reads" not in run.history.facts
+    if ended_before_final_reads and not options.get("linearizable"):
+        return [_without_anomalies(verdict, _NEED_FINAL_READS.get(model, ()))]
+    if verdict.valid is Validity.NO:
+        return [verdict]
+    return [verdict, *lost_commits(run.history)]
 
 
-def _without(verdict: Verdict, kinds: Collection[str]) -> Verdict:
+def _without_anomalies(verdict: Verdict, kinds: Collection[str]) -> Verdict:
     """Remove the anomalies of the given kinds from a verdict. Report the first as a reason for "unknown" instead."""
-    first = next((anomaly for anomaly in verdict.anomalies if anomaly.kind in kinds), None)
-    others = [anomaly for anomaly in verdict.anomalies if anomaly.kind not in kinds]
-    # A verdict lists only its first anomalies, but counts all.
-    if first is None or (not others and set(verdict.evidence.get("anomalies", ())) - set(kinds)):
+    removed = [anomaly for anomaly in verdict.anomalies if anomaly.kind in kinds]
+    remaining = [anomaly for anomaly in verdict.anomalies if anomaly.kind not in kinds]
+    if not removed:
         return verdict
-    lost = "remove" if first.kind == "revived-element" else "element"
+
+    # A verdict lists only its first anomalies, but its evidence counts all. It must stay "no" if it has anomalies of
+    # other kinds that it does not list.
+    if not remaining:
+        counted_kinds = verdict.evidence.get("anomalies", ())
+        if any(kind not in kinds for kind in counted_kinds):
+            return verdict
+
+    example = removed[0]
+    what = "remove" if example.kind == "revived-element" else "element"
     return conclude(
         verdict.checker,
         "",
-        anomalies=others,
-        unknown=[f"without the final reads, a lost {lost} cannot be told from a late one: {first.message}"],
+        anomalies=remaining,
+        unknown=[f"without the final reads, a lost {what} cannot be told from a late one: {example.message}"],
         evidence={name: value for name, value in verdict.evidence.items() if name != "anomalies"},
     )
 
 
-def _own_verdicts(run: Run) -> list[Verdict]:
+def _stored_user_verdicts(run: Run) -> list[Verdict]:
     """Return the stored verdicts of the user's own checks. Their code is never loaded here."""
     is_own_workload = not workloads_of(run.history) and _workload(run) is OwnWorkload
     if not is_own_workload and not run.meta["plan"].get("checks"):
@@ -237,34 +277,47 @@ def model_of(run: Run) -> str | None:
 
 
 def _model_options(run: Run, model: str, given: dict[str, Any]) -> dict[str, Any]:
-    stated = run.meta["plan"].get("consistency") or run.history.facts.get("consistency")
+    """Return the options for the model's checker. Those in `given` override what the run has stored."""
+    facts = run.history.facts
+    accepted_options = judge_of(model).options
+    consistency = run.meta["plan"].get("consistency") or facts.get("consistency")
     options = {
-        "consistency": stated if "consistency" in judge_of(model).options else None,
+        "consistency": consistency if "consistency" in accepted_options else None,
         **_workload(run).model_options,
         **given,
     }
-    redelivers = given.get("at_least_once") or run.history.facts.get("delivery") == "at-least-once"
-    if redelivers and "at_least_once" in judge_of(model).options:
-        # Such a delivery excuses no loss, unless the user asks for that too.
-        options |= {"at_least_once": True} if given.get("auto_ack") else {"delivery": "at-least-once"}
-    elif run.history.facts.get("delivery") == "exactly-once" and "auto_ack" not in given:
+
+    may_redeliver = given.get("at_least_once") or facts.get("delivery") == "at-least-once"
+    if may_redeliver and "at_least_once" in accepted_options:
+        # At-least-once delivery allows duplicates. It excuses a loss only if the user also asks for `auto_ack`.
+        if given.get("auto_ack"):
+            options["at_least_once"] = True
+        else:
+            options["delivery"] = "at-least-once"
+    elif facts.get("delivery") == "exactly-once" and "auto_ack" not in given:
         options.pop("auto_ack", None)
     return options
 
 
-def _check(name: str, checker: Checker, history: History, *, refuses: bool = False) -> Verdict:
-    reached = history.ops.digest.verdict if isinstance(history.ops, StoredOps) else None
+def _check(name: str, checker: Checker, history: History, *, raise_history_errors: bool = False) -> Verdict:
+    """Return a checker's verdict. If the checker raises an error, the verdict is unknown."""
+    # A long history was already judged when its digest was written.
+    stored_verdict = history.ops.digest.verdict if isinstance(history.ops, StoredOps) else None
     try:
-        verdict = reached if reached is not None and reached.checker == name else checker(history)
+        is_already_judged = stored_verdict is not None and stored_verdict.checker == name
+        verdict = cast(Verdict, stored_verdict) if is_already_judged else checker(history)
         return with_refused_cas(verdict, history) if name == LINEARIZABILITY else verdict
     except HistoryError as error:
-        if refuses:
+        if raise_history_errors:
             raise
         return Verdict(name, Validity.UNKNOWN, f"the evidence cannot be read: {error}")
-    except Exception as error:  # a judge that fails has not judged, but the others still can
-        line = str(InternalError.of(error))
+    except Exception as error:  # This checker has not judged, but the others still can.
+        message = str(InternalError.of(error))
         return Verdict(
-            name, Validity.UNKNOWN, f"the checker itself failed: {line}", evidence={FAILED_CHECKER: line}
+            name,
+            Validity.UNKNOWN,
+            f"the checker itself failed: {message}",
+            evidence={FAILED_CHECKER: message},
         )
 
 
@@ -274,23 +327,26 @@ def _workload(run: Run) -> type[Workload]:
     if isinstance(name, str) and is_own(name):
         return OwnWorkload
     if not isinstance(name, str) or name not in WORKLOADS:
-        known = ", ".join(WORKLOADS)
-        raise RecordError(f"{run.path / 'run.json'}: plan.workload is {name!r}; expected one of: {known}")
+        choices = ", ".join(WORKLOADS)
+        raise RecordError(f"{run.path / 'run.json'}: plan.workload is {name!r}; expected one of: {choices}")
     return WORKLOADS[name]
 
 
 def _checkers_of_nemeses(run: Run) -> list[str]:
     names = run.meta["plan"].get("nemeses", ())
     if isinstance(names, (list, tuple)):
-        names = [Aimed.parse(str(word)).name for word in names if not is_own(str(word))]
+        names = [Aimed.parse(str(fault)).name for fault in names if not is_own(str(fault))]
     if not isinstance(names, (list, tuple)) or any(str(name) not in NEMESES for name in names):
-        known = ", ".join(NEMESES)
-        raise RecordError(f"{run.path / 'run.json'}: plan.nemeses is {names!r}; expected some of: {known}")
+        choices = ", ".join(NEMESES)
+        raise RecordError(f"{run.path / 'run.json'}: plan.nemeses is {names!r}; expected some of: {choices}")
     return [checker for name in names for checker in NEMESES[name].checkers]
 
 
 def _crash_of(meta: dict[str, Any]) -> str | None:
+    """Return why a saved run did not finish, or None if it did."""
     status = str(meta.get("status", ""))
     if status == "running":
         return "it is still running, or its harness was killed"
-    return None if status == "done" else status.removeprefix("crashed: ") or "unknown"
+    if status == "done":
+        return None
+    return status.removeprefix("crashed: ") or "unknown"

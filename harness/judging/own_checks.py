@@ -25,15 +25,15 @@ def own_checks(workload: Any, words: Sequence[str]) -> OwnChecks:
     words:    references to further checks, which this function loads
     """
     name = type(workload).__name__
-    found = OwnChecks()
+    checks = OwnChecks()
     if hasattr(workload, "model"):
-        found.append((name, lambda history: history.expect(workload.model)))
+        checks.append((name, lambda history: history.expect(workload.model)))
     if hasattr(workload, "check"):
-        found.append((name, workload.check))
-    for word in words:
-        check = instance(load(word, CHECK))
-        found.append((name_of(word), getattr(check, "check", check)))
-    return found
+        checks.append((name, workload.check))
+    for reference in words:
+        check = instance(load(reference, CHECK))
+        checks.append((name_of(reference), getattr(check, "check", check)))
+    return checks
 
 
 def with_own_verdicts(run: Run, checks: OwnChecks) -> Run:
@@ -42,14 +42,17 @@ def with_own_verdicts(run: Run, checks: OwnChecks) -> Run:
     The checks are skipped if the run ended before its final reads, since a check may rely on those reads.
     If the run has several workloads, each check judges each workload separately.
     """
-    whole = run.history
-    parts = {name: part_of(whole, name) for name in workloads_of(whole)} or {"": whole}
-    verdicts = (
-        replace(verdict, workload=name)
-        for name, history in parts.items()
-        for check in (checks if "final_reads" in history.facts else ())
-        for verdict in own_verdicts(*check, in_memory(history))
-    )
+    histories = {name: part_of(run.history, name) for name in workloads_of(run.history)}
+    if not histories:
+        histories = {"": run.history}
+
+    verdicts = []
+    for workload, history in histories.items():
+        if "final_reads" not in history.facts:
+            continue
+        for name, function in checks:
+            for verdict in own_verdicts(name, function, in_memory(history)):
+                verdicts.append(replace(verdict, workload=workload))
     return replace(run, verdicts=tuple(verdicts))
 
 

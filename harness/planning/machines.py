@@ -19,12 +19,12 @@ from crosswind.system.description import Description
 class _Survey:
     """The result of checking one remote machine.
 
-    lacks: {missing capability: reason}
-    asked: the names that were looked up on the machine. found: the subset of `asked` that exists there
+    lacks:    {missing capability: reason}
+    searched: the names that were looked up on the machine. found: those of them that exist there
     """
 
     lacks: Mapping[str, str]
-    asked: Collection[str]
+    searched: Collection[str]
     found: Collection[str]
 
 
@@ -45,49 +45,67 @@ def check_plan(ssh: str, system: Description, nodes: int) -> None:
         raise PlanError(
             f"--ssh={ssh}: only a system with `start` or `roles` can run on machines; leave out --ssh"
         )
-    for role in system.external:
+    if system.external:
+        role = next(iter(system.external))
         raise PlanError(
             f"--ssh={ssh}: role {role} is External, and faults would not reach it;"
             " make it a role that Crosswind starts"
         )
-    count = len(named(ssh))
-    if count < nodes:
-        fewer = f", or give --nodes={count}" * (not system.parts and system.nodes is None)
-        raise PlanError(f"--ssh={ssh}: {nodes} nodes need {nodes} machines; name {nodes - count} more{fewer}")
+
+    machine_count = len(named(ssh))
+    if machine_count < nodes:
+        remedy = f"name {nodes - machine_count} more"
+        can_choose_node_count = not system.parts and system.nodes is None
+        if can_choose_node_count:
+            remedy += f", or give --nodes={machine_count}"
+        raise PlanError(f"--ssh={ssh}: {nodes} nodes need {nodes} machines; {remedy}")
 
 
 def check_machines(ssh: str, system: Description, roles: Sequence[str], needs: Collection[str]) -> None:
     """Raise PlanError if the machines of nodes with these roles lack something. Each machine is visited once."""
-    used = dict(zip(named(ssh), roles, strict=False))
-    names = {name for role in roles for name in required(system, role)}
-    if new := [it for it in used if it not in _SURVEYS or not names.issubset(_SURVEYS[it].asked)]:
+    role_of_machine = dict(zip(named(ssh), roles, strict=False))
+    required_names = {name for role in roles for name in required(system, role)}
+    unsurveyed = [
+        machine
+        for machine in role_of_machine
+        if machine not in _SURVEYS or not required_names.issubset(_SURVEYS[machine].searched)
+    ]
+    if unsurveyed:
         try:
-            HostClock().run(_survey(new, names))
+            HostClock().run(_survey(unsurveyed, required_names))
         except ClusterError as error:
             raise PlanError(f"--ssh: {error}") from None
-    missing = (
-        not_installed(it.name, required(system, role), _SURVEYS[it].found) for it, role in used.items()
-    )
-    lacks = {it.name: _SURVEYS[it].lacks for it in used}
-    if why := next(filter(None, missing), "") or refusal(lacks, abilities(system, needs)):
-        raise PlanError(f"--ssh: {why}")
+
+    for machine, role in role_of_machine.items():
+        if problem := not_installed(machine.name, required(system, role), _SURVEYS[machine].found):
+            raise PlanError(f"--ssh: {problem}")
+
+    missing_abilities = {machine.name: _SURVEYS[machine].lacks for machine in role_of_machine}
+    if problem := refusal(missing_abilities, abilities(system, needs)):
+        raise PlanError(f"--ssh: {problem}")
 
 
 def groups(ssh: str, nodes: int, most: int | None = None) -> list[str]:
-    """Split the machines of --ssh into as many equal groups as possible, each with at least `nodes` machines."""
-    words = [word.strip() for word in ssh.split(",")]
-    count = max(1, min(len(named(ssh)) // nodes, most or len(words)))
-    size = len(words) // count
-    return [",".join(words[at : at + size]) for at in range(0, count * size, size)]
+    """Split the machines of --ssh into as many equal groups as possible, each with at least `nodes` machines.
+
+    most: the maximum number of groups
+    """
+    addresses = [address.strip() for address in ssh.split(",")]
+    max_groups = most or len(addresses)
+    group_count = max(1, min(len(named(ssh)) // nodes, max_groups))
+    size = len(addresses) // group_count
+    return [",".join(addresses[start : start + size]) for start in range(0, group_count * size, size)]
 
 
-async def _survey(chosen: Sequence[Machine], names: Collection[str]) -> None:
-    fleet = Fleet({it.name: it for it in chosen})
+async def _survey(targets: Sequence[Machine], names: Collection[str]) -> None:
+    """Ask each machine which abilities it lacks and which of the names it has. Store the answers in `_SURVEYS`."""
+    fleet = Fleet({machine.name: machine for machine in targets})
     try:
         await fleet.open()
-        lacks, found = await asyncio.gather(
-            fleet.lacks(ABILITIES), fleet.each(lambda _, it: it.ask("find", names=list(names)))
+        missing_abilities, found_names = await asyncio.gather(
+            fleet.lacks(ABILITIES), fleet.each(lambda _, remote: remote.ask("find", names=list(names)))
         )
     finally:
         await fleet.close()
-    _SURVEYS.update({it: _Survey(lacks[it.name], names, found[it.name]) for it in chosen})
+    for machine in targets:
+        _SURVEYS[machine] = _Survey(missing_abilities[machine.name], names, found_names[machine.name])

@@ -30,6 +30,7 @@ _OLDER_THAN_HOSTS = {
 def wanted(system: Any, given: str | None, *, with_own_code: bool = False) -> str | None:
     """Return the requested network backend, or None if the system provides its own network. Raises PlanError.
 
+    given:         the value of --network, which overrides the system's attribute `network`
     with_own_code: whether the run uses a user-defined workload, fault, check or object
     """
     if given is not None:
@@ -43,20 +44,27 @@ def wanted(system: Any, given: str | None, *, with_own_code: bool = False) -> st
         return None
     if given is not None:
         return given
-    said = system.network
-    if not isinstance(said, str):  # the class does not say, or has another use for the name
+
+    declared = system.network
+    if not isinstance(declared, str):  # The class has no such attribute, or uses the name for something else.
         return PROXIES
-    if said not in NETWORKS:
-        raise PlanError(f"network is {said!r}; expected 'hosts', 'proxies' or 'auto'")
-    owner = None if system.is_set_on_object("network") else system.owner("network")
-    if said == AUTO and owner and owner.__module__ in _OLDER_THAN_HOSTS:
-        return PROXIES if with_own_code or system.kind.__module__ != owner.__module__ else AUTO
-    return said
+    if declared not in NETWORKS:
+        raise PlanError(f"network is {declared!r}; expected 'hosts', 'proxies' or 'auto'")
+
+    # Some built-in systems declare "auto", but are older than the network "hosts". Users' subclasses and other code
+    # for them may rely on the machine's localhost, so such runs keep the proxies.
+    declaring_class = None if system.is_set_on_object("network") else system.owner("network")
+    if declared == AUTO and declaring_class and declaring_class.__module__ in _OLDER_THAN_HOSTS:
+        is_user_subclass = system.kind.__module__ != declaring_class.__module__
+        return PROXIES if with_own_code or is_user_subclass else AUTO
+    return declared
 
 
 def refusal(system: Any) -> str:
     """Return why the system cannot use the "hosts" network on this machine, with the remedy, or "" if it can."""
-    for role in Description.of(system).external:
+    external_roles = Description.of(system).external
+    if external_roles:
+        role = next(iter(external_roles))
         return (
             f'role {role} is External, and hosts cannot reach the machine\'s network; use network = "proxies"'
         )
@@ -101,15 +109,23 @@ def for_script(system: Any, given: str | None = None) -> str | None:
     If the backend is "hosts", the test is first restarted in the clients' network namespace (see `move_test`).
     """
     __tracebackhide__ = True
-    if given is None and Description.of(system).is_local and (ssh := machines_of_session()):
+    is_local = Description.of(system).is_local
+    ssh = machines_of_session()
+    if given is None and is_local and ssh:
         raise PlanError(
             f"--ssh={ssh}: only runs and hunts work on machines, not `start` or `explore`; leave out --ssh"
         )
-    network = wanted(system, given or (of_session() if Description.of(system).is_local else None))
-    if network != HOSTS:
-        return network and PROXIES
-    if why := refusal(system):
-        raise PlanError(f"--network=hosts: {why}")
+    if not given:
+        given = of_session() if is_local else None
+
+    network = wanted(system, given)
+    if network is None:
+        return None
+    if network != HOSTS:  # For a script, "auto" means proxies.
+        return PROXIES
+
+    if reason := refusal(system):
+        raise PlanError(f"--network=hosts: {reason}")
     move_test()
     if not has_own_host():
         raise PlanError(f"--network=hosts: to use this network outside a pytest test, {USE_SHELL}")

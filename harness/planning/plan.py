@@ -10,7 +10,7 @@ from dataclasses import asdict, dataclass, field, fields
 from importlib import import_module
 from numbers import Real
 from pathlib import Path
-from typing import Any, Literal, Protocol, cast
+from typing import Any, Literal, NamedTuple, Protocol, cast
 
 from crosswind.checkers.transactions import MODELS
 from crosswind.checkers.transactions.consistency import split_names
@@ -45,16 +45,16 @@ from crosswind.workloads.workload import Shape
 
 # The implementations of Planner as (module, class). Each is imported when a plan names it: only one needs gRPC.
 _IMPLEMENTATIONS = {ORCHESTRATOR: ("crosswind.harness.adapters.orchestrator", "Orchestrator")}
-_DESCRIBED = ("crosswind.harness.adapters.system", "Subject")
-_SUBJECTS: dict[tuple[str, Path], dict[str, Any]] = {}
+_USER_SYSTEM = ("crosswind.harness.adapters.system", "UserSystem")
+_SYSTEM_CACHE: dict[tuple[str, Path], dict[str, Any]] = {}
 
 SIMULATOR = "simulator"
 # How long a run goes on after the last step of a schedule from a file.
 LAST_S = 0.5
-# A run's id names so many faults.
+# A run's id names at most this many faults or workloads.
 MOST_NAMED = 6
-# These fields take None for "not given", and then hold the usual value, which a run may adapt to its system.
-_USUAL: dict[str, Any] = {"time_limit_s": TIME_LIMIT_S, "rate": RATE, "nodes": NODES}
+# These fields take None for "not given", and then hold their default, which a run may adapt to its system.
+_DEFAULTS: dict[str, Any] = {"time_limit_s": TIME_LIMIT_S, "rate": RATE, "nodes": NODES}
 _NOT_GIVEN: Any = None
 
 
@@ -105,112 +105,163 @@ class Plan:
     sql_variations: str | None = field(default=None, kw_only=True)
 
     def __post_init__(self) -> None:
-        self._fill_in()
+        """Check the options, and bring them into their normal form. Raises PlanError."""
+        self._fill_in_defaults()
         for name in ("seed", "time_limit_s", "rate", "concurrency", "nodes", "client_processes", "stretch"):
             value = getattr(self, name)
             if not isinstance(value, Real) and (name, value) != ("rate", AUTO_RATE):
                 raise PlanError(f"{name}={value!r}: expected a number")
-        object.__setattr__(self, "cluster", full_name(self.cluster))
+        self._set("cluster", full_name(self.cluster))
         if self.schedule is not None:
-            self._follow(Path(self.schedule).resolve())  # `latest` is another run as soon as this one begins
+            # Resolve the path now, because the link `latest` points to this run as soon as it begins.
+            self._adopt_schedule(Path(self.schedule).resolve())
+
         shapes.check_names(self.workloads)
         self._split_pairs()
         self._check_nemeses()
-        if self.consistency is not None:
-            names = split_names(self.consistency)
-            for name in names:
-                known("consistency", name, list(MODELS))
-            object.__setattr__(self, "consistency", ",".join(names))
-            if TRANSACTIONAL.isdisjoint(self.workloads):
-                raise PlanError(
-                    f"--consistency={self.consistency} --workload={self.workload}:"
-                    " only txn, rw-register and phantom have this option"
-                )
+        self._check_consistency()
         try:
-            for word in self.checks:
-                load(word, CHECK)
+            for check in self.checks:
+                load(check, CHECK)
         except LoadError as error:
             raise PlanError(str(error)) from None
+
+        # The system has the last word on the number of nodes.
         roles = self.subject.roles(self)
-        object.__setattr__(self, "nodes", len(roles))
-        object.__setattr__(self, "not_given", tuple(name for name in self.not_given if name != "nodes"))
-        for word, (name, aim) in self.aimed_faults.items():
-            aims = dict.fromkeys([*roles.values(), *roles])
-            if word != name and aim not in aims:
-                raise PlanError(f"--nemesis={word}: no such role or node; there are: {', '.join(aims)}")
+        self._set("nodes", len(roles))
+        self._set("not_given", tuple(name for name in self.not_given if name != "nodes"))
+        self._check_aims(roles)
         self._check_pairs(roles)
+
         self._check_numbers()
+        self._check_background_maintenance()
+        self._check_sql_variations()
         self._check_shape()
-        if self.system == ORCHESTRATOR and (self.back_to_back or self.rate == AUTO_RATE):
-            given = "--back-to-back" if self.back_to_back else "--rate=auto"
-            given = f"--nemesis={','.join(self.turns)}" if self.turns else given
-            raise PlanError(
-                f"{given}: the orchestrator does not have this option. It is the default system;"
-                " name another with --system"
-            )
-        object.__setattr__(self, "network", self.subject.network(self))
+        self._check_shared_run()
+        self._check_orchestrator_options()
+        self._set("network", self.subject.network(self))
         self.subject.check(self)
 
-    def _fill_in(self) -> None:
+    def _set(self, name: str, value: object) -> None:
+        """Set a field although the dataclass is frozen. This is only for use while the plan is created."""
+        object.__setattr__(self, name, value)
+
+    def _check_consistency(self) -> None:
+        """Check the names of the consistency models, and store them as one comma-separated string."""
+        if self.consistency is None:
+            return
+        models = split_names(self.consistency)
+        for model in models:
+            known("consistency", model, list(MODELS))
+        self._set("consistency", ",".join(models))
+        if TRANSACTIONAL.isdisjoint(self.workloads):
+            raise PlanError(
+                f"--consistency={self.consistency} --workload={self.workload}:"
+                " only txn, rw-register and phantom have this option"
+            )
+
+    def _check_aims(self, roles: Mapping[str, str]) -> None:
+        """Check that each fault such as "kill:api" names an existing role or node. roles: {node: role}"""
+        roles_and_nodes = dict.fromkeys([*roles.values(), *roles])
+        for fault, (name, aim) in self.aimed_faults.items():
+            has_aim = fault != name
+            if has_aim and aim not in roles_and_nodes:
+                raise PlanError(
+                    f"--nemesis={fault}: no such role or node; there are: {', '.join(roles_and_nodes)}"
+                )
+
+    def _check_orchestrator_options(self) -> None:
+        """Refuse the options that the orchestrator does not have."""
+        if self.system != ORCHESTRATOR:
+            return
+        if self.turns:
+            option = f"--nemesis={','.join(self.turns)}"
+        elif self.back_to_back:
+            option = "--back-to-back"
+        elif self.rate == AUTO_RATE:
+            option = "--rate=auto"
+        else:
+            return
+        raise PlanError(
+            f"{option}: the orchestrator does not have this option. It is the default system;"
+            " name another with --system"
+        )
+
+    def _fill_in_defaults(self) -> None:
         """Replace options that are None with their defaults, and list them in `not_given`.
 
         An option whose default was later changed, by a copy of the plan or by a schedule, counts as given.
         """
-        missing = [name for name in _USUAL if getattr(self, name) is None]
+        missing = [name for name in _DEFAULTS if getattr(self, name) is None]
         for name in missing:
-            object.__setattr__(self, name, _USUAL[name])
-        usual = [name for name in _USUAL if getattr(self, name) == _USUAL[name]]
-        object.__setattr__(self, "not_given", tuple(it for it in usual if it in (*missing, *self.not_given)))
+            self._set(name, _DEFAULTS[name])
+        never_given = (*missing, *self.not_given)
+        at_default = [name for name in _DEFAULTS if getattr(self, name) == _DEFAULTS[name]]
+        self._set("not_given", tuple(name for name in at_default if name in never_given))
 
     def _split_pairs(self) -> None:
         """Move pairs of faults from `nemeses` to `turns`. Clear `turns` if `nemeses` changed or a schedule is given."""
         if any(map(Pair.parse, self.nemeses)):
-            object.__setattr__(self, "turns", tuple(dict.fromkeys(self.nemeses)))
-            object.__setattr__(self, "nemeses", kinds_in(self.nemeses))
+            self._set("turns", tuple(dict.fromkeys(self.nemeses)))
+            self._set("nemeses", kinds_in(self.nemeses))
         elif self.schedule is not None or kinds_in(self.turns) != self.nemeses:
-            object.__setattr__(self, "turns", ())
+            self._set("turns", ())
         if self.turns:
-            object.__setattr__(self, "back_to_back", True)
+            self._set("back_to_back", True)
 
     def _check_pairs(self, roles: Mapping[str, str]) -> None:
-        faults = self.faults() if self.turns else {}
-        for word, turn in zip(self.turns, self.turn_words, strict=False):
+        """Check that each pair of faults can be placed on these nodes in some way. roles: {node: role}"""
+        if not self.turns:
+            return
+        faults = self.faults()
+        for as_given, turn in zip(self.turns, self.turn_words, strict=False):
             pair = Pair.parse(turn)
-            if pair and not ways(pair, faults, roles):
-                is_placed = len(roles) > 1 and is_aimed(faults[Aimed.parse(pair.second).name])
-                nearest = pair._replace(on=pair.on or (OTHERS if is_placed else ""))
-                raise PlanError(f"--nemesis={word}: {why_not(nearest, faults, roles)}")
+            if not pair or ways(pair, faults, roles):
+                continue
+            # No placement works. If the user chose none, explain why the second fault cannot hit the other nodes.
+            can_hit_others = len(roles) > 1 and is_aimed(faults[Aimed.parse(pair.second).name])
+            if not pair.on and can_hit_others:
+                pair = pair._replace(on=OTHERS)
+            raise PlanError(f"--nemesis={as_given}: {why_not(pair, faults, roles)}")
 
     def _check_nemeses(self) -> None:
-        for word in self.nemeses:
-            name = Aimed.parse(word).name
-            if not is_own(word):
-                known("nemesis", name, NEMESES)
-                if word != name and name not in AIMABLE:
-                    raise PlanError(
-                        f"--nemesis={word}: {name} cannot be aimed at a role or node; these faults can:"
-                        f" {', '.join(AIMABLE)}"
-                    )
-        given = f"--nemesis={','.join(self.nemeses)}"
-        if len(self._own_faults()) < sum(map(is_own, self.nemeses)):
-            raise PlanError(f"{given}: two faults have the same name; give each a different attribute `name`")
+        """Check that each fault exists, and that the faults can be combined."""
+        for fault in self.nemeses:
+            name = Aimed.parse(fault).name
+            if is_own(fault):
+                continue
+            known("nemesis", name, NEMESES)
+            has_aim = fault != name
+            if has_aim and name not in AIMABLE:
+                raise PlanError(
+                    f"--nemesis={fault}: {name} cannot be aimed at a role or node; these faults can:"
+                    f" {', '.join(AIMABLE)}"
+                )
+
+        option = f"--nemesis={','.join(self.nemeses)}"
+        user_references = [fault for fault in self.nemeses if is_own(fault)]
+        if len(self._user_faults()) < len(user_references):
+            raise PlanError(
+                f"{option}: two faults have the same name; give each a different attribute `name`"
+            )
         if not self.nemeses or len(self.nemeses) != len(set(self.fault_words)):
-            raise PlanError(f"{given}: name one nemesis or several different ones")
+            raise PlanError(f"{option}: name one nemesis or several different ones")
         if "none" in self.nemeses and len(self.nemeses) > 1:
             raise PlanError(
-                f"{given}: 'none' cannot be combined with another nemesis; remove 'none' or the others"
+                f"{option}: 'none' cannot be combined with another nemesis; remove 'none' or the others"
             )
 
-    def _follow(self, schedule: Path) -> None:
+    def _adopt_schedule(self, schedule: Path) -> None:
         """Take the nemeses from a schedule, and make the run long enough for it."""
         here = Path.cwd()
         path = schedule.relative_to(here) if schedule.is_relative_to(here) else schedule
-        object.__setattr__(self, "schedule", str(path))
+        self._set("schedule", str(path))
+
         steps = self.steps
-        object.__setattr__(self, "nemeses", self.nemeses_of(steps))
-        object.__setattr__(self, "back_to_back", self.back_to_back or any(step.follows for step in steps))
-        object.__setattr__(self, "time_limit_s", max(self.time_limit_s, steps[-1].at_s + LAST_S))
-        self._fill_in()
+        self._set("nemeses", self.nemeses_of(steps))
+        self._set("back_to_back", self.back_to_back or any(step.follows for step in steps))
+        self._set("time_limit_s", max(self.time_limit_s, steps[-1].at_s + LAST_S))
+        self._fill_in_defaults()
 
     def check_faults(self, check_disks: Callable[[], None]) -> None:
         """Raise PlanError, with the remedy, if this machine does not permit one of the faults."""
@@ -223,7 +274,7 @@ class Plan:
             raise PlanError(f"--nemesis={','.join(self.nemeses)}: {error}") from None
 
     def _check_numbers(self) -> None:
-        for name, value, least, most in (
+        for name, value, minimum, maximum in (
             ("seed", self.seed, 0, 2**63 - 1),
             ("time-limit", self.time_limit_s, 3, 86_400),
             ("rate", self.least_rate, 0.1, int(MAX_RATE)),
@@ -231,30 +282,41 @@ class Plan:
             ("concurrency", self.concurrency, 1, 1_000),
             ("stretch", self.stretch, 1, 100),
         ):
-            if not least <= value <= most:
-                raise PlanError(f"--{name}={_text(value)}: expected a number from {least} to {most}")
+            if not minimum <= value <= maximum:
+                raise PlanError(
+                    f"--{name}={_format_value(value)}: expected a number from {minimum} to {maximum}"
+                )
 
     @property
     def rushing(self) -> str:
         """Return the workload whose clients hurry around each fault, or "". A fixed rate is kept as it is."""
-        return next((it for it in MULTI_KEY if it in self.workloads), "") if self.rate == AUTO_RATE else ""
+        if self.rate != AUTO_RATE:
+            return ""
+        return next((name for name in MULTI_KEY if name in self.workloads), "")
 
-    def _check_shape(self) -> None:
+    def _check_background_maintenance(self) -> None:
         if self.background_maintenance and not self.subject.background_actions:
             raise PlanError(
                 "--background-maintenance: the system has no action for it;"
                 " list a method in `maintenance` that takes neither `restart` nor both `leader` and `node`"
             )
-        if self.sql_variations is not None:
-            if not self.subject.has_sql:
-                raise PlanError(
-                    "--sql-variations: only a Client that extends crosswind.SqlClient has this option"
-                )
-            chosen = variations.parsed(",".join(split_names(self.sql_variations)))
-            for name in chosen:
-                known("sql-variations", name, variations.VARIATIONS)
-            object.__setattr__(self, "sql_variations", variations.joined(chosen))
-        for name, kind, least, most in (
+
+    def _check_sql_variations(self) -> None:
+        """Check the names of the SQL variations, and store them in their normal form."""
+        if self.sql_variations is None:
+            return
+        if not self.subject.has_sql:
+            raise PlanError(
+                "--sql-variations: only a Client that extends crosswind.SqlClient has this option"
+            )
+        names = variations.parsed(",".join(split_names(self.sql_variations)))
+        for name in names:
+            known("sql-variations", name, variations.VARIATIONS)
+        self._set("sql_variations", variations.joined(names))
+
+    def _check_shape(self) -> None:
+        """Check the options for keys, value sizes and the quiet time, if they differ from their defaults."""
+        for name, number_type, minimum, maximum in (
             ("keys", int, 1, shapes.MOST_KEYS),
             ("first_key", int, 0, 2**62),
             ("value_bytes", int, LEAST_BYTES, 2**30),
@@ -263,26 +325,30 @@ class Plan:
             value = getattr(self, name)
             if value == self.__dataclass_fields__[name].default:
                 continue
-            given = f"--{_option(name)}={_text(value)}"
-            if not (isinstance(value, kind) and least <= cast(float, value) <= most):
-                raise PlanError(
-                    f"{given}: expected a {('whole ' if kind is int else '')}number from {least} to {most}"
-                )
+
+            option = f"--{_option_name(name)}={_format_value(value)}"
+            if not (isinstance(value, number_type) and minimum <= cast(float, value) <= maximum):
+                expected = "a whole number" if number_type is int else "a number"
+                raise PlanError(f"{option}: expected {expected} from {minimum} to {maximum}")
             if self.system == ORCHESTRATOR:
-                raise PlanError(f"{given}: only a --system with a Client has this option")
+                raise PlanError(f"{option}: only a --system with a Client has this option")
             if not shapes.applies(name, self.workloads):
-                able = ", ".join(filter(lambda it: shapes.applies(name, [it]), WORKLOADS))
+                suitable = ", ".join(workload for workload in WORKLOADS if shapes.applies(name, [workload]))
                 raise PlanError(
-                    f"{given} --workload={self.workload}: only these workloads have this option: {able}"
+                    f"{option} --workload={self.workload}: only these workloads have this option: {suitable}"
                 )
-        count = len(self.workloads)
-        if count > 1:
-            if self.system == ORCHESTRATOR:
-                raise PlanError(
-                    f"--workload={self.workload}: the orchestrator takes only one workload per run;"
-                    f" for separate runs, use --workload={','.join(self.workloads)}"
-                )
-            object.__setattr__(self, "concurrency", max(self.concurrency, count * shapes.CLIENTS_A_WORKLOAD))
+
+    def _check_shared_run(self) -> None:
+        """Check that several workloads can share the run, and raise the concurrency so that each has enough clients."""
+        workload_count = len(self.workloads)
+        if workload_count <= 1:
+            return
+        if self.system == ORCHESTRATOR:
+            raise PlanError(
+                f"--workload={self.workload}: the orchestrator takes only one workload per run;"
+                f" for separate runs, use --workload={','.join(self.workloads)}"
+            )
+        self._set("concurrency", max(self.concurrency, workload_count * shapes.CLIENTS_A_WORKLOAD))
 
     @property
     def workloads(self) -> tuple[str, ...]:
@@ -297,16 +363,17 @@ class Plan:
 
     def faults(self) -> dict[str, Nemesis]:
         """Return {name: nemesis} for one run."""
-        ours = [Aimed.parse(word).name for word in self.nemeses if not is_own(word)]
-        return {name: self.subject.nemesis(name) for name in ours} | self._own_faults()
+        built_in = [Aimed.parse(fault).name for fault in self.nemeses if not is_own(fault)]
+        return {name: self.subject.nemesis(name) for name in built_in} | self._user_faults()
 
-    def _own_faults(self) -> dict[str, Nemesis]:
-        return {fault.name: fault for fault, _ in map(_own_fault, filter(is_own, self.nemeses))}
+    def _user_faults(self) -> dict[str, Nemesis]:
+        loaded = [_load_user_fault(reference) for reference in self.nemeses if is_own(reference)]
+        return {user_fault.nemesis.name: user_fault.nemesis for user_fault in loaded}
 
     @property
     def fault_words(self) -> list[str]:
         """Return the names of the plan's faults as written in schedules and histories, such as "kill" or "kill:api"."""
-        return [_own_fault(word)[1] if is_own(word) else word for word in self.nemeses]
+        return [_load_user_fault(fault).name_with_aim if is_own(fault) else fault for fault in self.nemeses]
 
     @property
     def turn_words(self) -> list[str]:
@@ -314,28 +381,30 @@ class Plan:
 
         They come from `turns` if the plan has pairs, and otherwise from `fault_words`.
         """
-        names = dict(zip(self.nemeses, self.fault_words, strict=True))
-        return [
-            str(pair.renamed(names)) if (pair := Pair.parse(word)) else names[word]
-            for word in self.turns or self.nemeses
-        ]
+        history_names = dict(zip(self.nemeses, self.fault_words, strict=True))
+        turns = []
+        for turn in self.turns or self.nemeses:
+            pair = Pair.parse(turn)
+            turns.append(str(pair.renamed(history_names)) if pair else history_names[turn])
+        return turns
 
     @property
     def aimed_faults(self) -> dict[str, Aimed]:
         """Return each entry of `fault_words`, parsed into the fault's name and the role or node that it targets."""
-        return {word: Aimed.parse(word) for word in self.fault_words}
+        return {fault: Aimed.parse(fault) for fault in self.fault_words}
 
     def nemeses_of(self, steps: Sequence[Step]) -> tuple[str, ...]:
         """Return the value of `nemeses` that this plan would need to run only the given steps."""
-        own = {_own_fault(word)[0].name: word for word in self.nemeses if is_own(word)}
-        used = {step.nemesis if step.nemesis in own else step.word: None for step in steps}
-        return tuple(own.get(name, name) for name in used) or ("none",)
+        # A step has the name of a user-defined fault, but `nemeses` needs the reference from which it is loaded.
+        references = {_load_user_fault(fault).nemesis.name: fault for fault in self.nemeses if is_own(fault)}
+        names = dict.fromkeys(step.nemesis if step.nemesis in references else step.word for step in steps)
+        return tuple(references.get(name, name) for name in names) or ("none",)
 
     @property
     def steps(self) -> Schedule:
-        """Read the schedule's file; () without one. Raises PlanError."""
+        """Read the steps from the schedule file. Return () if the plan has no such file. Raises PlanError."""
         try:
-            return () if self.schedule is None else read(Path(self.schedule), self._own_faults())
+            return () if self.schedule is None else read(Path(self.schedule), self._user_faults())
         except ScheduleError as error:
             raise PlanError(f"--schedule: {error}") from None
 
@@ -346,14 +415,15 @@ class Plan:
 
     @property
     def pace(self) -> float:
+        """Return the factor that scales the faults' durations, the gaps between them, and the deadlines."""
         return self.subject.pace * self.stretch
 
     @property
     def id(self) -> str:
         """Return the run's id, such as append-partition-local-s7. Options with unusual values are appended."""
         parts = [
-            _joined(list(map(name_of, self.workloads))),
-            _joined(self.turn_words),
+            _join_for_id(list(map(name_of, self.workloads))),
+            _join_for_id(self.turn_words),
             self.subject.where(self),
             f"s{self.seed}",
         ]
@@ -368,7 +438,7 @@ class Plan:
         """Return the rate, or the initial rate if it is automatic."""
         if not isinstance(self.rate, str) and "rate" not in self.not_given:
             return self.rate
-        # The default grows with the clients of many workloads.
+        # The default rate grows with the number of clients that several workloads need.
         return max(RATE, RATE * len(self.workloads) * shapes.CLIENTS_A_WORKLOAD // CONCURRENCY)
 
     @property
@@ -384,20 +454,23 @@ class Plan:
         """
         if self.back_to_back:
             return self.time_limit_s
-        needed = [nemesis.min_time_s for nemesis in self.faults().values()]
-        if self.schedule is not None:  # its times are real ones
-            return max(self.time_limit_s, *needed)
-        usual_s = 0.0
+
+        min_lengths_s = [nemesis.min_time_s for nemesis in self.faults().values()]
+        if self.schedule is not None:  # The times in a schedule file are not scaled by the pace.
+            return max(self.time_limit_s, *min_lengths_s)
+
+        usual_length_s = 0.0
         if not self.has_time_limit and self.nemeses != ("none",):
-            needed.append(self.subject.least_time_s)
-            usual_s = max(getattr(nemesis, "usual_time_s", 0.0) for nemesis in self.faults().values())
-        return max(self.time_limit_s, self.pace * max(needed), usual_s)
+            min_lengths_s.append(self.subject.least_time_s)
+            usual_length_s = max(getattr(nemesis, "usual_time_s", 0.0) for nemesis in self.faults().values())
+        return max(self.time_limit_s, self.pace * max(min_lengths_s), usual_length_s)
 
     @property
     def needs(self) -> frozenset[str]:
         """Return the cluster capabilities that the plan's workloads and faults require."""
-        ours = [WORKLOADS[name] for name in self.workloads if not is_own(name)]
-        return frozenset().union(*(it.needs for it in ours), *(it.needs for it in self.faults().values()))
+        workload_needs = [WORKLOADS[name].needs for name in self.workloads if not is_own(name)]
+        fault_needs = [nemesis.needs for nemesis in self.faults().values()]
+        return frozenset().union(*workload_needs, *fault_needs)
 
     @property
     def needs_store(self) -> bool:
@@ -415,13 +488,13 @@ class Plan:
 
         If not, only the test that made the plan can repeat the run.
         """
-        return all(word.loadable for word in self.references)
+        return all(reference.loadable for reference in self.references)
 
     @property
     def references(self) -> list[Reference]:
         """Return the classes, functions and objects that a test has passed."""
-        words = (self.system, self.workload, *self.nemeses, *self.checks)
-        return [word for word in words if isinstance(word, Reference)]
+        values = (self.system, self.workload, *self.nemeses, *self.checks)
+        return [value for value in values if isinstance(value, Reference)]
 
     @property
     def command(self) -> str:
@@ -431,35 +504,44 @@ class Plan:
     def command_with(self, schedule: str | None) -> str:
         """Return the command that repeats this run with the faults of a schedule's file."""
         if not self.loadable:
-            kept = {
-                name: value
-                for name in ("ssh" if self.ssh else "network", "seed")
-                if (value := getattr(self, name)) is not None
-            }
-            if "test" in SESSION:
-                return shlex.join(
-                    ["pytest", current_test(), *(f"{flag(name)}={kept[name]}" for name in kept)]
-                )
-            return shlex.join([*(f"{variable(name)}={kept[name]}" for name in kept), *sys.orig_argv])
-        words = ["pytest", f"{flag('workload')}={self.workload}"]
-        if named := (self.turns or self.nemeses) if schedule is None else list(filter(is_own, self.nemeses)):
-            words.append(f"{flag('nemesis')}={','.join(named)}")
-        for option in fields(self)[2:]:
+            return self._command_of_caller()
+
+        arguments = ["pytest", f"{flag('workload')}={self.workload}"]
+        faults = self.turns or self.nemeses
+        if schedule is not None:
+            # The schedule names its faults, but it does not say where user-defined ones are loaded from.
+            faults = tuple(filter(is_own, self.nemeses))
+        if faults:
+            arguments.append(f"{flag('nemesis')}={','.join(faults)}")
+
+        for option in fields(self):
+            if (
+                option.name in ("workload", "nemeses", "not_given", "turns", *self.not_given)
+                or not option.compare
+            ):
+                continue
             value = schedule if option.name == "schedule" else getattr(self, option.name)
-            name = _option(option.name)
-            if name == "consistency" and "," in (value or ""):
-                name = "consistency-models"  # to --consistency, a comma asks for another run
-            is_usual = option.name in ("not_given", "turns", *self.not_given) or (name, value) == (
-                "nodes",
-                NODES,
+            is_implied = (option.name == "nodes" and value == NODES) or (
+                option.name == "network" and self.ssh
             )
-            if is_usual or not option.compare or (name == "network" and self.ssh):
+            if is_implied:
                 continue
             if option.default is False:
-                words += [flag(name)] if value else []
+                if value:
+                    arguments.append(flag(_option_name(option.name)))
             elif value != option.default:
-                words.append(f"{flag(name)}={'max' if (name, value) == ('rate', MAX_RATE) else _text(value)}")
-        return shlex.join(words)
+                arguments.append(_argument(option.name, value))
+        return shlex.join(arguments)
+
+    def _command_of_caller(self) -> str:
+        """Return the command that repeats the test or program which made this plan, with the same seed and network."""
+        names = ("ssh" if self.ssh else "network", "seed")
+        options = {name: getattr(self, name) for name in names if getattr(self, name) is not None}
+        if "test" in SESSION:
+            flags = [f"{flag(name)}={value}" for name, value in options.items()]
+            return shlex.join(["pytest", current_test(), *flags])
+        variables = [f"{variable(name)}={value}" for name, value in options.items()]
+        return shlex.join([*variables, *sys.orig_argv])
 
     def to_json(self) -> dict[str, Any]:
         plan = asdict(self) | {"nemeses": list(map(str, self.nemeses)), "checks": list(map(str, self.checks))}
@@ -469,13 +551,16 @@ class Plan:
     @classmethod
     def from_json(cls, plan: dict[str, Any]) -> Plan:
         """Read a stored plan. Raises PlanError, or TypeError for a plan of another version."""
-        # Older plans do not say these. In them, a usual value stood for "not given".
-        plan = {"network": "proxies", "not_given": list(_USUAL), **plan}
-        if plan.get("system", ORCHESTRATOR) != ORCHESTRATOR and shapes.applies(
-            "first_key", [plan.get("workload", "")]
-        ):
-            plan = {"first_key": 0, **plan}  # and their keys began at 0
-        return cls(**plan | {name: tuple(plan.get(name, ())) for name in ("nemeses", "checks", "turns")})
+        # Older plans lack these fields. In them, a default value stood for "not given".
+        plan = {"network": "proxies", "not_given": list(_DEFAULTS), **plan}
+        # Older plans also lack `first_key`, and their keys began at 0.
+        is_user_system = plan.get("system", ORCHESTRATOR) != ORCHESTRATOR
+        if is_user_system and shapes.applies("first_key", [plan.get("workload", "")]):
+            plan = {"first_key": 0, **plan}
+
+        for name in ("nemeses", "checks", "turns"):
+            plan[name] = tuple(plan.get(name, ()))
+        return cls(**plan)
 
 
 class Planner(Protocol):
@@ -544,41 +629,62 @@ def full_name(cluster: str) -> str:
 
 def subject(word: str) -> Planner:
     """Return the system that a value of --system names. Raises PlanError."""
-    kept = vars(word) if isinstance(word, Reference) else _SUBJECTS.setdefault((word, Path.cwd()), {})
-    if "subject" not in kept:
-        module, name = _IMPLEMENTATIONS.get(word, _DESCRIBED)
-        kept["subject"] = getattr(import_module(module), name)(word)
-    return cast(Planner, kept["subject"])
+    # A reference to a test's object caches the system in its own attributes. A plain name may be a relative path, so
+    # it is cached for each working directory.
+    cache = vars(word) if isinstance(word, Reference) else _SYSTEM_CACHE.setdefault((word, Path.cwd()), {})
+    if "subject" not in cache:
+        module, class_name = _IMPLEMENTATIONS.get(word, _USER_SYSTEM)
+        cache["subject"] = getattr(import_module(module), class_name)(word)
+    return cast(Planner, cache["subject"])
 
 
-def _own_fault(word: str) -> tuple[OwnFault, str]:
-    """Load a user-defined fault. Return it with the name that schedules use for it. Raises PlanError."""
+class _UserFault(NamedTuple):
+    nemesis: OwnFault
+    name_with_aim: str  # As schedules write it, such as "flush" or "flush:api".
+
+
+def _load_user_fault(reference: str) -> _UserFault:
+    """Load a user-defined fault. Raises PlanError."""
     try:
-        own = instance(load(word, FAULT))
-        fault = OwnFault(str(getattr(own, "name", name_of(word))), own)
+        user_object = instance(load(reference, FAULT))
+        fault = OwnFault(str(getattr(user_object, "name", name_of(reference))), user_object)
     except (LoadError, TypeError) as error:
         raise PlanError(str(error)) from None
+
     if fault.name in NEMESES or not re.fullmatch(r"[\w -]+", fault.name):
         raise PlanError(
-            f"--nemesis={word}: the name {fault.name!r} belongs to a built-in fault or is invalid;"
+            f"--nemesis={reference}: the name {fault.name!r} belongs to a built-in fault or is invalid;"
             " give the fault another `name` of letters, digits, spaces, - and _"
         )
-    return fault, ":".join(filter(None, (fault.name, getattr(own, "aim", ""))))
+    aim = getattr(user_object, "aim", "")
+    return _UserFault(fault, f"{fault.name}:{aim}" if aim else fault.name)
 
 
-def _option(field: str) -> str:
+def _argument(field: str, value: Any) -> str:
+    """Return the command-line argument that sets a field of a plan, such as "--time-limit=30"."""
+    name = _option_name(field)
+    if name == "consistency" and "," in value:
+        name = (
+            "consistency-models"  # With --consistency, each model after a comma would get a run of its own.
+        )
+    if name == "rate" and value == MAX_RATE:
+        return f"{flag(name)}=max"
+    return f"{flag(name)}={_format_value(value)}"
+
+
+def _option_name(field: str) -> str:
     return OPTION_NAMES.get(field, field.replace("_", "-"))
 
 
-def _joined(words: Sequence[str]) -> str:
+def _join_for_id(names: Sequence[str]) -> str:
     """Join the names of workloads or faults with "+" for a run's id.
 
     A long list is abbreviated, since it would not fit into a line or into the name of a directory.
     """
-    return "+".join(words) if len(words) <= MOST_NAMED else f"{words[0]}+{words[1]}+{len(words) - 2}-more"
+    return "+".join(names) if len(names) <= MOST_NAMED else f"{names[0]}+{names[1]}+{len(names) - 2}-more"
 
 
-def _text(value: object) -> str:
+def _format_value(value: object) -> str:
     if isinstance(value, tuple):
         return ",".join(value)
     return f"{value:g}" if isinstance(value, float) else str(value)

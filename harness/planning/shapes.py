@@ -10,42 +10,42 @@ from crosswind.harness.errors import PlanError, known
 from crosswind.system.loading import Reference, is_own
 from crosswind.workloads import WORKLOADS
 
-# So many clients in a row have every behaviour of a Slot.
+# This many clients with consecutive numbers cover every behaviour of a `Slot` (see harness/protocols.py).
 CLIENTS_A_WORKLOAD = 4
 MOST_KEYS = 1_000_000
 # Drawn numbers of keys stay small, for clients that keep them in a column of integers.
 _FIRST_KEYS = range(100, 20_000)
 # {a field of a plan: the attribute of a workload that can use it}
-_NEEDS = {"keys": "has_keys", "first_key": "has_keys", "value_bytes": "has_large_values"}
+_REQUIRED_ATTRIBUTE = {"keys": "has_keys", "first_key": "has_keys", "value_bytes": "has_large_values"}
 
 
 def names_in(word: str) -> tuple[str, ...]:
     """Return the workloads that a value of --workload names. The path of a user's file may contain the separator."""
     names = tuple(word.split(AND))
-    is_one = isinstance(word, Reference) or (is_own(word) and WORKLOADS.keys().isdisjoint(names))
-    return (word,) if is_one else names
+    is_single_workload = isinstance(word, Reference) or (is_own(word) and WORKLOADS.keys().isdisjoint(names))
+    return (word,) if is_single_workload else names
 
 
 def check_names(names: Sequence[str]) -> None:
     """Raise PlanError unless these workloads exist and can share a run."""
-    given = f"--workload={AND.join(names)}"
+    option = f"--workload={AND.join(names)}"
     for name in names:
         if not is_own(name):
             known("workload", name, WORKLOADS)
         elif len(names) > 1:
             raise PlanError(
-                f"{given}: your own workload cannot share a run, since it may use the data of the others;"
+                f"{option}: your own workload cannot share a run, since it may use the data of the others;"
                 f" to run each workload separately, use --workload={','.join(names)}"
             )
     if len(set(names)) < len(names):
-        raise PlanError(f"{given}: name each workload once")
+        raise PlanError(f"{option}: name each workload once")
 
 
 def applies(field: str, names: Sequence[str]) -> bool:
     """Return whether a field of a plan has an effect on any of these workloads."""
-    return field not in _NEEDS or any(
-        getattr(WORKLOADS[it], _NEEDS[field]) for it in names if it in WORKLOADS
-    )
+    if field not in _REQUIRED_ATTRIBUTE:
+        return True
+    return any(getattr(WORKLOADS[name], _REQUIRED_ATTRIBUTE[field]) for name in names if name in WORKLOADS)
 
 
 def drawn_first_key(seed: int) -> int:

@@ -13,12 +13,12 @@ from collections.abc import Generator
 import pytest
 
 from crosswind._bugs import EXIT_INTERNAL, InternalError
-from crosswind.harness.defaults import FLAGS, MARK, SEED_VARIABLE, SESSION, variable
+from crosswind.harness.defaults import FLAGS, MARK, SESSION, variable
 from crosswind.harness.plugin import moving, sharing
 from crosswind.harness.plugin.last_failed import failed_before
 from crosswind.harness.plugin.options import OPTIONS, add_options, given
 
-# The options that the command line spells as --NAME.
+# The names of the options that the command line spelled as --NAME, and that were rewritten to --crosswind-NAME.
 _REWRITTEN = pytest.StashKey[list[str]]()
 
 
@@ -42,32 +42,38 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     Without Crosswind, pytest would reject that flag. Crosswind must not silently treat it as its own flag.
     """
     sharing.give_way(config._parser)
-    theirs = [name for name in config.stash.get(_REWRITTEN, []) if name in FLAGS]
-    if not theirs or given(config):
+    clashing = [name for name in config.stash.get(_REWRITTEN, []) if name in FLAGS]
+    if not clashing or given(config):
         return
-    said = (
-        f"--{theirs[0]} belongs to a conftest.py that pytest found only during collection: name its folder on the"
-        f" command line, or write {FLAGS[theirs[0]]} for Crosswind's flag"
+
+    name = clashing[0]
+    message = (
+        f"--{name} belongs to a conftest.py that pytest found only during collection: name its folder on the"
+        f" command line, or write {FLAGS[name]} for Crosswind's flag"
     )
-    if not hasattr(config, "workerinput"):
-        raise pytest.UsageError(said)
-    items.clear()  # pytest-xdist would show an exception as a crash of its worker
-    config.hook.pytest_collectreport(report=pytest.CollectReport("crosswind", "failed", said, []))
+    is_xdist_worker = hasattr(config, "workerinput")
+    if not is_xdist_worker:
+        raise pytest.UsageError(message)
+    # pytest-xdist would show an exception as a crash of its worker, so report a failed collection instead.
+    items.clear()
+    config.hook.pytest_collectreport(report=pytest.CollectReport("crosswind", "failed", message, []))
 
 
 @pytest.hookimpl(wrapper=True)
 def pytest_cmdline_main(config: pytest.Config) -> Generator[None, object, object]:
     """Add the hooks for tests on hosts, before other plugins act on the options."""
-    told = os.environ.pop(moving.VARIABLE, None)
-    config.pluginmanager.register(moving.Inside(config, told) if told else moving.Outside())
+    moved_test = os.environ.pop(moving.VARIABLE, None)
+    config.pluginmanager.register(moving.Inside(config, moved_test) if moved_test else moving.Outside())
     return (yield)
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    for option in OPTIONS:  # so that config.getoption("--seed") finds a flag that was given
+    # Store each given value also under its flag, so that config.getoption("--seed") finds it.
+    for option in OPTIONS:
         value = config.getoption(option.dest, None)
         if value is not None:
             setattr(config.option, option.flag, value)
+
     if not _wants_runs(config):
         return
     try:
@@ -83,31 +89,38 @@ def pytest_configure(config: pytest.Config) -> None:
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_protocol(item: pytest.Item) -> Generator[None, object, object]:
     """Make the seed and the test's id available to the runs that the test starts, so that they can be repeated."""
-    seeds = item.config.getoption("crosswind_seed", None) or [os.environ.get(SEED_VARIABLE, "")]
-    file = os.path.relpath(item.path, item.config.invocation_params.dir)
-    SESSION.update(seed=seeds[-1], test=f"{file}::{item.nodeid.partition('::')[2]}")
-    networks = item.config.getoption("crosswind_network", None) or [os.environ.get("CROSSWIND_NETWORK")]
-    SESSION["network"] = networks[-1] or item.config.getini("crosswind_network")
-    machines = item.config.getoption("crosswind_ssh", None) or [os.environ.get(variable("ssh"))]
-    SESSION["ssh"] = machines[-1] or item.config.getini("crosswind_ssh")
-    SESSION["fail_fast"] = "yes" if item.config.getoption("maxfail", None) == 1 else ""
+    config = item.config
+    file = os.path.relpath(item.path, config.invocation_params.dir)
+    _, _, test_name = item.nodeid.partition("::")
+    SESSION["seed"] = _last_value(config, "seed")
+    SESSION["test"] = f"{file}::{test_name}"
+    SESSION["network"] = _last_value(config, "network") or config.getini("crosswind_network")
+    SESSION["ssh"] = _last_value(config, "ssh") or config.getini("crosswind_ssh")
+    SESSION["fail_fast"] = "yes" if config.getoption("maxfail", None) == 1 else ""
+
     try:
         return (yield)
     except KeyboardInterrupt:
         # pytest drops what an interrupted test has printed, and with it the summary of an exploration.
-        terminal = item.config.pluginmanager.get_plugin("terminalreporter")
-        if terminal and "interrupted" in SESSION and item.config.getoption("capture", "no") in ("fd", "sys"):
+        terminal = config.pluginmanager.get_plugin("terminalreporter")
+        if terminal and "interrupted" in SESSION and config.getoption("capture", "no") in ("fd", "sys"):
             terminal.write_line(f"\n{SESSION['interrupted']}")
         raise
     finally:
         SESSION.clear()
 
 
+def _last_value(config: pytest.Config, name: str) -> str:
+    """Return an option's last value on the command line, else that of its environment variable, else ""."""
+    values = config.getoption(f"crosswind_{name}", None)
+    return values[-1] if values else os.environ.get(variable(name), "")
+
+
 @pytest.hookimpl(optionalhook=True, tryfirst=True)
 def pytest_xdist_auto_num_workers(config: pytest.Config) -> int | None:
     """Disable `-n auto` from the project's addopts, so runs execute serially. Respect -n on the command line."""
-    words = map(str, config.invocation_params.args)
-    given_by_hand = any(word.startswith(("-n", "--numprocesses")) for word in words)
+    arguments = map(str, config.invocation_params.args)
+    given_by_hand = any(argument.startswith(("-n", "--numprocesses")) for argument in arguments)
     return 0 if _wants_runs(config) and not given_by_hand else None
 
 

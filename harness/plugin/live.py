@@ -33,13 +33,12 @@ def describe(progress: Progress) -> str:
     if leaders := _leaders(progress):
         parts.append(leaders)
     if progress.harm is not None and progress.harm.now:
-        parts.append(
-            "fault: " + ", ".join(words.target(it, leaders=bool(leaders)) for it in progress.harm.now)
-        )
+        faults = [words.target(fault, leaders=bool(leaders)) for fault in progress.harm.now]
+        parts.append("fault: " + ", ".join(faults))
     if progress.recorder is not None:
         counts = progress.recorder.outcomes
-        shown = [name for name in OUTCOMES if counts[name] or name != "redirected"]
-        parts += [f"{progress.recorder.rate()} op/s", " ".join(f"{name} {counts[name]}" for name in shown)]
+        outcomes = [name for name in OUTCOMES if counts[name] or name != "redirected"]
+        parts += [f"{progress.recorder.rate()} op/s", " ".join(f"{name} {counts[name]}" for name in outcomes)]
     return words.visible(DOT.join(parts))
 
 
@@ -48,12 +47,12 @@ def _leaders(progress: Progress) -> str:
     watch = progress.watch
     if watch is None or not watch.saw_leader:
         return ""
-    leading = [
-        f"{node}@{said['term']}" if said.get("last_log_index") else f"{node} leads"
-        for node, said in watch.status.items()
-        if said["role"] == "leader"
-    ]
-    return ", ".join(leading) or "no leader"
+    leaders = []
+    for node, status in watch.status.items():
+        if status["role"] == "leader":
+            is_raft_node = status.get("last_log_index")
+            leaders.append(f"{node}@{status['term']}" if is_raft_node else f"{node} leads")
+    return ", ".join(leaders) or "no leader"
 
 
 class Publisher:
@@ -95,7 +94,8 @@ class Board:
     def _run(self) -> None:
         interval_s = TERMINAL_INTERVAL_S if self._is_terminal else PLAIN_INTERVAL_S
         while not self._closing.wait(interval_s):
-            lines = [text for path in sorted(self._folder.glob("*.txt")) if (text := _read(path))]
+            texts = map(_read, sorted(self._folder.glob("*.txt")))
+            lines = [text for text in texts if text]
             if lines and self._is_terminal:
                 self._status.show(abreast(lines, self._status.width))
             elif lines:
@@ -106,15 +106,15 @@ class Board:
 def abreast(lines: list[str], width: int) -> str:
     """Put several runs on one line; each gets the same share of the width."""
     share = (width - len(BETWEEN) * (len(lines) - 1)) // len(lines)
-    return BETWEEN.join(_fitting(line, share) for line in lines)
+    return BETWEEN.join(_shortened(line, share) for line in lines)
 
 
-def _fitting(line: str, width: int) -> str:
+def _shortened(line: str, width: int) -> str:
     """Shorten a line to the width: drop the counts, then the run's name, then the rate. Leader and faults go last."""
     parts = line.split(DOT)
-    for place in (-1, 0, -1):
+    for index in (-1, 0, -1):  # The counts are last and the name is first. After that, the rate is last.
         if len(DOT.join(parts)) > width and len(parts) > 1:
-            del parts[place]
+            del parts[index]
     line = DOT.join(parts)
     return line if len(line) <= width else line[: max(0, width - 1)] + "…"
 

@@ -18,7 +18,7 @@ import pytest
 
 from crosswind.harness.defaults import MOVE_TEST
 
-# Tells the pytest inside its one test, and the folder for its files.
+# This variable tells the second pytest process which test to run, and the folder for its files.
 VARIABLE = "CROSSWIND_MOVED_TEST"
 REPORTS = "reports.jsonl"
 
@@ -34,23 +34,24 @@ class Outside:
     """The hooks of the first pytest process, which the user started."""
 
     def __init__(self) -> None:
-        self._environment = dict(os.environ)  # before any fixture has changed it
-        self._asked = False
-        self._report: pytest.TestReport | None = None
+        self._environment = dict(os.environ)  # Copy it before any fixture has changed it.
+        self._must_move = False
+        self._inside_report: pytest.TestReport | None = None
 
     def _move(self) -> NoReturn:
-        self._asked = True
+        self._must_move = True
         raise Moved("this test continues in the `hosts` network")
 
     def _until_moved(self) -> Generator[None, None, None]:
+        """Wrap one phase of a test. If the test asks to move, swallow the error that ends the phase."""
         __tracebackhide__ = True
         MOVE_TEST.append(self._move)
         try:
             yield
         except Moved:
-            self._asked = True
-        except (Exception, BaseExceptionGroup):
-            if not self._asked:
+            self._must_move = True
+        except (Exception, BaseExceptionGroup):  # The test's code may have wrapped `Moved` in another error.
+            if not self._must_move:
                 raise
         finally:
             MOVE_TEST.pop()
@@ -58,29 +59,33 @@ class Outside:
     @pytest.hookimpl(wrapper=True)
     def pytest_runtest_setup(self, item: pytest.Item) -> Generator[None, None, None]:
         __tracebackhide__ = True
-        self._asked = False
+        self._must_move = False
         yield from self._until_moved()
-        if self._asked:
+        if self._must_move:  # A fixture has asked, so the body of the test must not run here.
             vars(item)["runtest"] = self._move
 
     @pytest.hookimpl(wrapper=True)
     def pytest_runtest_call(self, item: pytest.Item) -> Generator[None, None, None]:
         __tracebackhide__ = True
         yield from self._until_moved()
-        if self._asked:
-            self._report = self._run_inside(item)
+        if self._must_move:
+            self._inside_report = self._run_inside(item)
 
     @pytest.hookimpl(wrapper=True, tryfirst=True)
     def pytest_runtest_makereport(self, item: pytest.Item) -> Generator[None, Any, Any]:
-        outside = yield
-        report: Any = self._report
-        self._report = None
+        """Replace the report of a moved test with the one from the second process."""
+        outside_report = yield
+        report: Any = self._inside_report
+        self._inside_report = None
         if report is None:
-            return outside
-        report.nodeid = outside.nodeid
+            return outside_report
+
+        report.nodeid = outside_report.nodeid
         report.when = "call"
-        report.duration = outside.duration
-        if isinstance(report.longrepr, list):  # the place and reason of a skip
+        report.duration = outside_report.duration
+        if isinstance(
+            report.longrepr, list
+        ):  # JSON has turned the location and reason of a skip into a list.
             report.longrepr = tuple(report.longrepr)
         item.user_properties[:] = report.user_properties
         return report
@@ -97,8 +102,9 @@ class Outside:
         env = {key: value for key, value in self._environment.items() if not key.startswith("PYTEST_XDIST")}
         env[VARIABLE] = json.dumps([str(item.path), _names(item), str(folder)])
         (folder / REPORTS).touch()
+
         with (folder / "output").open("w+", errors="replace") as output:
-            code = execute(
+            exit_code = execute(
                 [sys.executable, "-m", "pytest", *map(str, config.invocation_params.args)],
                 env,
                 cwd=config.invocation_params.dir,
@@ -106,16 +112,17 @@ class Outside:
                 stderr=subprocess.STDOUT,
             )
             output.seek(0)
-            said = output.read()
+            printed = output.read()
+
         reports: list[pytest.TestReport] = [
             config.hook.pytest_report_from_serializable(config=config, data=json.loads(line))
             for line in (folder / REPORTS).read_text().splitlines()
         ]
         if not reports or reports[-1].when != "teardown":
             pytest.fail(
-                f"the pytest process in the `hosts` network ended with code {code} before this test"
-                f" finished\n{said}",
-                False,
+                f"the pytest process in the `hosts` network ended with code {exit_code} before this test"
+                f" finished\n{printed}",
+                pytrace=False,
             )
         return max(reports, key=lambda report: (report.failed, report.skipped, report.when == "call"))
 
@@ -124,10 +131,10 @@ class Inside:
     """The hooks of the second pytest process. It has the same command line as the first, but runs only one test."""
 
     def __init__(self, config: pytest.Config, told: str) -> None:
-        file, self._names, folder = json.loads(told)
+        test_file, self._names, folder = json.loads(told)
         self._config = config
         self._reports = Path(folder, REPORTS)
-        config.args = [file]
+        config.args = [test_file]
         # Workers, the debugger and the session's files belong to the pytest outside.
         vars(config.option).update(numprocesses=0, dist="no", tx=[], usepdb=False, trace=False, pyargs=False)
         vars(config.option).update(xmlpath=None, basetemp=Path(folder, "tmp"), lf=False, cacheclear=False)

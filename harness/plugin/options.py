@@ -8,7 +8,7 @@ from __future__ import annotations
 import argparse
 import itertools
 import os
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
@@ -31,7 +31,7 @@ from crosswind.system import ORCHESTRATOR, SYSTEMS
 if TYPE_CHECKING:
     from crosswind.harness.planning.plan import Plan
 
-# Asks for runs and chooses nothing. `crosswind run` cannot use `-m nemesis`, which may be a project's own marker.
+# This flag only asks for runs. `crosswind run` cannot use `-m nemesis` for that, which may be a project's own marker.
 RUNS_FLAG = "--crosswind-runs"
 
 
@@ -44,7 +44,8 @@ GROUPS = {
     "where the nodes run": "network=KIND ssh=MACHINES",
     "only for the included orchestrator": "cluster=KIND attach mutant=NAME",
 }
-_TAKES = dict(it.split("=") for group in GROUPS.values() for it in group.split() if "=" in it)
+_ENTRIES = [entry for group in GROUPS.values() for entry in group.split()]
+_METAVARS = dict(entry.split("=") for entry in _ENTRIES if "=" in entry)
 
 
 @dataclass(frozen=True, slots=True)
@@ -88,18 +89,20 @@ class Option:
 
     def arguments(self, *, for_help: bool) -> dict[str, Any]:
         """Return the keyword arguments for argparse. Import workloads and faults only to list them in the help."""
-        how: dict[str, Any] = {"dest": self.dest, "default": None, "help": self.help}
+        keywords: dict[str, Any] = {"dest": self.dest, "default": None, "help": self.help}
         if for_help:
             from crosswind.nemesis import NEMESES
             from crosswind.workloads import WORKLOADS
 
-            how["help"] = self.help.format(workloads=", ".join(WORKLOADS), faults=", ".join(NEMESES))
+            keywords["help"] = self.help.format(workloads=", ".join(WORKLOADS), faults=", ".join(NEMESES))
         if self.switch:
-            return how | {"action": "append_const", "const": "yes"}
-        return how | {"action": "append", "metavar": _TAKES.get(self.name, "N")}
+            return keywords | {"action": "append_const", "const": "yes"}
+        return keywords | {"action": "append", "metavar": _METAVARS.get(self.name, "N")}
 
 
 def _number(convert: Callable[[str], Any], what: str) -> Callable[[str], Any]:
+    """Wrap a converter so that it raises PlanError for a bad value. what: a description of the expected value"""
+
     def converted(text: str) -> Any:
         try:
             return convert(text)
@@ -116,6 +119,12 @@ def _time(text: str) -> float:
         return duration_s(text)
     except argparse.ArgumentTypeError as error:
         raise PlanError(str(error)) from None
+
+
+def _rate(text: str) -> float | str:
+    if text == "max":
+        return MAX_RATE
+    return AUTO_RATE if text == AUTO_RATE else float(text)
 
 
 def _yes(text: str) -> bool:
@@ -135,11 +144,9 @@ def _mutant(text: str) -> str:
     return mutant.name if mutant is not None else text
 
 
-_FIELDS = {option: field for field, option in OPTION_NAMES.items()}
+_FIELD_OF_OPTION = {option: field for field, option in OPTION_NAMES.items()}
 _INT = _number(int, "a whole number")
-_RATE = _number(
-    lambda text: {"max": MAX_RATE, AUTO_RATE: AUTO_RATE}.get(text) or float(text), "a number, or max or auto"
-)
+_RATE = _number(_rate, "a number, or max or auto")
 OPTIONS = (
     Option(
         "workload",
@@ -247,7 +254,7 @@ OPTIONS = (
 def in_group(heading: str) -> list[Option]:
     """Return the options under a heading of the help, in their order there."""
     by_name = {option.name: option for option in OPTIONS}
-    return [by_name[it.partition("=")[0]] for it in GROUPS[heading].split()]
+    return [by_name[entry.partition("=")[0]] for entry in GROUPS[heading].split()]
 
 
 def add_options(parser: pytest.Parser, *, for_help: bool = False) -> None:
@@ -257,65 +264,94 @@ def add_options(parser: pytest.Parser, *, for_help: bool = False) -> None:
     """
     group = parser.getgroup("crosswind", "Crosswind: runs of a distributed system under faults")
     group.addoption(RUNS_FLAG, action="store_true", help=argparse.SUPPRESS)
-    for option in (it for heading in GROUPS for it in in_group(heading)):
-        flag = option.flag if for_help else option.long_flag
-        group.addoption(flag, **option.arguments(for_help=for_help))
-        parser.addini(option.ini, f"default of {option.flag}", default="")
+    for heading in GROUPS:
+        for option in in_group(heading):
+            flag = option.flag if for_help else option.long_flag
+            group.addoption(flag, **option.arguments(for_help=for_help))
+            parser.addini(option.ini, f"default of {option.flag}", default="")
 
 
 def given(config: pytest.Config) -> bool:
     """Return whether the command line asks for runs by one of Crosswind's flags."""
-    asking = [RUNS_FLAG, *(option.dest for option in OPTIONS if option.asks)]
-    return any(config.getoption(name, None) for name in asking)
+    run_flags = [RUNS_FLAG, *(option.dest for option in OPTIONS if option.asks)]
+    return any(config.getoption(name, None) for name in run_flags)
 
 
 def plans(config: pytest.Config, default_seed: int) -> list[Plan]:
     """Return the runs asked for, in a fixed order. Raises pytest.UsageError for a plan that cannot run."""
-    from crosswind.harness.planning.plan import Plan, subject
-    from crosswind.harness.planning.shapes import applies, names_in
-    from crosswind.system.loading import is_own
-    from crosswind.workloads import TRANSACTIONAL
-
     try:
-        values = {option.name: _values(config, option) for option in OPTIONS}
-        systems = values["system"] or [ORCHESTRATOR]
-        nodes = min(values["nodes"] or [NODES])
-        if values["schedule"]:
-            if not all(is_own(word) for words in values["nemesis"] for word in words):
-                raise PlanError(
-                    "--nemesis and --schedule: give only one of them; a schedule already lists the faults"
-                )
-            values["nemesis"] = values["nemesis"] or [("none",)]  # the plan takes them from the schedule
-        values["seed"] = values["seed"] or [default_seed]
-        checks = tuple(values.pop("check"))
-        values["ssh"] = [",".join(names) for names in values["ssh"]]
-        values["consistency"] += values.pop("consistency-model") + values.pop("consistency-models")
-        # The rest are fields of the plan, which has their defaults.
-        tuning = {
-            _FIELDS.get(name, name.replace("-", "_")): found
-            for name, found in values.items()
-            if found and name not in ("workload", "nemesis", "system")
-        }
-        pairs = [
-            (system, *pair)
-            for system in systems
-            for pair in subject(system).usual_runs(values["workload"], values["nemesis"], nodes)
-        ]
-        made, named = [], [name for _, workload, _ in pairs for name in names_in(workload)]
-        for tuned in itertools.product(*tuning.values()):
-            for system, workload, nemeses in pairs:
-                # An option is left to the runs that have it. If none has, the plan refuses it.
-                fields = {
-                    name: value
-                    for name, value in zip(tuning, tuned, strict=True)
-                    if applies(name, names_in(workload)) or not applies(name, named)
-                }
-                if TRANSACTIONAL.isdisjoint(names_in(workload)) and TRANSACTIONAL.intersection(named):
-                    fields.pop("consistency", None)
-                made.append(Plan(workload, nemeses, system=system, checks=checks, **fields))
-        return list(dict.fromkeys(made))
+        return _all_combinations(_all_values(config, default_seed))
     except PlanError as error:
         raise pytest.UsageError(str(error)) from None
+
+
+def _all_values(config: pytest.Config, default_seed: int) -> dict[str, list[Any]]:
+    """Return {option's name: its values}, with the aliases merged. Raises PlanError."""
+    from crosswind.system.loading import is_own
+
+    values = {option.name: _values(config, option) for option in OPTIONS}
+    if values["schedule"]:
+        # Beside a schedule, --nemesis may only say where user-defined faults are loaded from.
+        if not all(is_own(fault) for faults in values["nemesis"] for fault in faults):
+            raise PlanError(
+                "--nemesis and --schedule: give only one of them; a schedule already lists the faults"
+            )
+        values["nemesis"] = values["nemesis"] or [("none",)]  # The plan takes its faults from the schedule.
+
+    values["seed"] = values["seed"] or [default_seed]
+    values["ssh"] = [",".join(machines) for machines in values["ssh"]]
+    values["consistency"] += values.pop("consistency-model") + values.pop("consistency-models")
+    return values
+
+
+def _all_combinations(values: dict[str, list[Any]]) -> list[Plan]:
+    """Return a plan for each combination of the options' values. Raises PlanError."""
+    from crosswind.harness.planning.plan import Plan, subject
+    from crosswind.harness.planning.shapes import names_in
+
+    min_nodes = min(values["nodes"] or [NODES])
+    runs = []
+    all_workloads: list[str] = []
+    for system in values["system"] or [ORCHESTRATOR]:
+        for workload, nemeses in subject(system).usual_runs(values["workload"], values["nemesis"], min_nodes):
+            runs.append((system, workload, nemeses))
+            all_workloads += names_in(workload)
+
+    # The other options are fields of the plan. Those without a value keep the plan's default.
+    field_values = {
+        _FIELD_OF_OPTION.get(name, name.replace("-", "_")): option_values
+        for name, option_values in values.items()
+        if option_values and name not in ("workload", "nemesis", "system", "check")
+    }
+    checks = tuple(values["check"])
+
+    all_plans = []
+    for combination in itertools.product(*field_values.values()):
+        fields = dict(zip(field_values, combination, strict=True))
+        for system, workload, nemeses in runs:
+            run_fields = _applicable(fields, names_in(workload), all_workloads)
+            all_plans.append(Plan(workload, nemeses, system=system, checks=checks, **run_fields))
+    return list(dict.fromkeys(all_plans))
+
+
+def _applicable(
+    fields: dict[str, Any], workloads: Sequence[str], all_workloads: Sequence[str]
+) -> dict[str, Any]:
+    """Return the fields for a run with these workloads, without those that apply only to other runs.
+
+    A field that applies to no run at all is kept, so that the plan refuses it.
+    """
+    from crosswind.harness.planning.shapes import applies
+    from crosswind.workloads import TRANSACTIONAL
+
+    result = {
+        name: value
+        for name, value in fields.items()
+        if applies(name, workloads) or not applies(name, all_workloads)
+    }
+    if TRANSACTIONAL.isdisjoint(workloads) and TRANSACTIONAL.intersection(all_workloads):
+        result.pop("consistency", None)
+    return result
 
 
 def _values(config: pytest.Config, option: Option) -> list[Any]:
@@ -331,12 +367,16 @@ def _values(config: pytest.Config, option: Option) -> list[Any]:
 
 
 def _convert(option: Option, source: str, texts: Iterable[str]) -> Iterable[Any]:
+    """Yield the option's value for each run. source: the flag, variable or ini entry to name in an error"""
     for text in texts:
-        words = [word.strip() for word in text.split(",")]
-        if not all(words):
+        items = [item.strip() for item in text.split(",")]
+        if not all(items):
             raise PlanError(f"{source}={text}: expected comma-separated names or numbers")
         try:
-            values = [option.convert(word) for word in words]
+            values = [option.convert(item) for item in items]
         except PlanError as error:
             raise PlanError(f"{source}={text}: {error}") from None
-        yield from values if option.many else [tuple(values)]
+        if option.many:
+            yield from values
+        else:
+            yield tuple(values)

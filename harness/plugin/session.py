@@ -34,6 +34,7 @@ from crosswind.workloads.answers import ShapeError
 
 # The first part of a run's node id, where other tests have their file.
 NODE = "crosswind"
+# The property of a test report that holds the run's row in the summary table.
 _ROW = "crosswind"
 # The property of a run that an error inside Crosswind has ended.
 _INTERNAL = "crosswind-internal-error"
@@ -48,16 +49,24 @@ class RunSession:
 
     def __init__(self, config: pytest.Config) -> None:
         self._config = config
-        self._worker: dict[str, Any] | None = getattr(config, "workerinput", None)
-        self._seed: int = self._worker["crosswind_seed"] if self._worker else draw_seed()
-        self._repeats = not given(config) and config.option.markexpr != MARK
+        self._worker_input: dict[str, Any] | None = getattr(config, "workerinput", None)
+        self._seed: int = self._worker_input["crosswind_seed"] if self._worker_input else draw_seed()
+        # If neither a flag nor the marker has asked for runs, `--lf` has.
+        self._repeats_failed_runs = not given(config) and config.option.markexpr != MARK
         self.plans = self._plans()
-        if self._worker is None:
+        if self._worker_input is None:
             _check_clusters(self.plans)
-        self._live = Path(self._worker["crosswind_live"] if self._worker else _temporary(config))
-        self._failed = {name: plan for name, plan in self._named() if plan.to_json() in failed_before(config)}
+
+        self._progress_folder = Path(
+            self._worker_input["crosswind_live"] if self._worker_input else _temporary(config)
+        )
+        # A run that failed last time counts as failed until it has passed.
+        self._failed_plans = {
+            name: plan for name, plan in self._named_plans() if plan.to_json() in failed_before(config)
+        }
         self._terminal: _Terminal | None = None
         self._has_internal_error = self._has_violation = False
+
         config.addinivalue_line("markers", f"{MARK}: a run of a workload against a cluster under faults")
         self._select()
         self._log_to_terminal()
@@ -74,7 +83,7 @@ class RunSession:
             resources.enter_context(shown_on(terminal, int(verbosity)))
 
     def _plans(self) -> list[Plan]:
-        if not self._repeats:
+        if not self._repeats_failed_runs:
             return plans(self._config, self._seed)
         try:
             return [Plan.from_json(plan) for plan in failed_before(self._config)]
@@ -84,30 +93,32 @@ class RunSession:
     def _select(self) -> None:
         """Leave the project's own tests out, unless their files were named or `--lf` repeats some of them."""
         config = self._config
-        if self._repeats:
-            failed = config.cache.get("cache/lastfailed", {}) if config.cache is not None else {}
-            others = [node for node in failed if not str(node).startswith(f"{NODE}::")]
+        if self._repeats_failed_runs:
+            failed_tests = config.cache.get("cache/lastfailed", {}) if config.cache is not None else {}
+            project_tests = [node for node in failed_tests if not str(node).startswith(f"{NODE}::")]
         else:
-            others = config.args if config.args_source is pytest.Config.ArgsSource.ARGS else []
-            if not any(str(word).startswith("-m") for word in config.invocation_params.args):
+            project_tests = config.args if config.args_source is pytest.Config.ArgsSource.ARGS else []
+            if not any(str(argument).startswith("-m") for argument in config.invocation_params.args):
                 config.option.markexpr = MARK
-        if not others:
+        if not project_tests:
             config.args = []
 
-    def _named(self) -> list[tuple[str, Plan]]:
+    def _named_plans(self) -> list[tuple[str, Plan]]:
         """Return the plans, each with a name that is unique in this pytest session."""
-        seen: Counter[str] = Counter()
-        named = []
+        id_counts: Counter[str] = Counter()
+        named_plans = []
         for plan in self.plans:
-            seen[plan.id] += 1
-            named.append((plan.id if seen[plan.id] == 1 else f"{plan.id}-{seen[plan.id]}", plan))
-        return named
+            id_counts[plan.id] += 1
+            named_plans.append(
+                (plan.id if id_counts[plan.id] == 1 else f"{plan.id}-{id_counts[plan.id]}", plan)
+            )
+        return named_plans
 
     @pytest.hookimpl(optionalhook=True)
     def pytest_configure_node(self, node: Any) -> None:
         """Give an xdist worker the controller's seed and the folder of the live lines."""
         node.workerinput["crosswind_seed"] = self._seed
-        node.workerinput["crosswind_live"] = str(self._live)
+        node.workerinput["crosswind_live"] = str(self._progress_folder)
 
     def pytest_report_header(self) -> list[str]:
         seeds = dict.fromkeys(str(plan.seed) for plan in self.plans)
@@ -116,9 +127,9 @@ class RunSession:
 
     @pytest.hookimpl(tryfirst=True)
     def pytest_collection_modifyitems(self, session: pytest.Session, items: list[pytest.Item]) -> None:
-        for name, plan in self._named():
+        for name, plan in self._named_plans():
             node = f"{NODE}::{name}"
-            item = RunItem.from_parent(session, name=name, nodeid=node, plan=plan, live=self._live)
+            item = RunItem.from_parent(session, name=name, nodeid=node, plan=plan, live=self._progress_folder)
             item.add_marker(MARK)
             items.append(item)
         reporter = self._config.pluginmanager.get_plugin("terminalreporter")
@@ -128,8 +139,8 @@ class RunSession:
     @pytest.hookimpl(trylast=True)
     def pytest_sessionstart(self) -> None:
         reporter = self._config.pluginmanager.get_plugin("terminalreporter")
-        if reporter is not None and self._worker is None:
-            self._terminal = _Terminal(self._config, reporter, self._live)
+        if reporter is not None and self._worker_input is None:
+            self._terminal = _Terminal(self._config, reporter, self._progress_folder)
 
     @pytest.hookimpl(tryfirst=True)
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
@@ -139,64 +150,76 @@ class RunSession:
         self._has_internal_error |= _INTERNAL in properties
         self._has_violation |= properties.get(_ROW, {}).get("verdict") == "no"
         name = report.nodeid.removeprefix(f"{NODE}::")
-        if report.when == "call" and name != report.nodeid:
-            self._failed.pop(name, None)
+        is_run = name != report.nodeid
+        if report.when == "call" and is_run:
+            self._failed_plans.pop(name, None)
             if report.failed:
-                self._failed[name] = dict(self._named())[name]
+                self._failed_plans[name] = dict(self._named_plans())[name]
 
     @pytest.hookimpl(tryfirst=True)
     def pytest_sessionfinish(self, session: pytest.Session) -> None:
-        if self._has_internal_error and not self._has_violation and self._worker is None:
+        if self._has_internal_error and not self._has_violation and self._worker_input is None:
             session.exitstatus = EXIT_INTERNAL
         if self._terminal is not None:
             self._terminal.close()
-        if self._worker is None:
-            remember_failed(self._config, [plan.to_json() for plan in self._failed.values()])
+        if self._worker_input is None:
+            remember_failed(self._config, [plan.to_json() for plan in self._failed_plans.values()])
 
     def pytest_terminal_summary(self, terminalreporter: Any) -> None:
-        rows = [
-            value
-            for reports in terminalreporter.stats.values()
-            for report in reports
-            if getattr(report, "when", None) == "call"
-            for key, value in report.user_properties
-            if key == _ROW
-        ]
-        if rows:
-            terminalreporter.section("crosswind")
-            networks = {row["network"] for row in rows}
-            if len(networks) > 1:
-                rows = [
-                    row | {"run": " on ".join(filter(None, (row["run"], row["network"])))} for row in rows
-                ]
-            elif None not in networks:
-                terminalreporter.write_line(f"network: {networks.pop()}")
-            if any(row["local_store"] for row in rows):
-                from crosswind.clusters.orchestrator import object_store
+        rows = _rows_of(terminalreporter)
+        if not rows:
+            return
+        terminalreporter.section("crosswind")
 
-                terminalreporter.write_line(f"object store: {object_store.description()}")
-            terminalreporter.write_line(run_table(rows, terminalreporter._tw.fullwidth))
-            for row in rows:
-                for warning in row["warnings"]:
-                    terminalreporter.write_line(f"warning: {row['run']}: {visible(warning)}")
+        # If the runs used different networks, each row names its own. Otherwise one line above the table does.
+        networks = {row["network"] for row in rows}
+        if len(networks) > 1:
+            rows = [
+                row | {"run": f"{row['run']} on {row['network']}"} if row["network"] else row for row in rows
+            ]
+        elif None not in networks:
+            terminalreporter.write_line(f"network: {networks.pop()}")
+
+        if any(row["local_store"] for row in rows):
+            from crosswind.clusters.orchestrator import object_store
+
+            terminalreporter.write_line(f"object store: {object_store.description()}")
+
+        terminalreporter.write_line(run_table(rows, terminalreporter._tw.fullwidth))
+        for row in rows:
+            for warning in row["warnings"]:
+                terminalreporter.write_line(f"warning: {row['run']}: {visible(warning)}")
+
+
+def _rows_of(terminalreporter: Any) -> list[dict[str, Any]]:
+    """Collect the summary table's rows from the reports of the finished tests."""
+    rows = []
+    for reports in terminalreporter.stats.values():
+        for report in reports:
+            if getattr(report, "when", None) == "call":
+                rows += [value for key, value in report.user_properties if key == _ROW]
+    return rows
 
 
 def _temporary(config: pytest.Config) -> str:
     """Return a directory that lasts as long as this session. Raises pytest.UsageError."""
     try:
-        made = temporary()
+        directory = temporary()
     except (ClusterError, OSError) as error:
         raise pytest.UsageError(f"no temporary directory can be made: {error}") from None
-    config.add_cleanup(made.cleanup)
-    return made.name
+    config.add_cleanup(directory.cleanup)
+    return directory.name
 
 
-def _check_clusters(chosen: Sequence[Plan]) -> None:
+def _check_clusters(all_plans: Sequence[Plan]) -> None:
     """Raise pytest.UsageError for a cluster that cannot run on this machine."""
+    # One check is enough for plans that need the same from this machine. Each plan with --ssh gets its own.
+    plans_to_check = {}
+    for plan in all_plans:
+        needs = (plan.system, plan.cluster, plan.needs_store, plan if plan.ssh else None)
+        plans_to_check[needs] = plan
     try:
-        for plan in {
-            (plan.system, plan.cluster, plan.needs_store, plan.ssh and plan): plan for plan in chosen
-        }.values():
+        for plan in plans_to_check.values():
             plan.subject.check_machine(plan)
     except PlanError as error:
         raise pytest.UsageError(hide(str(error))) from None
@@ -209,7 +232,7 @@ class RunItem(pytest.Item):
         super().__init__(**others)
         self._plan = plan
         self._publisher = Publisher(live)
-        self._error: Exception | None = None  # of the user's code
+        self._error: Exception | None = None  # An error that the user's code has raised.
 
     def runtest(self) -> None:
         __tracebackhide__ = True
@@ -218,24 +241,24 @@ class RunItem(pytest.Item):
             result = run_plan(self._plan, root / RUNS, self._publisher.show)
             with internal_errors_named():
                 row = _row(result, root)
-                failed = result.validity.value != "yes" and failure(result.directory)
+                failure_report = None if result.validity.value == "yes" else failure(result.directory)
         except InternalError as error:
             self.user_properties.append((_INTERNAL, str(error)))
             raise pytest.fail.Exception(f"crosswind: {error}", pytrace=False) from None
         except (ClusterError, RecordError, RehearsalError, ShapeError) as error:
-            said = "\n".join([str(error), *getattr(error, "__notes__", ())])
-            raise pytest.fail.Exception(hide(said), pytrace=False) from None
+            message = "\n".join([str(error), *getattr(error, "__notes__", ())])
+            raise pytest.fail.Exception(hide(message), pytrace=False) from None
         except KeyboardInterrupt:
             report = RUNS / LATEST / "report.html"
             pytest.exit(f"interrupted; the report so far: {report}", pytest.ExitCode.INTERRUPTED)
-        except Exception as error:  # it has ended the run of a user's system, and is saved
+        except Exception as error:  # It has ended the run of a user's system. The run is saved.
             self._error = error
-            raise pytest.fail.Exception(hide(_told(error)), pytrace=False) from None
+            raise pytest.fail.Exception(hide(_format_user_error(error)), pytrace=False) from None
         finally:
             self._publisher.clear()
         self.user_properties.append((_ROW, row))
-        if failed:
-            pytest.fail(failed, pytrace=False)
+        if failure_report:
+            pytest.fail(failure_report, pytrace=False)
 
     def add_report_section(self, when: str, key: str, content: str) -> None:
         """Discard the output that pytest captured.
@@ -248,19 +271,20 @@ class RunItem(pytest.Item):
 
         pytest's short summary shows only the start of this message, on one narrow line per test.
         """
-        shown: Any = super().repr_failure(excinfo, style)
-        if isinstance(excinfo.value, pytest.fail.Exception) and getattr(shown, "reprcrash", None) is not None:
-            said = str(excinfo.value)
-            shown.reprcrash.message = (
-                hide(repr(self._error)) if self._error else re.sub(r"^[A-Z]+  ", "", said)
-            )
-        return shown
+        representation: Any = super().repr_failure(excinfo, style)
+        short_summary = getattr(representation, "reprcrash", None)
+        if isinstance(excinfo.value, pytest.fail.Exception) and short_summary is not None:
+            if self._error:
+                short_summary.message = hide(repr(self._error))
+            else:  # Remove the leading outcome, such as "FAIL".
+                short_summary.message = re.sub(r"^[A-Z]+  ", "", str(excinfo.value))
+        return representation
 
     def reportinfo(self) -> tuple[Path, None, str]:
         return self.path, None, self.name
 
 
-def _told(error: Exception) -> str:
+def _format_user_error(error: Exception) -> str:
     """Return an error with its traceback, without the frames that lead to the user's code."""
     frame = error.__traceback__
     while frame is not None and "__tracebackhide__" in frame.tb_frame.f_locals:
@@ -293,7 +317,7 @@ class _Terminal:
 
     def clear(self) -> None:
         if self._board.clear():
-            self._reporter.currentfspath = None  # pytest writes the name again
+            self._reporter.currentfspath = None  # This makes pytest write the file's name again.
 
     def close(self) -> None:
         self._board.close()
@@ -303,5 +327,6 @@ class _Terminal:
 def _terminal(config: pytest.Config) -> TextIO:
     """Open the real stdout, which pytest saves while it captures the output of a test."""
     capture = getattr(config.pluginmanager.get_plugin("capturemanager"), "_global_capturing", None)
-    aside = getattr(getattr(capture, "out", None), "targetfd_save", None)
-    return os.fdopen(os.dup(aside if isinstance(aside, int) else 1), "w", encoding="utf-8", errors="replace")
+    saved_stdout = getattr(getattr(capture, "out", None), "targetfd_save", None)
+    stdout_fd = saved_stdout if isinstance(saved_stdout, int) else 1
+    return os.fdopen(os.dup(stdout_fd), "w", encoding="utf-8", errors="replace")

@@ -31,29 +31,32 @@ def give_way(parser: pytest.Parser) -> None:
 
 def rewrite(parser: pytest.Parser, args: list[str]) -> list[str]:
     """Replace --NAME by --crosswind-NAME where nothing else accepts it. Return the names."""
-    free = {option.flag: option for option in OPTIONS if option.name not in FLAGS}
-    words = list(_expanded(map(os.fspath, args)))
-    if not any(word.partition("=")[0] in free for word in words):
+    free_options = {option.flag: option for option in OPTIONS if option.name not in FLAGS}
+    arguments = list(_expanded(map(os.fspath, args)))
+    if not any(argument.partition("=")[0] in free_options for argument in arguments):
         return []
-    known, unknown = parser.parse_known_and_unknown_args(words)
-    left = {*unknown, *known.file_or_dir}  # argparse takes a flag with a space in its value for a file
+
+    parsed, unknown = parser.parse_known_and_unknown_args(arguments)
+    unclaimed = {*unknown, *parsed.file_or_dir}  # argparse takes a flag with a space in its value for a file.
     names = []
-    for at, word in enumerate(words[: words.index("--")] if "--" in words else words):
-        flag, equals, value = word.partition("=")
-        if flag in free and word in left:
-            words[at] = free[flag].long_flag + equals + value
-            names.append(free[flag].name)
-    args[:] = words
+    for index, argument in enumerate(arguments):
+        if argument == "--":
+            break
+        flag, equals, value = argument.partition("=")
+        if flag in free_options and argument in unclaimed:
+            arguments[index] = free_options[flag].long_flag + equals + value
+            names.append(free_options[flag].name)
+    args[:] = arguments
     return names
 
 
-def _expanded(words: Iterable[str]) -> Iterator[str]:
+def _expanded(arguments: Iterable[str]) -> Iterator[str]:
     """Yield the arguments, and for @FILE those in the file, as argparse does."""
-    for word in words:
-        if word.startswith("@") and Path(word[1:]).is_file():
-            yield from _expanded(Path(word[1:]).read_text().splitlines())
+    for argument in arguments:
+        if argument.startswith("@") and Path(argument[1:]).is_file():
+            yield from _expanded(Path(argument[1:]).read_text().splitlines())
         else:
-            yield word
+            yield argument
 
 
 def has_own_marker(config: pytest.Config) -> bool:
@@ -71,20 +74,26 @@ def _uses_marker(source: bytes) -> bool:
         nodes = ast.walk(ast.parse(source))
     except (SyntaxError, ValueError):  # pytest will report it
         return True
-    return any(isinstance(it, ast.Attribute) and _MARKED.search(ast.unparse(it).encode()) for it in nodes)
+    return any(
+        isinstance(node, ast.Attribute) and _MARKED.search(ast.unparse(node).encode()) for node in nodes
+    )
 
 
 def _test_files(config: pytest.Config) -> Iterator[Path]:
     """Yield the files that pytest would collect, without importing them."""
-    skipped = config.getini("norecursedirs")
-    wanted = [*config.getini("python_files"), "conftest.py"]
-    for word in config.args:
-        path = config.invocation_params.dir / word.partition("::")[0]
+    ignored_folders = config.getini("norecursedirs")
+    file_patterns = [*config.getini("python_files"), "conftest.py"]
+    for argument in config.args:
+        path = config.invocation_params.dir / argument.partition("::")[0]
         if path.is_file():
             yield path
-        for folder, folders, files in os.walk(path):
-            folders[:] = [it for it in folders if "pyvenv.cfg" not in files and not _matches(it, skipped)]
-            yield from (Path(folder, file) for file in files if _matches(file, wanted))
+        for folder, subfolders, files in os.walk(path):
+            # os.walk enters only the subfolders that stay in this list.
+            is_virtualenv = "pyvenv.cfg" in files
+            subfolders[:] = (
+                [] if is_virtualenv else [name for name in subfolders if not _matches(name, ignored_folders)]
+            )
+            yield from (Path(folder, file) for file in files if _matches(file, file_patterns))
 
 
 def _matches(name: str, patterns: Iterable[str]) -> bool:

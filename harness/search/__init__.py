@@ -1,1 +1,1 @@
-"""Many runs: sweeps over seeds, shrinking and replays."""
+"""Searches that make many runs: sweeps over seeds, searches for planted bugs, shrinking and replays."""

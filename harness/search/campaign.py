@@ -30,29 +30,29 @@ def campaigns(names: Sequence[str], count: int, seeds: int, first_seed: int) -> 
 
     Return whether every bug was found in at least 90% of its campaigns.
     """
-    tallies = [_tally(MUTANTS[name], count, seeds, first_seed) for name in names]
+    tallies = [_run_campaigns(MUTANTS[name], count, seeds, first_seed) for name in names]
     print(_table(tallies, seeds))
     return all(len(tally.seeds) >= 0.9 * tally.campaigns for tally in tallies)
 
 
-def _tally(mutant: Mutant, count: int, seeds: int, first_seed: int) -> Tally:
+def _run_campaigns(mutant: Mutant, count: int, max_seeds: int, first_seed: int) -> Tally:
+    """Run `count` campaigns. Each tries its own seeds in turn, until one of the expected checkers finds the bug."""
     tally = Tally(mutant)
     for campaign in range(count):
         tally.campaigns += 1
-        for tried in range(1, seeds + 1):
-            seed = first_seed + campaign * seeds + tried - 1
-            began = time.monotonic()
+        campaign_first_seed = first_seed + campaign * max_seeds
+        for seed in range(campaign_first_seed, campaign_first_seed + max_seeds):
+            started_s = time.monotonic()
             result = run_plan(Plan(mutant.workload, mutant.nemeses, seed, mutant=mutant.name), RUNS)
-            tally.run_s.append(time.monotonic() - began)
-            by = _caught_by(result)
-            print(
-                f"{mutant.name} campaign {campaign + 1} seed {seed}: {', '.join(by) or 'not found'}",
-                flush=True,
-            )
-            for checker in by:
+            tally.run_s.append(time.monotonic() - started_s)
+
+            checkers = _caught_by(result)
+            outcome = ", ".join(checkers) or "not found"
+            print(f"{mutant.name} campaign {campaign + 1} seed {seed}: {outcome}", flush=True)
+            for checker in checkers:
                 tally.caught_by[checker] = tally.caught_by.get(checker, 0) + 1
-            if any(checker in mutant.caught_by for checker in by):
-                tally.seeds.append(tried)
+            if any(checker in mutant.caught_by for checker in checkers):
+                tally.seeds.append(seed - campaign_first_seed + 1)
                 break
     return tally
 
@@ -72,7 +72,7 @@ def _table(tallies: Sequence[Tally], seeds: int) -> str:
                 f"{len(tally.seeds)} of {tally.campaigns} campaigns",
                 f"{statistics.median(tally.seeds):g}, {max(tally.seeds)}" if tally.seeds else "–",
                 f"{statistics.median(tally.run_s):.1f} s",
-                ", ".join(f"{name} ({n})" for name, n in sorted(tally.caught_by.items())) or "–",
+                ", ".join(f"{name} ({runs})" for name, runs in sorted(tally.caught_by.items())) or "–",
             )
         )
     return table_of(rows)

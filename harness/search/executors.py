@@ -20,16 +20,16 @@ CONNECT_S = 10.0
 _THREAD = threading.local()
 
 
-class _Here(Executor):
+class _InlineExecutor(Executor):
     """Runs each task at once, in this process."""
 
-    def submit(self, fn: Callable[..., Any], /, *args: Any, **named: Any) -> Future[Any]:
-        done: Future[Any] = Future()
+    def submit(self, fn: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Future[Any]:
+        future: Future[Any] = Future()
         try:
-            done.set_result(fn(*args, **named))
+            future.set_result(fn(*args, **kwargs))
         except Exception as error:
-            done.set_exception(error)
-        return done
+            future.set_exception(error)
+        return future
 
 
 def pool(jobs: int) -> ProcessPoolExecutor:
@@ -44,7 +44,7 @@ def pool(jobs: int) -> ProcessPoolExecutor:
 def processes(jobs: int) -> Iterator[tuple[Executor, int]]:
     """Yield a pool of `jobs` processes. For a single job, yield an executor that runs tasks in this process."""
     if jobs == 1:
-        yield _Here(), 1
+        yield _InlineExecutor(), 1
         return
     workers = pool(jobs)
     try:
@@ -85,24 +85,27 @@ def on_dask(address: str, per_thread: int = 4) -> Iterator[tuple[Executor, int]]
         import distributed
     except ImportError:
         raise ExecutorError("--dask needs Dask: pip install distributed") from None
+
     try:
         connect: Any = distributed.Client
         client = connect(address, timeout=CONNECT_S)
     except (OSError, ValueError) as error:
-        said = str(error).splitlines()[0]
+        reason = str(error).splitlines()[0]
         raise ExecutorError(
-            f"--dask={address}: no Dask scheduler answers ({said}); start one with `dask scheduler`, and"
+            f"--dask={address}: no Dask scheduler answers ({reason}); start one with `dask scheduler`, and"
             " workers with `dask worker ADDRESS` on machines that have crosswind installed"
         ) from None
+
     with client:
         cores = sum(client.ncores().values())
         if not cores:
-            start = f"`dask worker {address}`"
-            raise ExecutorError(f"--dask={address}: the scheduler has no workers; start some with {start}")
-        for worker, lacks in client.run(lambda: find_spec("crosswind") is None).items():
-            if lacks:
+            command = f"`dask worker {address}`"
+            raise ExecutorError(f"--dask={address}: the scheduler has no workers; start some with {command}")
+        for worker, lacks_crosswind in client.run(lambda: find_spec("crosswind") is None).items():
+            if lacks_crosswind:
                 raise ExecutorError(f"--dask={address}: install crosswind for the worker {worker}")
-        try:  # if a worker dies, the scheduler gives its tasks to others
+        # If a worker dies, the scheduler gives its tasks to others. It gives up on a task that kills several.
+        try:
             yield client.get_executor(pure=False), per_thread * cores
         except distributed.KilledWorker:
             raise ExecutorError(

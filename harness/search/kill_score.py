@@ -19,10 +19,12 @@ from crosswind.system.orchestrator.mutants import Mutant
 # The distance between the first seeds of two searches.
 APART = 100_000
 SOON_S = 1.0
+# A search checks its CPU time after this many seeds.
+_SEEDS_PER_SWEEP = 20
 
 
 @dataclass(frozen=True, slots=True)
-class Search:
+class BugSearch:
     """The result of one search for a bug.
 
     seeds: the number of seeds tried. by: {"checker: kind of violation": count}; empty if the bug was not found
@@ -39,13 +41,13 @@ class Score:
     """All searches for one bug. inside: searches with all checks. clients: searches that check only client histories"""
 
     mutant: Mutant
-    inside: list[Search] = field(default_factory=list)
-    clients: list[Search] = field(default_factory=list)
+    inside: list[BugSearch] = field(default_factory=list)
+    clients: list[BugSearch] = field(default_factory=list)
 
     @property
     def killed(self) -> bool:
         """Return whether the bug was found in at least 19 of 20 searches, or in every search if there were fewer."""
-        return bool(self.inside) and sum(s.found for s in self.inside) >= 0.95 * len(self.inside)
+        return bool(self.inside) and sum(search.found for search in self.inside) >= 0.95 * len(self.inside)
 
     @property
     def cpu_s(self) -> float:
@@ -53,7 +55,8 @@ class Score:
 
     @property
     def seen_by_clients(self) -> bool:
-        return sum(search.found for search in self.clients) * 2 > len(self.clients)
+        """Return whether most of the searches that check only client histories have found the bug."""
+        return sum(search.found for search in self.clients) > len(self.clients) / 2
 
     def to_json(self) -> dict[str, Any]:
         mutant = self.mutant
@@ -82,47 +85,52 @@ class Effort:
 def score(mutants: Sequence[Mutant], effort: Effort, jobs: int, show: Callable[[Score], None]) -> list[Score]:
     """Search for each planted bug, using `jobs` processes. show: is called with each finished score"""
 
-    def searches(mutant: Mutant, repeats: int, limit_s: float, inside: bool) -> list[Future[Search]]:
-        firsts = range(effort.first, effort.first + repeats * APART, APART)
-        return [workers.submit(_search, mutant.name, first, limit_s, inside) for first in firsts]
+    def submit(mutant: Mutant, repeats: int, limit_s: float, inside: bool) -> list[Future[BugSearch]]:
+        first_seeds = range(effort.first, effort.first + repeats * APART, APART)
+        return [
+            workers.submit(_search, mutant.name, first_seed, limit_s, inside) for first_seed in first_seeds
+        ]
 
     scores = []
     with pool(jobs) as workers:
-        running = [
-            (
-                mutant,
-                searches(mutant, effort.repeats, effort.limit_s, inside=True),
-                searches(mutant, effort.client_repeats, effort.client_limit_s, inside=False),
-            )
-            for mutant in mutants
-        ]
+        pending = []
+        for mutant in mutants:
+            with_all_checks = submit(mutant, effort.repeats, effort.limit_s, inside=True)
+            with_clients_only = submit(mutant, effort.client_repeats, effort.client_limit_s, inside=False)
+            pending.append((mutant, with_all_checks, with_clients_only))
+
         try:
-            for mutant, inside, clients in running:
-                one = Score(mutant, [s.result() for s in inside], [s.result() for s in clients])
-                scores.append(one)
-                show(one)
+            for mutant, with_all_checks, with_clients_only in pending:
+                mutant_score = Score(
+                    mutant,
+                    inside=[future.result() for future in with_all_checks],
+                    clients=[future.result() for future in with_clients_only],
+                )
+                scores.append(mutant_score)
+                show(mutant_score)
         finally:
             workers.shutdown(cancel_futures=True)
     return scores
 
 
-def _search(mutant: str, first: int, limit_s: float, inside: bool) -> Search:
+def _search(mutant: str, first_seed: int, limit_s: float, inside: bool) -> BugSearch:
     """Run seed after seed until the bug is found or the CPU time is over."""
     seeds = 0
     cpu_s = 0.0
     while cpu_s < limit_s:
-        campaign = Campaign(first + seeds, 20, mutant=mutant, inside=inside)
+        campaign = Campaign(first_seed + seeds, _SEEDS_PER_SWEEP, mutant=mutant, inside=inside)
         with processes(1) as (executor, at_a_time):
             tally = sweep(campaign, executor, at_a_time)
         seeds += tally.probes
         cpu_s += tally.cpu_s
         if tally.found:
-            by = Counter(f"{f.by}: {f.kind}" for one in tally.found for f in one.findings)
-            return Search(True, seeds, cpu_s, dict(by))
-    return Search(False, seeds, cpu_s, {})
+            findings = [finding for failed_run in tally.found for finding in failed_run.findings]
+            counts = Counter(f"{finding.by}: {finding.kind}" for finding in findings)
+            return BugSearch(found=True, seeds=seeds, cpu_s=cpu_s, by=dict(counts))
+    return BugSearch(found=False, seeds=seeds, cpu_s=cpu_s, by={})
 
 
-def _as_json(search: Search) -> dict[str, Any]:
+def _as_json(search: BugSearch) -> dict[str, Any]:
     return {"found": search.found, "seeds": search.seeds, "cpu_s": round(search.cpu_s, 3), "by": search.by}
 
 
@@ -131,30 +139,33 @@ def table(scores: Sequence[Score]) -> str:
     return table_of([headings, *map(_row, scores)])
 
 
-def _row(one: Score) -> list[str]:
-    mutant = one.mutant
-    kinds = Counter(kind for search in one.inside for kind in search.by)
-    by = kinds.most_common(1)[0][0] if kinds else "not found"
-    worst = max(search.cpu_s for search in one.inside)
+def _row(mutant_score: Score) -> list[str]:
+    mutant = mutant_score.mutant
+    kinds = Counter(kind for search in mutant_score.inside for kind in search.by)
+    found_by = "not found"
+    if kinds:
+        found_by, _ = kinds.most_common(1)[0]
+    worst_cpu_s = max(search.cpu_s for search in mutant_score.inside)
     return [
         mutant.id,
         mutant.name,
         ", ".join(mutant.seen_in),
-        by,
-        f"{statistics.median(search.seeds for search in one.inside):g}",
-        f"{one.cpu_s:.2f} ({worst:.2f})",
-        _clients(one),
+        found_by,
+        f"{statistics.median(search.seeds for search in mutant_score.inside):g}",
+        f"{mutant_score.cpu_s:.2f} ({worst_cpu_s:.2f})",
+        _clients(mutant_score),
     ]
 
 
-def _clients(one: Score) -> str:
-    found = [search for search in one.clients if search.found]
-    if not one.seen_by_clients:
-        tried = sum(search.seeds for search in one.clients)
-        why = f": {one.mutant.unseen}" if one.mutant.unseen else ""
-        return f"not in {tried} seeds{why}" if tried else ""
-    seeds = statistics.median(search.seeds for search in found)
-    took_s = statistics.median(search.cpu_s for search in found)
+def _clients(mutant_score: Score) -> str:
+    """Return the cell for the column "clients alone"."""
+    successful_searches = [search for search in mutant_score.clients if search.found]
+    if not mutant_score.seen_by_clients:
+        seeds_tried = sum(search.seeds for search in mutant_score.clients)
+        reason = f": {mutant_score.mutant.unseen}" if mutant_score.mutant.unseen else ""
+        return f"not in {seeds_tried} seeds{reason}" if seeds_tried else ""
+    seeds = statistics.median(search.seeds for search in successful_searches)
+    took_s = statistics.median(search.cpu_s for search in successful_searches)
     return f"{seeds:g} seed{'' if seeds == 1 else 's'}, {took_s:.1f} s"
 
 
@@ -174,8 +185,8 @@ Written by `{command}` on {date}; {cpu}, {count} processors, load {load:.1f}, {p
 def page(scores: Sequence[Score], command: str) -> str:
     """Format the scores of all planted bugs as a Markdown page."""
     host = host_facts()
-    searches = max((len(one.inside) for one in scores), default=0)
-    client_searches = max((len(one.clients) for one in scores), default=0)
+    searches = max((len(mutant_score.inside) for mutant_score in scores), default=0)
+    client_searches = max((len(mutant_score.clients) for mutant_score in scores), default=0)
     head = _HEAD.format(
         searches=searches,
         client_searches=client_searches,
@@ -186,30 +197,34 @@ def page(scores: Sequence[Score], command: str) -> str:
         load=host["load"][0],
         python=host["python"],
     )
-    said = summary(scores)
-    rows = "".join(f"| {' | '.join(_page_row(one))} |\n" for one in scores)
-    return f"{head}{rows}\n{said[0].upper()}{said[1:]}.\n"
+    last_line = summary(scores)
+    rows = "".join(f"| {' | '.join(_page_row(mutant_score))} |\n" for mutant_score in scores)
+    return f"{head}{rows}\n{last_line[0].upper()}{last_line[1:]}.\n"
 
 
-def _page_row(one: Score) -> list[str]:
-    id_, name, seen, *rest = _row(one)
-    return [id_, one.mutant.summary, seen, *rest, f"`crosswind sweep --mutant {name}`"]
+def _page_row(mutant_score: Score) -> list[str]:
+    mutant_id, name, seen_in, *results = _row(mutant_score)
+    return [mutant_id, mutant_score.mutant.summary, seen_in, *results, f"`crosswind sweep --mutant {name}`"]
 
 
 def summary(scores: Sequence[Score]) -> str:
     """Return the last line: how many mutants were found."""
-    killed = [one for one in scores if one.killed]
-    soon = [one for one in killed if one.cpu_s < SOON_S]
-    worst = max((search.cpu_s for one in scores for search in one.inside), default=0.0)
-    said = (
-        f"found {len(killed)} of {len(scores)} mutants ({_share(killed, scores)});"
-        f" {len(soon)} ({_share(soon, scores)}) in a median under {SOON_S:g} CPU s; the longest search took"
-        f" {worst:.1f} CPU s"
+    killed_mutants = [mutant_score for mutant_score in scores if mutant_score.killed]
+    killed_soon = [mutant_score for mutant_score in killed_mutants if mutant_score.cpu_s < SOON_S]
+    worst_cpu_s = max(
+        (search.cpu_s for mutant_score in scores for search in mutant_score.inside), default=0.0
     )
-    tried = [one for one in scores if one.clients]
-    by_clients = [one for one in tried if one.seen_by_clients]
-    return said + (f"; clients alone: {len(by_clients)} ({_share(by_clients, tried)})" if tried else "")
+    line = (
+        f"found {len(killed_mutants)} of {len(scores)} mutants ({_share(killed_mutants, scores)});"
+        f" {len(killed_soon)} ({_share(killed_soon, scores)}) in a median under {SOON_S:g} CPU s;"
+        f" the longest search took {worst_cpu_s:.1f} CPU s"
+    )
+    tried_by_clients = [mutant_score for mutant_score in scores if mutant_score.clients]
+    if tried_by_clients:
+        seen_by_clients = [mutant_score for mutant_score in tried_by_clients if mutant_score.seen_by_clients]
+        line += f"; clients alone: {len(seen_by_clients)} ({_share(seen_by_clients, tried_by_clients)})"
+    return line
 
 
-def _share(some: Sequence[Score], all_: Sequence[Score]) -> str:
-    return f"{100 * len(some) / len(all_):.0f} %" if all_ else "none"
+def _share(part: Sequence[Score], whole: Sequence[Score]) -> str:
+    return f"{100 * len(part) / len(whole):.0f} %" if whole else "none"

@@ -39,12 +39,17 @@ def drive(
     """Run the search's tasks until it has no more and none is in flight. Raises ExecutorError."""
     running: dict[Future[Result_contra], Task] = {}
     while True:
-        while len(running) < at_a_time and (task := search.next_task()) is not None:
+        while len(running) < at_a_time:
+            task = search.next_task()
+            if task is None:
+                break
             running[executor.submit(work, task)] = task
         if not running:
             return
+
         wait(running, TICK_S, FIRST_COMPLETED)
-        for future in [future for future in running if future.done()]:
+        finished = [future for future in running if future.done()]
+        for future in finished:
             try:
                 result = future.result()
             except (BrokenExecutor, CancelledError):

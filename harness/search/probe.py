@@ -90,52 +90,59 @@ def probe(
     steps = simulation.schedule_of(plan) if schedule is None else schedule
     out_of_time = False
 
-    def look(_: Progress) -> None:
+    def stop_if_out_of_time(_: Progress) -> None:
         nonlocal out_of_time
         if until_s is not None and time.time() > until_s and not out_of_time:
             out_of_time = True
             _abandon(trial, clock)
 
-    trial = Trial(plan, clock, look, steps)
-    tuned = tuning or simulation.tuning(plan, steps)
-    cluster = simulation.cluster_of(plan, clock, replace(tuned, inside=inside), keeps_events=False)
+    trial = Trial(plan, clock, stop_if_out_of_time, steps)
+    chosen_tuning = tuning or simulation.tuning(plan, steps)
+    cluster = simulation.cluster_of(plan, clock, replace(chosen_tuning, inside=inside), keeps_events=False)
     watchdog = cluster.watching
     if isinstance(watchdog, Watchdog) and not to_the_end:
         watchdog.on_violation = partial(_abandon, trial, clock)
+
     findings: list[Finding] = []
     try:
-        with contextlib.suppress(HaltedError):
+        with contextlib.suppress(HaltedError):  # `_abandon` has halted the loop.
             simulation.run_in_simulator(trial, cluster, None)
     except Exception as error:
-        finding = _without_end(error)
+        finding = _non_termination(error)
         if finding is None:
             raise
         trial.abandoned = True
         findings.append(finding)
+
     if isinstance(watchdog, Watchdog):
-        findings += (Finding(INVARIANTS, v.kind, v.message, v.time_ns) for v in watchdog.violations)
+        findings += (
+            Finding(INVARIANTS, violation.kind, violation.message, violation.time_ns)
+            for violation in watchdog.violations
+        )
     if out_of_time and not findings:
         raise OutOfTimeError
     if not trial.abandoned:
-        findings += _of_clients(trial)
+        findings += _client_findings(trial)
+
+    ops = trial.recorder.ops
     return Probe(
-        plan,
-        tuple(findings),
-        "" if findings else _vacuous(trial),
-        cluster.trace_hash,
-        clock.now_ns() / 1e9,
-        time.process_time() - began_s,
-        trial.recorder.counts.total(),
-        tuple(trial.schedule),
-        Counter(op.f for op in trial.recorder.ops if op.type == "invoke" and op.process != NEMESIS),
-        Counter(op.f for op in trial.recorder.ops if op.type == "ok"),
+        plan=plan,
+        findings=tuple(findings),
+        vacuous="" if findings else _why_vacuous(trial),
+        trace_hash=cluster.trace_hash,
+        simulated_s=clock.now_ns() / 1e9,
+        cpu_s=time.process_time() - began_s,
+        operations=trial.recorder.counts.total(),
+        schedule=tuple(trial.schedule),
+        invoked=Counter(op.f for op in ops if op.type == "invoke" and op.process != NEMESIS),
+        ok=Counter(op.f for op in ops if op.type == "ok"),
     )
 
 
-def _without_end(error: BaseException) -> Finding | None:
+def _non_termination(error: BaseException) -> Finding | None:
     """Return a finding if `error` means that the simulation would never end. Otherwise return None."""
     if isinstance(error, BaseExceptionGroup):
-        return next(filter(None, map(_without_end, error.exceptions)), None)
+        return next(filter(None, map(_non_termination, error.exceptions)), None)
     if isinstance(error, StormError):
         return Finding("progress", "message-storm", f"{error}: each message leads to more messages")
     if isinstance(error, (RestlessError, StandstillError, simulation.EndlessError)):
@@ -148,73 +155,85 @@ def _abandon(trial: Trial, clock: VirtualClock) -> None:
     clock.loop.halt()
 
 
-def _of_clients(trial: Trial) -> list[Finding]:
+def _client_findings(trial: Trial) -> list[Finding]:
     """Return the violations that clients could see: a failure to recover, or a history that is not linearizable.
 
     If a fault is still active, only the check of recovery is skipped.
     """
     history = History(ops=trial.recorder.ops, facts=trial.facts)
-    found = [] if still_harmed(history) else _of_recovery(trial)
+    findings = [] if still_harmed(history) else _recovery_findings(trial)
     verdict = linearizability(history)
-    found += (
+    findings += (
         Finding(verdict.checker, anomaly.kind, anomaly.message, anomaly.time_ns)
         for anomaly in verdict.anomalies
     )
     if verdict.valid is Validity.UNKNOWN:
-        found.append(Finding(verdict.checker, "undecided", verdict.summary))
-    return found
+        findings.append(Finding(verdict.checker, "undecided", verdict.summary))
+    return findings
 
 
-def _of_recovery(trial: Trial) -> list[Finding]:
-    found = []
+def _recovery_findings(trial: Trial) -> list[Finding]:
+    """Return a finding for each way in which the cluster failed to recover after the last fault."""
+    problems = []  # (kind, message)
     facts = trial.facts
     if not facts.get("recovered"):
-        found.append(("no-recovery", "no command was acknowledged after the last fault was healed"))
+        problems.append(("no-recovery", "no command was acknowledged after the last fault was healed"))
     reads = facts.get("final_reads", {"wanted": 0, "answered": 0})
     if reads["answered"] < reads["wanted"]:
-        found.append(
+        problems.append(
             ("no-final-reads", f"only {reads['answered']} of {reads['wanted']} final reads were answered")
         )
     if facts.get("recovered") and not facts.get("settled"):
-        found.append(("not-settled", "not every node caught up after the last fault was healed"))
+        problems.append(("not-settled", "not every node caught up after the last fault was healed"))
     if not facts.get("workers_online", True):
-        offline = ", ".join(_offline(trial)) or "every worker"
-        said = f"the leader did not take {offline} for online within {WORKERS_DEADLINE_S:g} s of the last fault's end"
-        found.append(("workers-offline", said))
-    because = _reason(trial) if found else ""
-    return [Finding("recovery", kind, message + because) for kind, message in found]
+        offline = ", ".join(_offline_workers(trial)) or "every worker"
+        deadline = f"{WORKERS_DEADLINE_S:g} s of the last fault's end"
+        problems.append(
+            ("workers-offline", f"the leader did not take {offline} for online within {deadline}")
+        )
+
+    explanation = _describe_lagging_nodes(trial) if problems else ""
+    return [Finding("recovery", kind, message + explanation) for kind, message in problems]
 
 
-def _offline(trial: Trial) -> list[str]:
+def _offline_workers(trial: Trial) -> list[str]:
     """Return the workers that were not online in the leader's latest report."""
     states = trial.watch.worker_states if trial.watch is not None else []
-    last = states[-1]["workers"] if states else {}
-    return [worker for worker in trial.facts["workers"] if last.get(worker) != "online"]
+    last_report = states[-1]["workers"] if states else {}
+    return [worker for worker in trial.facts["workers"] if last_report.get(worker) != "online"]
 
 
-def _reason(trial: Trial) -> str:
+def _describe_lagging_nodes(trial: Trial) -> str:
     """Describe the nodes that lag behind or do not answer. For each node that exited, add its first error."""
     status = trial.watch.status if trial.watch is not None else {}
     committed = max((int(answer["commit_index"]) for answer in status.values()), default=0)
-    errors = {exit_["node"]: exit_ for exit_ in reversed(trial.facts["exits"])}
-    said = []
+    first_exits = {node_exit["node"]: node_exit for node_exit in reversed(trial.facts["exits"])}
+
+    descriptions = []
     for node in trial.facts["nodes"]:
         if node not in status:
-            said.append(f"{node} does not answer")
+            description = f"{node} does not answer"
         elif int(status[node]["applied_index"]) < committed:
-            said.append(f"{node} has applied {status[node]['applied_index']} of {committed} entries")
+            description = f"{node} has applied {status[node]['applied_index']} of {committed} entries"
         else:
             continue
-        if node in errors:
-            said[-1] += f"; it stopped at {errors[node]['time_ns'] / 1e9:.3f} s: {errors[node]['why']}"
-    return ": " + "; ".join(said) if said else ""
+        if node in first_exits:
+            first_exit = first_exits[node]
+            description += f"; it stopped at {first_exit['time_ns'] / 1e9:.3f} s: {first_exit['why']}"
+        descriptions.append(description)
+
+    if not descriptions:
+        return ""
+    return ": " + "; ".join(descriptions)
 
 
-def _vacuous(trial: Trial) -> str:
-    """Return why the run could not have shown a violation: a fault took no effect or did not end, or too few
-    operations succeeded."""
-    if left := still_harmed(History(facts=trial.facts)):
-        return left[0]
+def _why_vacuous(trial: Trial) -> str:
+    """Return why the run could not have shown a violation, or "" if it could have.
+
+    The reasons are that a fault did not end, that too few operations succeeded, or that no fault took effect.
+    """
+    if unhealed_faults := still_harmed(History(facts=trial.facts)):
+        return unhealed_faults[0]
     if trial.recorder.counts["ok"] < LEAST_OPERATIONS:
         return f"only {trial.recorder.counts['ok']} operations were acknowledged"
     if not trial.schedule:

@@ -35,13 +35,15 @@ class OnProcesses:
     first_runs: dict[str, Path] = field(default_factory=dict)
 
     def __call__(self, one: Saved, kind: str | None) -> Shown:
+        """Repeat the run until it shows this kind of violation, or any if `kind` is None. Give up after a few tries."""
         for _ in range(TRIES):
             result = again(one.plan, self.runs, one.schedule, None)
-            broken = [verdict for verdict in result.verdicts if verdict.valid is Validity.NO]
-            kinds = tuple(anomaly.kind for verdict in broken for anomaly in verdict.anomalies)
             for violation in _violations(result):
                 self.first_runs.setdefault(violation, result.directory)
-            if kinds and kind in (None, *kinds):
+
+            failed_verdicts = [verdict for verdict in result.verdicts if verdict.valid is Validity.NO]
+            kinds = tuple(anomaly.kind for verdict in failed_verdicts for anomaly in verdict.anomalies)
+            if kinds and (kind is None or kind in kinds):
                 self.shown = result.directory
                 _, findings = findings_of(load(result.directory))
                 return Shown(kinds, blamed=findings[0].step)
@@ -73,12 +75,17 @@ def shrink_on_processes(was: Saved, limit_s: float = LIMIT_S) -> str:
             directory: os.path.relpath(shutil.move(directory, RUNS / directory.name))
             for directory in {repeat.shown, *other_runs.values()}
         }
-    kept = saved_at[repeat.shown]
-    plan = shrunk.saved.plan
-    plan = replace(plan, schedule=kept) if shrunk.after else replace(plan, nemeses=("none",))
-    argument = f"schedule={kept!r}" if shrunk.after else "nemesis='none'"
-    line = pasteable(plan.command) if plan.loadable else f"crosswind.run(…, seed={plan.seed}, {argument})"
-    lines = [shrunk.told("s"), f"  run:    {kept}", f"  again:  {line}"]
+
+    smallest_run = saved_at[repeat.shown]
+    if shrunk.after:  # Some faults are left.
+        plan = replace(shrunk.saved.plan, schedule=smallest_run)
+        argument = f"schedule={smallest_run!r}"
+    else:
+        plan = replace(shrunk.saved.plan, nemeses=("none",))
+        argument = "nemesis='none'"
+    command = pasteable(plan.command) if plan.loadable else f"crosswind.run(…, seed={plan.seed}, {argument})"
+
+    lines = [shrunk.told("s"), f"  run:    {smallest_run}", f"  again:  {command}"]
     lines += [f"  first run with {violation}: {saved_at[path]}" for violation, path in other_runs.items()]
     return "\n".join(lines)
 
@@ -86,9 +93,10 @@ def shrink_on_processes(was: Saved, limit_s: float = LIMIT_S) -> str:
 def shrink_result(result: Result) -> str:
     """Shrink a run that has just failed, reusing the objects that its test passed in. Return a summary."""
     kinds = tuple(anomaly.kind for verdict in result.verdicts for anomaly in verdict.anomalies)
+    failed_run = Saved(
+        replace(result.plan, schedule=None), result.schedule, tuning=None, trace_hash="", kinds=kinds
+    )
     try:
-        return shrink_on_processes(
-            Saved(replace(result.plan, schedule=None), result.schedule, None, "", kinds)
-        )
+        return shrink_on_processes(failed_run)
     except CannotShrinkError as error:
         return str(error)

@@ -14,6 +14,7 @@ from crosswind.reports.stored.record import RecordError
 
 # How many seeds a regression test tries: its own, and those after it.
 SEEDS = 20
+# {the code of an event in the simulator's trace: what the node did}
 WHAT = {
     1: "received a vote request",
     2: "received a vote reply",
@@ -33,12 +34,14 @@ class PartedError(Exception):
 
 
 def replay(path: Path, runs: Path = RUNS) -> Result:
-    """Repeat the run, into a run directory of its own. Raises RecordError for a run that cannot be repeated,
-    PartedError if the traces differ."""
-    was = saved.of_run(path)
-    result = again(was.plan, runs, was.schedule, was.tuning)
-    if saved.of_run(result.directory).trace_hash != was.trace_hash:
-        raise PartedError(_where(path, result.directory))
+    """Repeat the run, into a run directory of its own.
+
+    Raises RecordError for a run that cannot be repeated, and PartedError if the traces differ.
+    """
+    original = saved.of_run(path)
+    result = again(original.plan, runs, original.schedule, original.tuning)
+    if saved.of_run(result.directory).trace_hash != original.trace_hash:
+        raise PartedError(_first_difference(path, result.directory))
     return result
 
 
@@ -49,25 +52,27 @@ def found_again(text: str, seeds: int = SEEDS) -> Probe:
     Return the first run with the same kind of violation. If there is none, return the first run with any violation,
     or else the first run. Raises RecordError.
     """
-    was = saved.of_json(text, "this schedule")
+    original = saved.of_json(text, "this schedule")
     best: Probe | None = None
-    for seed in range(was.plan.seed, was.plan.seed + seeds):
-        one = probe(replace(was.plan, seed=seed), schedule=was.schedule, tuning=was.tuning)
-        if one.kinds & set(was.kinds):
-            return one
-        if best is None or (one.findings and not best.findings):
-            best = one
+    for seed in range(original.plan.seed, original.plan.seed + seeds):
+        result = probe(replace(original.plan, seed=seed), schedule=original.schedule, tuning=original.tuning)
+        if result.kinds & set(original.kinds):
+            return result
+        if best is None or (result.findings and not best.findings):
+            best = result
     assert best is not None
     return best
 
 
-def _where(before: Path, now: Path) -> str:
+def _first_difference(original: Path, repetition: Path) -> str:
     """Describe the first step in which two traces differ."""
-    traces = [_trace(path / "nodes" / "trace.jsonl") for path in (before, now)]
-    for number, (then, this) in enumerate(zip_longest(*traces), start=1):
-        if then != this:
-            return f"step {number} differs: before, {_said(then)}; now, {_said(this)} ({now})"
-    return f"the saved trace_hash does not belong to the saved trace ({now})"
+    traces = [_trace(path / "nodes" / "trace.jsonl") for path in (original, repetition)]
+    for number, (original_step, repeated_step) in enumerate(zip_longest(*traces), start=1):
+        if original_step != repeated_step:
+            before = _describe_step(original_step)
+            now = _describe_step(repeated_step)
+            return f"step {number} differs: before, {before}; now, {now} ({repetition})"
+    return f"the saved trace_hash does not belong to the saved trace ({repetition})"
 
 
 def _trace(path: Path) -> list[list[int]]:
@@ -77,8 +82,8 @@ def _trace(path: Path) -> list[list[int]]:
         raise RecordError(f"{path}: cannot be read: {error}") from None
 
 
-def _said(step: list[int] | None) -> str:
+def _describe_step(step: list[int] | None) -> str:
     if step is None:
         return "the run had ended"
-    time_ns, node, what, number = step
-    return f"node {node} {WHAT.get(what, what)} ({number}) at {time_ns / 1e9:.6f} s"
+    time_ns, node, event, number = step
+    return f"node {node} {WHAT.get(event, event)} ({number}) at {time_ns / 1e9:.6f} s"

@@ -56,55 +56,62 @@ def of_run(path: Path, *, simulated: bool = True) -> Saved:
     run = load_run(path)
     expect_loadable(run)
     facts = run.history.facts
-    said = {
+    stored = {
         "plan": run.meta.get("plan"),
         "schedule": run.meta.get("schedule"),
         "tuning": facts.get("tuning"),
         "trace_hash": facts.get("trace_hash"),
         "kinds": [anomaly.kind for verdict in run.verdicts or () for anomaly in verdict.anomalies],
     }
-    return _checked(said, str(path / "run.json"), simulated=simulated)
+    return _parse(stored, str(path / "run.json"), simulated=simulated)
 
 
 def of_json(text: str, where: str) -> Saved:
     """Read what Saved.to_json wrote. `where` names it in errors. Raises RecordError."""
     try:
-        said = json.loads(text)
+        stored = json.loads(text)
     except ValueError as error:
         raise RecordError(f"{where}: not JSON, or cut short ({error})") from None
-    if not isinstance(said, dict) or (said.get("format"), said.get("version")) != (FORMAT, VERSION):
+    if not isinstance(stored, dict) or (stored.get("format"), stored.get("version")) != (FORMAT, VERSION):
         raise RecordError(f"{where}: expected {FORMAT} version {VERSION}, as `crosswind shrink` writes it")
-    return _checked(said, where)
+    return _parse(stored, where)
 
 
-def _checked(said: Mapping[str, Any], where: str, *, simulated: bool = True) -> Saved:
-    plan = said.get("plan")
-    if not isinstance(plan, dict):
+def _parse(stored: Mapping[str, Any], where: str, *, simulated: bool = True) -> Saved:
+    """Check and convert the stored inputs of a run. `where` names their source in errors. Raises RecordError."""
+    plan_json = stored.get("plan")
+    if not isinstance(plan_json, dict):
         raise RecordError(f"{where}: there is no plan; the run was probably interrupted")
-    if full_name(str(plan.get("cluster"))) != SIMULATOR:
+
+    if full_name(str(plan_json.get("cluster"))) != SIMULATOR:
         if simulated:
             raise RecordError(
-                f"{where}: this run used cluster {plan.get('cluster')!r},"
+                f"{where}: this run used cluster {plan_json.get('cluster')!r},"
                 " but only the simulator repeats a run step by step; to repeat its faults,"
                 f" run `pytest --schedule={Path(where).parent}`"
             )
-        said = {**said, "tuning": {}, "trace_hash": ""}
-    elif plan.get("system", ORCHESTRATOR) != ORCHESTRATOR:
-        raise RecordError(f"{where}: the simulator runs only the orchestrator, not {plan['system']!r}")
-    tuning = said.get("tuning")
-    trace_hash = said.get("trace_hash")
-    kinds = said.get("kinds")
-    if not isinstance(tuning, dict) or not isinstance(trace_hash, str) or not isinstance(kinds, list):
+        stored = {**stored, "tuning": {}, "trace_hash": ""}  # A run on real processes has neither.
+    elif plan_json.get("system", ORCHESTRATOR) != ORCHESTRATOR:
+        raise RecordError(f"{where}: the simulator runs only the orchestrator, not {plan_json['system']!r}")
+
+    tuning_json = stored.get("tuning")
+    trace_hash = stored.get("trace_hash")
+    kinds = stored.get("kinds")
+    if not isinstance(tuning_json, dict) or not isinstance(trace_hash, str) or not isinstance(kinds, list):
         raise RecordError(f"{where}: no tuning or trace_hash; the run was probably interrupted")
+
     try:
-        made = Plan.from_json({**plan, "schedule": None})  # its file may be gone, and is saved here
-        schedule = from_json(said.get("schedule"), known=made.faults())
-        tuned = Tuning(knobs.from_json(tuning["knobs"]), bool(tuning.get("workers"))) if tuning else None
+        # The schedule's file may be gone, so the steps are taken from the stored copy.
+        plan = Plan.from_json({**plan_json, "schedule": None})
+        schedule = from_json(stored.get("schedule"), known=plan.faults())
+        tuning = None
+        if tuning_json:
+            tuning = Tuning(knobs.from_json(tuning_json["knobs"]), bool(tuning_json.get("workers")))
     except (PlanError, ScheduleError, knobs.KnobError) as error:
         raise RecordError(f"{where}: {error}") from None
     except TypeError:
-        known = ", ".join(field.name for field in fields(Plan))
+        field_names = ", ".join(field.name for field in fields(Plan))
         raise RecordError(
-            f"{where}: the plan was saved by another version; this version expects {known}"
+            f"{where}: the plan was saved by another version; this version expects {field_names}"
         ) from None
-    return Saved(made, schedule, tuned, trace_hash, tuple(dict.fromkeys(map(str, kinds))))
+    return Saved(plan, schedule, tuning, trace_hash, tuple(dict.fromkeys(map(str, kinds))))

@@ -7,6 +7,7 @@ leaving out a fault does not change the other random choices.
 
 from __future__ import annotations
 
+import math
 import time
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
@@ -28,7 +29,7 @@ TRIES = 400
 LEAD_S = 3.0
 CALM_S = 3.0
 
-Fault = tuple[Step, Step]
+Fault = tuple[Step, Step]  # The step that injects it, and the step that heals it.
 
 
 @dataclass
@@ -56,12 +57,12 @@ class Shrunk:
     def told(self, unit: str) -> str:
         """Describe the run that is left after shrinking. unit: the unit of `took_s`"""
         kind = self.saved.kinds[0]
-        took = f"{self.tries} runs, {self.took_s:.1f} {unit}"
-        steps = [f"  {s.at_s:7.3f} s  {s.action:<6}  {s.label}" for s in self.saved.schedule]
-        lines = [f"{kind} needs {self.after} of {self.before} faults ({took})", *steps]
+        effort = f"{self.tries} runs, {self.took_s:.1f} {unit}"
+        steps = [f"  {step.at_s:7.3f} s  {step.action:<6}  {step.label}" for step in self.saved.schedule]
+        lines = [f"{kind} needs {self.after} of {self.before} faults ({effort})", *steps]
         if self.lost_all_faults:
             lines = [
-                f"{kind} also shows without any fault ({took})",
+                f"{kind} also shows without any fault ({effort})",
                 "  That is a finding of its own. The original run had faults, and may show another bug.",
             ]
         if self.other_kinds:
@@ -92,10 +93,10 @@ class CannotShrinkError(Exception):
 
 def simulated(one: Saved, kind: str | None) -> Shown:
     """Repeat a run of the simulator."""
-    from crosswind.harness.search.probe import probe  # with gRPC
+    from crosswind.harness.search.probe import probe  # It imports gRPC, which other systems do not need.
 
-    found = probe(one.plan, schedule=one.schedule, tuning=one.tuning)
-    return Shown(tuple(finding.kind for finding in found.findings), f"{found.trace_hash:016x}")
+    result = probe(one.plan, schedule=one.schedule, tuning=one.tuning)
+    return Shown(tuple(finding.kind for finding in result.findings), f"{result.trace_hash:016x}")
 
 
 def shrink(
@@ -108,72 +109,86 @@ def shrink(
 
     limit_s: seconds of `clock`. Raises CannotShrinkError if the run, repeated, shows no violation.
     """
-    return _Shrinking(was, limit_s, repeat, clock).run()
+    return _Shrinker(was, limit_s, repeat, clock).run()
 
 
-class _Shrinking:
-    def __init__(self, was: Saved, limit_s: float, repeat: Repeat, clock: Callable[[], float]) -> None:
+class _Shrinker:
+    """The state of one shrinking. `_best` is the smallest run so far that shows the violation `_kind`."""
+
+    def __init__(self, original: Saved, limit_s: float, repeat: Repeat, clock: Callable[[], float]) -> None:
         self._limit_s = limit_s
         self._repeat = repeat
         self._clock = clock
         self._began_s = clock()
         self._tries = 0
-        self._was = was
-        self._seen_kinds = list(was.kinds)
-        first = self._probe(was, None)
-        if not first.kinds:
+        self._original = original
+        self._seen_kinds = list(original.kinds)
+
+        first_repeat = self._probe(original, None)
+        if not first_repeat.kinds:
             raise CannotShrinkError(
                 "the run shows no violation when it is repeated; there is nothing to shrink"
             )
         # Later violations may be consequences of the first.
         # The repeat may also show another violation than the original run, and that must not take its place.
-        self._kind = next((kind for kind in first.kinds if kind in was.kinds), first.kinds[0])
-        self._best = replace(was, kinds=(self._kind,))
-        self._trace_hash = first.trace_hash
-        self._blamed = first.blamed
+        self._kind = next(
+            (kind for kind in first_repeat.kinds if kind in original.kinds), first_repeat.kinds[0]
+        )
+        self._best = replace(original, kinds=(self._kind,))
+        self._trace_hash = first_repeat.trace_hash
+        self._blamed = first_repeat.blamed
 
     def run(self) -> Shrunk:
-        before = len(pairs(self._was.schedule))
-        if alone := sooner([step for step in self._was.schedule if step.number == self._blamed]):
-            plan = self._best.plan
-            plan = replace(
-                plan, nemeses=plan.nemeses_of(alone), time_limit_s=round(alone[-1].at_s + CALM_S, 1)
-            )
-            self._attempt(replace(self._best, plan=plan, schedule=alone))
-        self._fewer(lambda fault: not _is_noise(fault))
-        self._fewer(_is_noise)
-        self._plainer()
-        self._shorter()
+        faults_before = len(pairs(self._original.schedule))
+        self._try_blamed_fault_alone()
+        self._remove_faults(lambda fault: not _is_noise(fault))
+        self._remove_faults(_is_noise)
+        self._simplify_tuning()
+        self._shorten_faults()
         self._end_sooner()
-        # The shorter run with plainer tuning may need fewer faults.
+
+        # The shorter run with simpler tuning may need fewer faults.
         schedule = self._best.schedule
-        self._fewer(lambda fault: True)
+        self._remove_faults(lambda fault: True)
         if self._best.schedule != schedule:
             self._end_sooner()
-        best = replace(self._best, trace_hash=self._trace_hash)
-        after = len(pairs(best.schedule))
-        other_kinds = tuple(kind for kind in dict.fromkeys(self._seen_kinds) if kind != self._kind)
-        return Shrunk(best, self._tries, self._clock() - self._began_s, before, after, other_kinds)
 
-    def _fewer(self, about: Callable[[Fault], bool]) -> None:
-        """Leave out as many faults as possible among those for which `about` is true."""
-        faults = [fault for fault in pairs(self._best.schedule) if about(fault)]
-        rest = [fault for fault in pairs(self._best.schedule) if not about(fault)]
-        if faults and self._try(_schedule(rest)):
+        best = replace(self._best, trace_hash=self._trace_hash)
+        faults_after = len(pairs(best.schedule))
+        other_kinds = tuple(kind for kind in dict.fromkeys(self._seen_kinds) if kind != self._kind)
+        return Shrunk(
+            best, self._tries, self._clock() - self._began_s, faults_before, faults_after, other_kinds
+        )
+
+    def _try_blamed_fault_alone(self) -> None:
+        """Try a short run that has only the fault which is the likeliest cause, if that fault is known."""
+        steps = sooner([step for step in self._original.schedule if step.number == self._blamed])
+        if not steps:
             return
+        plan = self._best.plan
+        plan = replace(plan, nemeses=plan.nemeses_of(steps), time_limit_s=round(steps[-1].at_s + CALM_S, 1))
+        self._attempt(replace(self._best, plan=plan, schedule=steps))
+
+    def _remove_faults(self, is_candidate: Callable[[Fault], bool]) -> None:
+        """Leave out as many of the candidate faults as possible."""
+        candidates = [fault for fault in pairs(self._best.schedule) if is_candidate(fault)]
+        other_faults = [fault for fault in pairs(self._best.schedule) if not is_candidate(fault)]
+        if candidates and self._try_schedule(_schedule(other_faults)):
+            return
+
         pieces = 2
-        while len(faults) >= 2:
-            for kept in without_a_piece(faults, pieces):
-                if self._try(_schedule([*rest, *kept])):
-                    faults = kept
+        while len(candidates) >= 2:
+            for remaining in without_a_piece(candidates, pieces):
+                if self._try_schedule(_schedule([*other_faults, *remaining])):
+                    candidates = remaining
                     pieces = max(pieces - 1, 2)
                     break
-            else:
-                if pieces >= len(faults):
+            else:  # No piece can be left out, so try smaller pieces.
+                if pieces >= len(candidates):
                     return
-                pieces = min(2 * pieces, len(faults))
+                pieces = min(2 * pieces, len(candidates))
 
-    def _plainer(self) -> None:
+    def _simplify_tuning(self) -> None:
         """Try to replace the simulator's randomized settings with the defaults, and to remove the workers.
 
         The defaults match real clusters. A change is kept only if the run still shows the violation.
@@ -183,29 +198,34 @@ class _Shrinking:
         self._attempt(replace(self._best, tuning=replace(self._best.tuning, knobs=Knobs(), workers=False)))
         self._attempt(replace(self._best, tuning=replace(self._best.tuning, workers=False)))
 
-    def _shorter(self) -> None:
+    def _shorten_faults(self) -> None:
         """Shorten each fault as far as possible."""
-        for number in [inject.number for inject, _ in pairs(self._best.schedule)]:
+        numbers = [inject.number for inject, _ in pairs(self._best.schedule)]
+        for number in numbers:
             for share in SHARES:
-                faults = pairs(self._best.schedule)
-                shorter = [_cut(fault, share) if fault[0].number == number else fault for fault in faults]
-                if self._try(_schedule(shorter)):
+                faults = [
+                    _shortened((inject, heal), share) if inject.number == number else (inject, heal)
+                    for inject, heal in pairs(self._best.schedule)
+                ]
+                if self._try_schedule(_schedule(faults)):
                     break
 
     def _end_sooner(self) -> None:
         """End the load soon after the last fault."""
         faults = pairs(self._best.schedule)
-        names = self._best.plan.nemeses_of(self._best.schedule)
-        plan = replace(self._best.plan, nemeses=names)
-        over_s = max((heal.at_s for _, heal in faults), default=0.0)
-        for calm_s in (1.0, 3.0):
-            limit_s = max(3.0, round(over_s + calm_s, 1))
-            shorter = replace(plan, time_limit_s=min(limit_s, plan.time_limit_s))
-            is_smaller = shorter.length_s < self._best.plan.length_s or names != self._best.plan.nemeses
-            if is_smaller and self._attempt(replace(self._best, plan=shorter)):
+        nemeses = self._best.plan.nemeses_of(self._best.schedule)
+        plan = replace(self._best.plan, nemeses=nemeses)
+        last_heal_s = max((heal.at_s for _, heal in faults), default=0.0)
+        for fault_free_s in (1.0, 3.0):
+            limit_s = max(3.0, round(last_heal_s + fault_free_s, 1))  # A plan allows no less than 3 s.
+            shorter_plan = replace(plan, time_limit_s=min(limit_s, plan.time_limit_s))
+            is_smaller = (
+                shorter_plan.length_s < self._best.plan.length_s or nemeses != self._best.plan.nemeses
+            )
+            if is_smaller and self._attempt(replace(self._best, plan=shorter_plan)):
                 return
 
-    def _try(self, schedule: Schedule) -> bool:
+    def _try_schedule(self, schedule: Schedule) -> bool:
         return schedule != self._best.schedule and self._attempt(replace(self._best, schedule=schedule))
 
     def _attempt(self, smaller: Saved) -> bool:
@@ -214,24 +234,24 @@ class _Shrinking:
             return False
         if self._clock() - self._began_s > self._limit_s:
             return False
-        now = self._probe(smaller, self._kind)
-        if self._kind not in now.kinds:
+        shown = self._probe(smaller, self._kind)
+        if self._kind not in shown.kinds:
             return False
         self._best = smaller
-        self._trace_hash = now.trace_hash
+        self._trace_hash = shown.trace_hash
         return True
 
-    def _probe(self, one: Saved, kind: str | None) -> Shown:
+    def _probe(self, saved: Saved, kind: str | None) -> Shown:
         self._tries += 1
-        shown = self._repeat(one, kind)
+        shown = self._repeat(saved, kind)
         self._seen_kinds += shown.kinds
         return shown
 
 
 def sooner(steps: Sequence[Step]) -> Schedule:
     """Shift all steps earlier by the same amount, so that the first begins after at most LEAD_S seconds."""
-    early_s = max(0.0, steps[0].at_s - LEAD_S) if steps else 0.0
-    return tuple(replace(step, at_s=round(step.at_s - early_s, 3)) for step in steps)
+    shift_s = max(0.0, steps[0].at_s - LEAD_S) if steps else 0.0
+    return tuple(replace(step, at_s=round(step.at_s - shift_s, 3)) for step in steps)
 
 
 def _schedule(faults: Sequence[Fault]) -> Schedule:
@@ -239,17 +259,19 @@ def _schedule(faults: Sequence[Fault]) -> Schedule:
 
 
 def _is_noise(fault: Fault) -> bool:
-    return isinstance(NEMESES.get(fault[0].nemesis), PacketNemesis)
+    """Return whether a fault only disturbs packets, for example by losing or delaying them."""
+    inject, _ = fault
+    return isinstance(NEMESES.get(inject.nemesis), PacketNemesis)
 
 
 def without_a_piece(faults: Sequence[Fault], pieces: int) -> Iterator[list[Fault]]:
     """Split `faults` into chunks. For each chunk, yield a copy of the list without that chunk."""
-    size = -(-len(faults) // pieces)
+    size = math.ceil(len(faults) / pieces)
     for start in range(0, len(faults), size):
         yield [*faults[:start], *faults[start + size :]]
 
 
-def _cut(fault: Fault, share: float) -> Fault:
+def _shortened(fault: Fault, share: float) -> Fault:
     inject, heal = fault
     length_s = max(SHORTEST_S, (heal.at_s - inject.at_s) * share)
     return inject, replace(heal, at_s=round(inject.at_s + length_s, 3))

@@ -21,14 +21,14 @@ WORKLOADS = ("append", "register")
 NEMESES = ("swarm",)
 RATE = 8.0
 CONCURRENCY = 5
-# The share of the seeds that have five voters, and else three.
+# This share of the seeds has five voters. The others have three.
 FIVE_VOTERS = 0.15
-# After so many operations of one kind, one of them must have succeeded.
+# After this many operations of one kind, one of them must have succeeded.
 MANY = 100
-# Seeds in one task.
+# The most seeds in one task.
 CHUNK = 10
 # A planted bug changes the whole process, and Dask may run several tasks in one.
-_ALONE = threading.Lock()
+_PROCESS_LOCK = threading.Lock()
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,6 +54,7 @@ class Campaign:
 
     def plan(self, seed: int) -> Plan:
         """Return the plan of this seed's run. Raises PlanError."""
+        drawn_nodes = 5 if Random(f"{seed}/nodes").random() < FIVE_VOTERS else 3
         return Plan(
             self.workloads[seed % len(self.workloads)],
             self.nemeses,
@@ -61,7 +62,7 @@ class Campaign:
             SIMULATOR,
             rate=self.rate,
             concurrency=self.concurrency,
-            nodes=self.nodes or (5 if Random(f"{seed}/nodes").random() < FIVE_VOTERS else 3),
+            nodes=self.nodes or drawn_nodes,
             mutant=self.mutant,
         )
 
@@ -101,13 +102,15 @@ class Tally:
     @property
     def by_checker(self) -> dict[str, int]:
         """Return {checker: runs in which it found a violation}."""
-        counts = Counter(by for one in self.found for by in dict.fromkeys(f.by for f in one.findings))
+        counts: Counter[str] = Counter()
+        for failed_run in self.found:
+            counts.update({finding.by for finding in failed_run.findings})
         return dict(sorted(counts.items()))
 
     @property
     def never_ok(self) -> dict[str, int]:
         """Return {kind of operation: number of calls} for the kinds that were called often but never succeeded."""
-        return {f: n for f, n in sorted(self.invoked.items()) if n >= MANY and not self.ok[f]}
+        return {f: calls for f, calls in sorted(self.invoked.items()) if calls >= MANY and not self.ok[f]}
 
     @property
     def showed_nothing(self) -> bool:
@@ -116,7 +119,7 @@ class Tally:
 
     @property
     def first_failing_seed(self) -> int | None:
-        return min((one.plan.seed for one in self.found), default=None)
+        return min((failed_run.plan.seed for failed_run in self.found), default=None)
 
     def to_json(self) -> dict[str, Any]:
         return {
@@ -163,16 +166,18 @@ class _Sweep:
         campaign = self._campaign
         tally = self.tally
         out_of_time = campaign.limit_s is not None and tally.wall_s > campaign.limit_s
-        return None if out_of_time or (tally.found and not campaign.count_all) else next(self._chunks, None)
+        if out_of_time or (tally.found and not campaign.count_all):
+            return None
+        return next(self._chunks, None)
 
     def take(self, task: range, result: list[Probe]) -> None:
-        for one in result:
-            self.tally.add(one)
+        for run in result:
+            self.tally.add(run)
         self.tally.wall_s = time.monotonic() - self._began_s
         self._show(self.tally)
 
     def tick(self) -> bool:
-        return True  # the tasks keep the time themselves
+        return True  # The tasks watch the time limit themselves.
 
     def lost(self, tasks: list[range]) -> str:
         return (
@@ -187,8 +192,8 @@ def probe_all(campaign: Campaign, seeds: Sequence[int], until_s: float | None = 
     until_s: the wall-clock time (time.time()) at which to stop. A run that is interrupted then does not count
     """
     probes: list[Probe] = []
-    with _ALONE:
-        gc.disable()  # it would scan everything that the process holds, again and again
+    with _PROCESS_LOCK:
+        gc.disable()  # The collector would scan everything that the process holds, again and again.
         try:
             for seed in seeds:
                 probes.append(probe(campaign.plan(seed), inside=campaign.inside, until_s=until_s))
@@ -205,10 +210,10 @@ def probe_all(campaign: Campaign, seeds: Sequence[int], until_s: float | None = 
 
 def _chunks(campaign: Campaign) -> Iterator[range]:
     """Yield the seeds in groups, small ones first, so that a bug that shows at once is reported at once."""
-    at = campaign.first
+    start = campaign.first
     end = campaign.first + campaign.seeds
     size = 1
-    while at < end:
-        yield range(at, min(at + size, end))
-        at += size
+    while start < end:
+        yield range(start, min(start + size, end))
+        start += size
         size = min(2 * size, CHUNK)

@@ -5,7 +5,7 @@ from pathlib import Path
 from types import SimpleNamespace
 
 from crosswind.checkers.verdict import Anomaly, Validity, Verdict
-from crosswind.harness.cli.sweep import _tell_failures
+from crosswind.harness.cli.sweep import _print_failures
 from crosswind.harness.planning.plan import Plan
 from crosswind.harness.search import repeat
 from crosswind.harness.search.probe import Finding
@@ -66,7 +66,7 @@ def test_a_sweep_prints_each_kind_of_violation(capsys):
         SimpleNamespace(plan=campaign.plan(seed), findings=[Finding("checker", kind, "") for kind in kinds])
         for seed, kinds in kinds_by_seed.items()
     ]
-    _tell_failures(campaign, Tally(found=found), ())
+    _print_failures(campaign, Tally(found=found), ())
     output = capsys.readouterr().out
     assert "also:    checker: stale-read" in output
     assert "seed 2" not in output

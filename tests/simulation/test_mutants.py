@@ -10,7 +10,7 @@ import pytest
 
 from crosswind.harness.cli import main
 from crosswind.harness.search.executors import processes
-from crosswind.harness.search.kill_score import Score, Search, summary
+from crosswind.harness.search.kill_score import BugSearch, Score, summary
 from crosswind.harness.search.sweep import Campaign, sweep
 from crosswind.system.orchestrator.mutants import MUTANTS, Mutant, Place, planted, resolve
 from crosswind.system.orchestrator.mutants.mutant import replaced
@@ -161,13 +161,13 @@ def test_a_bug_that_is_not_found_fails_the_command(capsys: pytest.CaptureFixture
     ("found", "of", "killed"), [(0, 0, False), (1, 1, True), (4, 5, False), (19, 20, True), (18, 20, False)]
 )
 def test_killed_is_nineteen_of_twenty(found: int, of: int, killed: bool) -> None:
-    searches = [Search(number < found, 3, 0.5, {}) for number in range(of)]
+    searches = [BugSearch(number < found, 3, 0.5, {}) for number in range(of)]
     assert Score(MUTANTS["figure-eight"], searches).killed == killed
 
 
 def test_the_summary_counts() -> None:
     soon, late, missed = (
-        Score(mutant, [Search(found, 3, cpu_s, {})], [Search(by_clients, 3, 1.0, {})])
+        Score(mutant, [BugSearch(found, 3, cpu_s, {})], [BugSearch(by_clients, 3, 1.0, {})])
         for mutant, found, cpu_s, by_clients in zip(
             MUTANTS.values(), (True, True, False), (0.5, 30.0, 60.0), (True, False, False), strict=False
         )

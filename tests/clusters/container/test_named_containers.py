@@ -13,7 +13,7 @@ import pytest
 from crosswind.clusters.container.engine import Engine
 from crosswind.clusters.container.sidecar import image
 from crosswind.clusters.errors import ClusterError
-from crosswind.harness.cli.fault import Asked
+from crosswind.harness.cli.fault import FaultRequest
 from crosswind.harness.cli.fault_process import carry_out
 from tests.clusters.orchestrator.docker_lab import docker
 
@@ -40,7 +40,7 @@ def containers() -> Iterator[None]:
 
 def fault(kind: str, *sides: str, for_s: float = 0.5, by_ms: float = 0) -> int:
     async def test() -> int:
-        asked = Asked(
+        asked = FaultRequest(
             kind,
             [side.split(",") for side in sides],
             by_ms=by_ms,

@@ -208,14 +208,14 @@ async def slow_answer(client):
 
 @pytest.mark.parametrize("new_id", [slow_answer, lambda _: time.sleep(0.1)])
 def test_a_slow_system_is_named_as_the_limit(new_id, monkeypatch):
-    monkeypatch.setattr(rate_meter, "_ticks", lambda: (0, 0))
+    monkeypatch.setattr(rate_meter, "_cpu_ticks", lambda: (0, 0))
     rig = Rig(rate=1000, new_id=new_id)
     rig.run(16)
     assert "not the 1,000 asked for. The system was the limit" in shortfall({"rate": rig.load.meter.facts()})
 
 
 def test_a_slow_harness_is_named_as_the_limit(monkeypatch):
-    monkeypatch.setattr(rate_meter, "_ticks", lambda: (0, 0))
+    monkeypatch.setattr(rate_meter, "_cpu_ticks", lambda: (0, 0))
     own = SimpleNamespace(draw=lambda rng: time.sleep(0.05) or "get")
     rig = Rig(OwnWorkload("own", own, ["get"]), concurrency=1, get=lambda _: None)
     rig.run(8)
@@ -286,5 +286,5 @@ def test_the_system_is_not_blamed_while_clients_wait_for_a_core(harness, machine
     )
     meter.note(0, 0, SimpleNamespace(time_ns=0), SimpleNamespace(time_ns=10**9, type="ok", error=None), 0)
     meter._ended_ns = 10**9
-    meter._used = [1, harness, 0, 1 - machine, 1]
+    meter._fault_free_usage = rate_meter._Usage(1, harness, 0, 1 - machine, 1)
     assert meter.facts()["limit"] == limit

@@ -13,7 +13,7 @@ import pytest
 from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.process.processes import process_state
 from crosswind.harness.cli import main
-from crosswind.harness.cli.fault import Asked
+from crosswind.harness.cli.fault import FaultRequest
 from crosswind.harness.cli.fault_process import carry_out
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="faults of processes need Linux")
@@ -33,7 +33,7 @@ def server() -> Iterator[list[int]]:
 def fault(kind: str, word: object, for_s: float | None = None) -> int:
     async def test() -> int:
         return await carry_out(
-            Asked(kind, [[str(word)]], processes=True, for_s=for_s), asyncio.StreamReader()
+            FaultRequest(kind, [[str(word)]], processes=True, for_s=for_s), asyncio.StreamReader()
         )
 
     return asyncio.run(test())
