@@ -15,6 +15,13 @@ class Deletes(TypedDict):
     unfit: NotRequired[bool]  # the client has the method, but it did not act as a delete
 
 
+class LinesBack(TypedDict):
+    """The lines of a history file whose time is earlier than that of a previous line."""
+
+    count: int
+    first: str  # the location of the first such line
+
+
 class RunFacts(TypedDict, total=False):
     """The metadata of a run that checkers and reports use, in addition to its operations.
 
@@ -92,6 +99,6 @@ class RunFacts(TypedDict, total=False):
     faults: list[_Json]
     nemesis_ops: int
     nil_reads: Any
-    lines_back: _Json
+    lines_back: LinesBack
     skipped_lines: Any
     unused_fields: list[str]

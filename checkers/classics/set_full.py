@@ -199,7 +199,7 @@ def _first_proof(element: Added, first: _Read | None) -> Op | None:
 
 def _classify(
     element: Added,
-    known: Op | None,
+    known_since: Op | None,
     reads: Sequence[_Read],
     shown: _Read | None,
     absent: _Read | None,
@@ -207,23 +207,23 @@ def _classify(
 ) -> _Fate:
     """Classify an element as stable, lost or never-read.
 
-    known:          the first completion that proved that the element was in the set
+    known_since:    the first completion that proved that the element was in the set
     shown:          the last read that contains the element
     absent:         the last read that lacks the element
     finally_absent: the last final read that lacks the element
     """
-    if known is None:
+    if known_since is None:
         return _Fate(element, "never-read", None, None, None)
-    missed = absent if absent is not None and precedes(known, absent.invoke) else None
+    missed = absent if absent is not None and precedes(known_since, absent.invoke) else None
 
     # The element's latency is measured until the start of the read `latency_end`.
     if missed is not None and missed is reads[-1]:
         # The last read lacks the element. Find the first read that started after the last sign of it.
         outcome = "lost"
-        last_sign = max(order(known), order(shown.invoke)) if shown else order(known)
+        last_sign = max(order(known_since), order(shown.invoke)) if shown else order(known_since)
         missed = reads[bisect_right(reads, last_sign, key=lambda read: order(read.invoke))]
         latency_end = shown
-    elif finally_absent is not None and precedes(known, finally_absent.invoke):
+    elif finally_absent is not None and precedes(known_since, finally_absent.invoke):
         outcome = "lost"
         missed = finally_absent
         latency_end = finally_absent
@@ -234,8 +234,8 @@ def _classify(
         outcome = "never-read"
         latency_end = None
 
-    latency_ns = 0 if latency_end is None else max(0, latency_end.invoke.time_ns - known.time_ns)
-    return _Fate(element, outcome, known, shown, missed, latency_ns)
+    latency_ns = 0 if latency_end is None else max(0, latency_end.invoke.time_ns - known_since.time_ns)
+    return _Fate(element, outcome, known_since, shown, missed, latency_ns)
 
 
 def _lost(fate: _Fate) -> Anomaly:
@@ -271,9 +271,9 @@ def _known_before(fate: _Fate) -> str:
     assert fate.element.invoke is not None
     assert fate.known is not None
     assert fate.missed is not None
-    how = "had been read" if fate.known.f == "read" else "was acknowledged"
+    proof = "had been read" if fate.known.f == "read" else "was acknowledged"
     element = f"element {fate.element.value!r} of {named(fate.element.invoke)}"
-    return f"{element} {how}{place(fate.known)} before {_name(fate.missed)} started"
+    return f"{element} {proof}{place(fate.known)} before {_name(fate.missed)} started"
 
 
 def _name(read: _Read) -> str:

@@ -228,8 +228,8 @@ def _emptied(calls: Sequence[Call]) -> Iterator[tuple[Op, Op]]:
             yield call.invoke, completion
 
 
-def _earlier(one: Op, other: Op) -> Op:
-    return min(one, other, key=order)
+def _earlier(first: Op, second: Op) -> Op:
+    return min(first, second, key=order)
 
 
 class _EmptyObservations:

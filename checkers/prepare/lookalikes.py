@@ -178,9 +178,9 @@ def _without_blanks(text: str) -> str:
     return " ".join(text.split())
 
 
-def _difference(one: Any, other: Any) -> str:
+def _difference(value: Any, lookalike: Any) -> str:
     """Name what tells two lookalikes apart."""
-    if type(one) is not type(other):
+    if type(value) is not type(lookalike):
         return "their type"
     normalizers = {
         "upper and lower case": str.casefold,
@@ -188,7 +188,7 @@ def _difference(one: Any, other: Any) -> str:
         "their Unicode form": _in_one_form,
     }
     for name, normalize in normalizers.items():
-        if normalize(str(one)) == normalize(str(other)):
+        if normalize(str(value)) == normalize(str(lookalike)):
             return name
     return "their spelling (case, spaces, quotes or Unicode form)"
 

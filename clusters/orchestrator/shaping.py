@@ -60,8 +60,8 @@ class Shaping:
 
     async def delay(self, links: Sequence[Pair], extra_ms: float, jitter_ms: float) -> Facts:
         """Add a one-way delay with jitter to links. Return {"a->b": {"rtt_before_ms", "rtt_ms"}}."""
-        how = {"delay_ms": extra_ms, "jitter_ms": jitter_ms}
-        return await self._change_delay(links, self._add_faults(links, how))
+        faults = {"delay_ms": extra_ms, "jitter_ms": jitter_ms}
+        return await self._change_delay(links, self._add_faults(links, faults))
 
     async def undelay(self, links: Sequence[Pair]) -> Facts:
         return await self._change_delay(links, self._remove_faults(links, ["delay_ms", "jitter_ms"]))

@@ -63,9 +63,9 @@ class ControlHandler:
 
     def _shape(self, request: Request) -> Mapping[str, object]:
         links = self._requested_links(request)
-        how = shape.checked(_require_object(request.get("how"), "how"))
+        disturbances = shape.checked(_require_object(request.get("how"), "how"))
         for link in links.values():
-            link.shape.shape(how)
+            link.shape.shape(disturbances)
             link.dwell.restart(self._clock())
         return {}
 
@@ -95,7 +95,7 @@ class ControlHandler:
     def _in_force(self, _: Request) -> Mapping[str, object]:
         """Return {link: {disturbance: amount}} for each link that has an active disturbance."""
         shapes = {"->".join(pair): dict(link.shape.in_force) for pair, link in self._links.items()}
-        return {link: how for link, how in shapes.items() if how}
+        return {link: disturbances for link, disturbances in shapes.items() if disturbances}
 
     def _requested_links(self, request: Request) -> dict[Pair, Link]:
         return {pair: self._links[pair] for pair in map(self._pair, _require_list(request, "links"))}

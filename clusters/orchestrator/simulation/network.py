@@ -227,7 +227,8 @@ class Network:
 
     def mend(self, links: Sequence[Pair]) -> None:
         for src, dst in links:
-            link, back = self.link(src, dst), self.link(dst, src)
+            link = self.link(src, dst)
+            back = self.link(dst, src)
             link.cut = max(0, link.cut - 1)
             if not link.cut:
                 back.stalls_ns = None
@@ -325,7 +326,8 @@ class Network:
         return {f"{a}->{b}": _packet_counts(self.link(a, b), harm) for a, b in links}
 
     def round_trip_ms(self, a: str, b: str) -> float:
-        there, back = self.link(a, b), self.link(b, a)
+        there = self.link(a, b)
+        back = self.link(b, a)
         extra_ns = sum(extra for extra, _ in there.extra + back.extra)
         return (there.base_ns + back.base_ns + extra_ns) / MS
 
