@@ -155,10 +155,11 @@ def summary(comparisons):
     incomplete = Counter(
         comparison.program.excuse or "no excuse" for comparison in comparisons if comparison.gaps
     )
+    trials = sum(comparison.trials for comparison in comparisons)
     return "\n".join(
         [
             f"{sum(not comparison.problems for comparison in comparisons)} of {len(comparisons)} programs agree",
-            f"{sum(comparison.trials for comparison in comparisons)} trials reached {reached} of {required} required outcomes",
+            f"{trials} trials reached {reached} of {required} required outcomes",
             f"{incomplete.total()} explorations were incomplete",
             *(f"  {count}: {why}" for why, count in incomplete.most_common()),
         ]
