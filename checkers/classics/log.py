@@ -251,7 +251,7 @@ class _Log:
 
         # First the missing records whose offsets the polls have reached.
         for value_id, offset in self.stored.items():
-            if value_id in self.polled or offset is None or offset > highest_offset:
+            if value_id in self.polled or offset is None or not polls or offset > highest_offset:
                 continue
             if has_crashed_polls and offset > self.replayed and not was_jumped_over(offset):
                 inconclusive_count += 1

@@ -92,3 +92,12 @@ def test_the_verdict_is_no_exactly_if_no_order_of_commits_explains_the_polls():
         assert bool(anomalies) != possible, (polls, times)
         found.update(anomalies or ["none"])
     assert found.keys() == {"none", "G1c", "G1c-realtime", "precommitted-read"}
+
+
+def test_a_send_without_a_real_offset_is_judged_although_its_log_was_never_polled():
+    """Kafka acknowledges a send at offset -1 if the producer has acks=0."""
+    sent = [
+        Op(0, 0, 0, "invoke", "txn", [["send", 7, "v"]]),
+        Op(1, 1, 0, "ok", "txn", [["send", 7, [-1, "v"]]]),
+    ]
+    assert kinds(History(sent)) == set()
