@@ -25,6 +25,7 @@ _REPEATED = ("faults", "switches", "depth", "seed", "network", "decrypt")
 _HANDLED_HERE = (
     *ci.FLAGS,
     "act",
+    "verbosity",
     "file",
     "names",
     "record",

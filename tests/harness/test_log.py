@@ -2,6 +2,7 @@
 
 import logging
 import os
+import shutil
 import signal
 import subprocess
 import sys
@@ -145,3 +146,28 @@ def test_sigquit_names_the_wait_of_a_run_that_hangs(command, network):
     logs = [file.read_text() for file in Path("reports").glob("*/*/debug.log")]
     assert any("sleep 600" in text for text in logs)
     assert "swordfish" not in output + report + "".join(logs)
+
+
+@pytest.mark.systems
+def test_an_exploration_logs_its_commands_and_resets_beside_its_report():
+    if not shutil.which("redis-server"):
+        lacking("redis", "Redis", "redis-server is not on the PATH")
+    Path("app.toml").write_text(
+        'roles.db = "redis"\ncommands.note = "redis-cli -e -u $DB_URL set note hello"\n'
+    )
+    command = [
+        sys.executable,
+        "-m",
+        "crosswind",
+        "explore",
+        "-v",
+        "app.toml",
+        "note",
+        "--faults=lose-request",
+    ]
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stdout + done.stderr
+    [log_file] = {file.resolve() for file in Path("reports/explorations").glob("*/debug.log")}
+    for text in (done.stderr, log_file.read_text()):
+        assert "commands.note: running redis-cli" in text
+        assert "resetting the stores" in text
