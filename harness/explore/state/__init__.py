@@ -1,4 +1,8 @@
-"""Reads, compares and resets what an application keeps in its stores."""
+"""The reading, comparison and reset of what an application keeps in its stores.
+
+`stores` is the entry point. It opens a tracker (see `tracker`) for each database, cache, queue and folder.
+`masks` hides the values that vary between identical runs, and `differences` and `links` compare what is left.
+"""
 
 from crosswind.harness.explore.state.differences import Difference, differences, show
 from crosswind.harness.explore.state.masks import Fact, Masks, View

@@ -1,4 +1,4 @@
-"""Says how one state differs from another, by table and row, and shows rows without their secrets."""
+"""The differences between two states, by table and row, and the display of rows without their secrets."""
 
 from __future__ import annotations
 
@@ -14,9 +14,9 @@ from crosswind.reports.secrets import HIDDEN, hide, is_secret_field, is_secret_t
 from crosswind.reports.words import shorten
 
 _PASSWORD_HASH = re.compile(r"\$\w[\w-]*\$\S+|\b(?:pbkdf2|argon2|scrypt|bcrypt|md5|sha\d+)\w*[$:]\S+")
-_MOST_VALUES = 16
-_MOST_CHARACTERS = 60
-_MOST_PAIRS = 10_000
+_MAX_SHOWN_VALUES = 16
+_MAX_VALUE_LENGTH = 60
+_MAX_COMPARED_PAIRS = 10_000
 # {a kind of store: the columns that earlier releases did not read}
 _LATER_COLUMNS = {"smtp": ("links", "attached", "more_text"), "file": ("mode", "owner")}
 _FIELD = re.compile(r"[^\W\d]+(?:-[^\W\d]+)*")
@@ -36,7 +36,7 @@ class Difference:
     wanted: Fact | None
     count: int = 1
     paths: tuple[str, ...] = ()
-    # Of a link: the row that it leads to, and the expected one.
+    # For a link: the row that it leads to, and the row that it should lead to.
     targets: tuple[str, ...] = ()
 
     @property
@@ -66,8 +66,8 @@ class Difference:
     @property
     def is_renewal(self) -> bool:
         """Tell whether only renewed times differ."""
-        others = {path for it in (self.got, self.wanted) if it for path, _ in it.values}
-        return bool(self.columns) and others.isdisjoint(self.columns)
+        value_paths = {path for fact in (self.got, self.wanted) if fact for path, _ in fact.values}
+        return bool(self.columns) and value_paths.isdisjoint(self.columns)
 
     @property
     def is_surplus(self) -> bool:
@@ -82,7 +82,7 @@ class Difference:
 
     def __str__(self) -> str:
         """Describe the difference without row values, so that the text is the same in every run."""
-        columns = ", ".join(f"`{it}`" for it in column_names(self.columns)[:3])
+        columns = ", ".join(f"`{name}`" for name in column_names(self.columns)[:3])
         texts = {
             "different": f"differs in {columns}",
             "doubled": "has the row twice",
@@ -103,7 +103,9 @@ class Difference:
             return f"{got} ({self.count} more than expected)", got
         wanted = show(self.wanted, self.paths, self.got) if self.wanted else absent
         if self.targets:
-            got, wanted = (f"{row} -> {it}" for row, it in zip((got, wanted), self.targets, strict=True))
+            actual_target, expected_target = self.targets
+            got = f"{got} -> {actual_target}"
+            wanted = f"{wanted} -> {expected_target}"
         return got, wanted
 
 
@@ -113,7 +115,7 @@ def column_names(paths: Collection[str]) -> list[str]:
     for path in paths:
         column, *inner = path.split(".")
         fields = () if column in ("set", "zset") or "@" in path else inner
-        names.add(".".join([column, *(it if _FIELD.fullmatch(it) else "#" for it in fields)]))
+        names.add(".".join([column, *(field if _FIELD.fullmatch(field) else "#" for field in fields)]))
     return sorted(names)
 
 
@@ -122,36 +124,47 @@ def differences(got: View, wanted: View) -> list[Difference]:
     if got is wanted:
         return []
     missing = wanted - got
-    found = []
-    partners: dict[tuple[str, str], deque[Fact]] = defaultdict(deque)
-    for fact in sorted(missing, key=_order):
-        partners[fact.table, fact.key].append(fact)
     surplus = got - wanted
-    facts = sorted(surplus, key=_order)
+    missing_by_row: dict[tuple[str, str], deque[Fact]] = defaultdict(deque)
+    for fact in sorted(missing, key=_sort_key):
+        missing_by_row[fact.table, fact.key].append(fact)
+
+    def distance_to_nearest(fact: Fact) -> tuple[int, ...]:
+        return min((_distance(fact, other) for other in missing_by_row[fact.table, fact.key]), default=())
+
     # The most similar rows are paired first. Very many are paired in their sorted order.
-    if is_few := len(facts) * len(missing) <= _MOST_PAIRS:
-        facts.sort(
-            key=lambda it: min((_distance(it, each) for each in partners[it.table, it.key]), default=())
-        )
-    for fact in facts:
-        count = surplus[fact]
-        near = partners[fact.table, fact.key]
-        while count and near:
-            other = min(near, key=lambda it: _distance(fact, it)) if is_few else near[0]
-            both = min(count, missing[other])
-            found.append(Difference(fact.table, "different", fact, other, both, _paths(fact, other)))
-            count = count - both
-            missing[other] = missing[other] - both
-            if not missing[other]:
-                near.remove(other)
-        if count and fact in wanted:
-            found.append(Difference(fact.table, "doubled", fact, fact, count))
-        elif count:
-            found.append(Difference(fact.table, "extra", fact, None, count))
-    found += [
-        Difference(it.table, "missing", None, it, missing[it]) for near in partners.values() for it in near
-    ]
-    return sorted(found, key=lambda it: it.table)
+    surplus_facts = sorted(surplus, key=_sort_key)
+    pairs_by_similarity = len(surplus_facts) * len(missing) <= _MAX_COMPARED_PAIRS
+    if pairs_by_similarity:
+        surplus_facts.sort(key=distance_to_nearest)
+
+    result = []
+    for fact in surplus_facts:
+        unpaired_count = surplus[fact]
+        candidates = missing_by_row[fact.table, fact.key]
+        while unpaired_count and candidates:
+            if pairs_by_similarity:
+                partner = min(candidates, key=lambda candidate: _distance(fact, candidate))
+            else:
+                partner = candidates[0]
+            pair_count = min(unpaired_count, missing[partner])
+            result.append(
+                Difference(
+                    fact.table, "different", fact, partner, pair_count, _differing_paths(fact, partner)
+                )
+            )
+            unpaired_count -= pair_count
+            missing[partner] -= pair_count
+            if not missing[partner]:
+                candidates.remove(partner)
+        if unpaired_count and fact in wanted:
+            result.append(Difference(fact.table, "doubled", fact, fact, unpaired_count))
+        elif unpaired_count:
+            result.append(Difference(fact.table, "extra", fact, None, unpaired_count))
+
+    for unpaired_facts in missing_by_row.values():
+        result += [Difference(fact.table, "missing", None, fact, missing[fact]) for fact in unpaired_facts]
+    return sorted(result, key=lambda difference: difference.table)
 
 
 def show(fact: Fact, first: Collection[str] = (), beside: Fact | None = None) -> str:
@@ -160,39 +173,55 @@ def show(fact: Fact, first: Collection[str] = (), beside: Fact | None = None) ->
     first: the columns or JSON paths to show first. beside: long values are shown where they differ from this row's
     """
     change = fact.change
-    others = dict(leaves(beside.change.new)) if beside else {}
+    other_row = dict(leaves(beside.change.new)) if beside else {}
     old = dict(leaves(change.old))
-    new = dict(leaves(change.new)) if old else written(change)[1]
+    if old:
+        new = dict(leaves(change.new))
+    else:
+        _, new = written(change)
     is_update = bool(old and new)
     row = old | new
+
+    def is_key_column(path: str, leaf: Leaf) -> bool:
+        """Guess whether a column is in the primary key: it is the first that holds one of the key's values."""
+        return leaf in fact.key.split(",") and path == next(other for other in row if row[other] == leaf)
+
+    # An update shows its key, the values that have changed, and the values that the caller asks for.
     texts = []
-    for path in sorted(row, key=lambda it: without_tokens(it) not in first):
-        now = new.get(path) if new else old[path]
-        before = old.get(path)
-        value, was, other = (_value(fact.table, path, it) for it in (now, before, others.get(path, before)))
-        text = f"{shorten(without_tokens(path, HIDDEN))}={_excerpt(value, other)}"
-        if is_update and before != now:
-            texts.append(f"{text} (was {_excerpt(was, value)})")
-        elif is_update and now in fact.key.split(",") and path == next(it for it in row if row[it] == now):
+    for path in sorted(row, key=lambda path: without_tokens(path) not in first):
+        new_leaf = new.get(path) if new else old[path]
+        old_leaf = old.get(path)
+        new_text = _redacted(fact.table, path, new_leaf)
+        old_text = _redacted(fact.table, path, old_leaf)
+        other_text = _redacted(fact.table, path, other_row.get(path, old_leaf))
+        text = f"{shorten(without_tokens(path, HIDDEN))}={_excerpt(new_text, other_text)}"
+        if is_update and old_leaf != new_leaf:
+            texts.append(f"{text} (was {_excerpt(old_text, new_text)})")
+        elif is_update and is_key_column(path, new_leaf):
             texts.insert(0, text)
         elif not is_update or without_tokens(path) in first:
             texts.append(text)
-    more = f", and {len(texts) - _MOST_VALUES} more" if len(texts) > _MOST_VALUES else ""
-    return f"{'update' if is_update else fact.kind} {', '.join(texts[:_MOST_VALUES])}{more}"
+
+    more = f", and {len(texts) - _MAX_SHOWN_VALUES} more" if len(texts) > _MAX_SHOWN_VALUES else ""
+    return f"{'update' if is_update else fact.kind} {', '.join(texts[:_MAX_SHOWN_VALUES])}{more}"
 
 
 def _excerpt(text: str, other: str) -> str:
     """Shorten a text so that its first difference from another one stays visible."""
-    start = (
-        next((at for at, (a, b) in enumerate(zip_longest(text, other)) if a != b), 0) - _MOST_CHARACTERS // 3
-    )
-    return shorten(f"...{text[start:]}" if start > _MOST_CHARACTERS // 3 else text, _MOST_CHARACTERS) or '""'
+    context_length = _MAX_VALUE_LENGTH // 3
+    first_difference = next((index for index, (a, b) in enumerate(zip_longest(text, other)) if a != b), 0)
+    start = first_difference - context_length
+    if start > context_length:
+        text = f"...{text[start:]}"
+    return shorten(text, _MAX_VALUE_LENGTH) or '""'
 
 
-def _value(table: str, path: str, leaf: Leaf) -> str:
+def _redacted(table: str, path: str, leaf: Leaf) -> str:
+    """Return a value as it may be shown, without secrets and random tokens."""
     if leaf is None:
         return "NULL"
-    if path == "key" and ":" in table:  # of Redis. The table's name is this key without its secret parts
+    # This is a key of Redis. The table's name is that key without its secret parts.
+    if path == "key" and ":" in table:
         return HIDDEN if is_secret_table(table) else shorten(without_tokens(leaf, HIDDEN))
     if not TIME.fullmatch(leaf):
         # In Redis, a path begins with the key's type, and the name of a string says what the name of a column does.
@@ -204,17 +233,18 @@ def _value(table: str, path: str, leaf: Leaf) -> str:
     return leaf
 
 
-def _paths(one: Fact, other: Fact) -> tuple[str, ...]:
+def _differing_paths(one: Fact, other: Fact) -> tuple[str, ...]:
     if "delete" in (one.kind, other.kind):
         return ()
     return tuple(sorted({path for path, _ in {*one.values, *one.renewed} ^ {*other.values, *other.renewed}}))
 
 
 def _distance(one: Fact, other: Fact) -> tuple[int, ...]:
-    """Return the number of values that differ, and then the places of their columns, so that no name breaks a tie."""
-    columns = [it.partition(".")[0] for it in _paths(one, other)]
-    return len(columns), *(at for at, it in enumerate(one.change.new or ()) if it in columns)
+    """Return the number of values that differ, and then the indices of their columns, so that no name breaks a tie."""
+    columns = [path.partition(".")[0] for path in _differing_paths(one, other)]
+    indices = [index for index, column in enumerate(one.change.new or ()) if column in columns]
+    return len(columns), *indices
 
 
-def _order(fact: Fact) -> str:
+def _sort_key(fact: Fact) -> str:
     return repr((fact.table, fact.kind, fact.key, fact.values))

@@ -12,7 +12,7 @@ from crosswind.nemesis.nemesis import CLIENT
 
 # A repeat may be rendered again, with a new token in a link or a new date in an attachment.
 # So only these columns must be equal.
-_OF_A_REPEAT = ("id", "to", "subject", "text", "attachments")
+_IDENTIFYING_COLUMNS = ("id", "to", "subject", "text", "attachments")
 
 
 class Exchanges:
@@ -29,28 +29,38 @@ class Exchanges:
         self._unread = unread
         self._remarks = remarks
         self._unknown = unknown or {}
-        self._cursor = max((it.index + 1 for it in app.exchanges()), default=0)
+        self._cursor = max((exchange.index + 1 for exchange in app.exchanges()), default=0)
         self._mails: Delta = {}
-        self._request = ""  # the client's latest
+        self._last_client_request = ""
         self._has_smtp = False
 
     def delta(self) -> Delta:
-        for it in self._app.exchanges(self._cursor):
-            source, target = (self._app.roles.get(name, name) for name in (it.source, it.target))
-            self._has_smtp |= it.protocol == "smtp"
-            if it.index > self._cursor and (self._has_smtp or self._unread or self._unknown):
+        for exchange in self._app.exchanges(self._cursor):
+            source = self._app.roles.get(exchange.source, exchange.source)
+            target = self._app.roles.get(exchange.target, exchange.target)
+            self._has_smtp |= exchange.protocol == "smtp"
+            has_missed_exchanges = exchange.index > self._cursor
+            if has_missed_exchanges and (self._has_smtp or self._unread or self._unknown):
                 self._remarks.gap(
                     "the log of exchanges overflowed, so mails or calls to a store may be missing"
                 )
-            self._cursor = it.index + 1
-            if it.mail:
-                self._add_mail(f"{target}:mails", it.mail)
-            elif it.side == "request" and not it.routine and source not in self._unread:
-                self._request = it.label if source == CLIENT else self._request
+            self._cursor = exchange.index + 1
+
+            if exchange.mail:
+                self._add_mail(f"{target}:mails", exchange.mail)
+            elif exchange.side == "request" and not exchange.routine and source not in self._unread:
+                if source == CLIENT:
+                    self._last_client_request = exchange.label
                 if target in self._unread:
-                    when = f"at {self._request}" if self._request else "in the background"
+                    when = (
+                        f"at {self._last_client_request}"
+                        if self._last_client_request
+                        else "in the background"
+                    )
                     self._remarks.gap(f"{self._unread[target]}; {source} calls it {when}")
-                elif target in self._unknown and source not in (CLIENT, target) and it.protocol != "smtp":
+                elif (
+                    target in self._unknown and source not in (CLIENT, target) and exchange.protocol != "smtp"
+                ):
                     self._remarks.gap(f"{source} calls {target}. {self._unknown[target]}")
         return dict(self._mails)
 
@@ -61,24 +71,26 @@ class Exchanges:
                 f"a mail in `{table}` has over {MOST_BYTES >> 20} MB or a line of over {MAX_LINE_BYTES >> 10} KB,"
                 " and the rest is not judged"
             )
-        earlier = (json.loads(other) for other_table, other in self._mails if other_table == table)
-        if "id" in mail and any(_is_repeat(mail, other) for other in earlier):
+        earlier_mails = (json.loads(other) for other_table, other in self._mails if other_table == table)
+        if "id" in mail and any(_is_repeat(mail, other) for other in earlier_mails):
             return
         self._mails[table, text] = self._mails.get((table, text), 0) + 1
 
-    def restore(self, wanted: Delta) -> None:
+    def restore(self, target: Delta) -> None:
         self.delta()
-        self._mails = dict(wanted)
+        self._mails = dict(target)
 
     def changes(self, delta: Delta) -> Iterator[Change]:
         for (table, text), count in delta.items():
-            mail = {name: it for name, it in json.loads(text).items() if name not in ("id", "is_cut")}
-            old, new = (None, mail) if count > 0 else (mail, None)
-            yield from [Change(table, "", old, new, "smtp")] * abs(count)
+            mail = {name: value for name, value in json.loads(text).items() if name not in ("id", "is_cut")}
+            if count > 0:
+                yield from [Change(table, "", None, mail, "smtp")] * count
+            else:
+                yield from [Change(table, "", mail, None, "smtp")] * -count
 
     def close(self) -> None:
         pass
 
 
 def _is_repeat(mail: Mapping[str, object], earlier: Mapping[str, object]) -> bool:
-    return all(mail.get(name) == earlier.get(name) for name in _OF_A_REPEAT)
+    return all(mail.get(name) == earlier.get(name) for name in _IDENTIFYING_COLUMNS)

@@ -50,7 +50,10 @@ def places_of(app: App) -> Places | None:
 
 
 class InView:
-    """The files of a sandbox. here: the folder of the app.toml"""
+    """The files of a sandbox.
+
+    here: the folder of the app.toml
+    """
 
     def __init__(self, sandbox: Sandbox, here: Path) -> None:
         self._sandbox = sandbox
@@ -67,9 +70,9 @@ class InView:
             yield ["open_view", "the view", str(view.tree), str(view.root), self._sandbox.users]
 
     def name(self, tree: str, path: str) -> str:
-        for folder, short in ((self._here, ""), (real("~"), "~")):
+        for folder, abbreviation in ((self._here, ""), (real("~"), "~")):
             if Path(path).is_relative_to(folder):
-                return str(short / Path(path).relative_to(folder))
+                return str(abbreviation / Path(path).relative_to(folder))
         return path
 
     def of_commands(self) -> Collection[Path]:
@@ -85,12 +88,12 @@ class InContainers:
     def __init__(self, app: App, cluster: StackCluster) -> None:
         self._app = app
         self._cluster = cluster
-        self._starts: dict[str, int] = {}
+        self._starts: dict[str, int] = {}  # {node: its number of starts when its trees were opened}
         self._volumes: dict[str, str] = {}  # {volume: its tree}
-        self._users: dict[str, set[str]] = defaultdict(set)  # {tree: the nodes that may write to it}
+        self._writers: dict[str, set[str]] = defaultdict(set)  # {tree: the nodes that may write to it}
         self._cursor = 0
-        self._with_mail = set[str]()
-        self._with_work = set[str]()
+        self._mail_receivers = set[str]()
+        self._working_nodes = set[str]()
 
     def command(self) -> list[str]:
         return self._cluster.side_command(_KEEPER)
@@ -98,24 +101,28 @@ class InContainers:
     def openings(self) -> Iterator[list[object]]:
         # The stores come first, so that their volumes are left alone wherever else they are mounted.
         for node in sorted(self._cluster.nodes, key=self._cluster.is_store, reverse=True):
-            if self._starts.get(node) == (starts := self._cluster.starts.get(node, 0)):
+            start_count = self._cluster.starts.get(node, 0)
+            if self._starts.get(node) == start_count:
                 continue
-            facts = self._app._session.loop.do(self._cluster.inspect(node))
-            pid = facts["State"]["Pid"]
-            if not pid:
+            container = self._app._session.loop.do(self._cluster.inspect(node))
+            pid = container["State"]["Pid"]
+            if not pid:  # the container is not running
                 continue
-            self._starts[node] = starts
-            mounts = [mount for mount in facts["Mounts"] if mount["Type"] == "volume" and mount["RW"]]
-            volumes = [mount for mount in mounts if mount["Name"] not in self._volumes]
-            self._volumes |= {volume["Name"]: f"{node}:{volume['Destination']}" for volume in volumes}
-            for tree in (f"{node}:", *(self._volumes[mount["Name"]] for mount in mounts)):
-                self._users[tree].add(node)
+            self._starts[node] = start_count
+
+            mounts = [mount for mount in container["Mounts"] if mount["Type"] == "volume" and mount["RW"]]
+            new_volumes = [mount for mount in mounts if mount["Name"] not in self._volumes]
+            for volume in new_volumes:
+                self._volumes[volume["Name"]] = f"{node}:{volume['Destination']}"
+            self._writers[f"{node}:"].add(node)
+            for mount in mounts:
+                self._writers[self._volumes[mount["Name"]]].add(node)
+
             if not self._cluster.is_store(node):
-                yield ["open_container", f"{node}:", pid, (facts.get("GraphDriver") or {}).get("Data") or {}]
-                yield from (
-                    ["open_volume", f"{node}:{volume['Destination']}", pid, volume["Source"]]
-                    for volume in volumes
-                )
+                storage_driver = container.get("GraphDriver") or {}
+                yield ["open_container", f"{node}:", pid, storage_driver.get("Data") or {}]
+                for volume in new_volumes:
+                    yield ["open_volume", f"{node}:{volume['Destination']}", pid, volume["Source"]]
 
     def name(self, tree: str, path: str) -> str:
         return tree + path
@@ -124,12 +131,16 @@ class InContainers:
         return ()
 
     def mailboxes(self) -> Collection[str]:
-        """Take a service for a catcher while it accepts other services' mail, calls none, and gets no other writes."""
-        for it in self._app.exchanges(self._cursor):
-            self._cursor = it.index + 1
-            self._with_work.add(it.source)
-            if it.protocol == "smtp" and it.source != CLIENT:
-                self._with_mail.add(it.target)
-            elif not (it.routine or it.label.startswith("GET ")):
-                self._with_work.add(it.target)
-        return [tree for tree, nodes in self._users.items() if nodes <= self._with_mail - self._with_work]
+        """Return the trees that only mail catchers write to.
+
+        A service counts as a catcher while it accepts other services' mail, calls no service, and gets no other writes.
+        """
+        for exchange in self._app.exchanges(self._cursor):
+            self._cursor = exchange.index + 1
+            self._working_nodes.add(exchange.source)
+            if exchange.protocol == "smtp" and exchange.source != CLIENT:
+                self._mail_receivers.add(exchange.target)
+            elif not (exchange.routine or exchange.label.startswith("GET ")):
+                self._working_nodes.add(exchange.target)
+        catchers = self._mail_receivers - self._working_nodes
+        return [tree for tree, writers in self._writers.items() if writers <= catchers]

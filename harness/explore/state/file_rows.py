@@ -15,8 +15,8 @@ from crosswind.clusters.files.tree import Version
 from crosswind.harness.explore.state.masks import TIME, leaves, without_tokens, written
 from crosswind.harness.explore.state.tracker import Change, Row, paired
 
-_MOST_LINES = 200
-_MOST_CHARACTERS = 2**20
+_MAX_LINE_ROWS = 200
+_MAX_TEXT_LENGTH = 2**20
 # The mode that a new file has unless its row says otherwise.
 USUAL_MODE = 0o644
 # A folder whose name is a date, an id or a part of a hash.
@@ -38,7 +38,9 @@ def table_of(name: str, old_folder: str, *, is_old: bool) -> tuple[str, str]:
     folder = _NUMBERED.sub("", old_folder).rstrip("/")
     prefix = f"{folder}/" if name.startswith(f"{folder}/") else ""
     suffix = PurePosixPath(name).suffix
-    return f"{prefix}*{suffix if re.fullmatch(r'[.][a-z]{2,5}[234]?', suffix) else ''}", name[len(prefix) :]
+    if not re.fullmatch(r"[.][a-z]{2,5}[234]?", suffix):
+        suffix = ""
+    return f"{prefix}*{suffix}", name[len(prefix) :]
 
 
 def of_file(table: str, name: str, old: Row | None, new: Row | None) -> Iterator[Change]:
@@ -46,18 +48,33 @@ def of_file(table: str, name: str, old: Row | None, new: Row | None) -> Iterator
 
     Lines that were only added or only removed are rows of their own, so that a doubled one shows under any mask.
     """
-    named = {"name": name} if name else {}
-    texts = [it.get("text") if it else "" for it in (old, new)]
-    if new and all(text is not None and text[-1:] in ("", "\n") and not _is_document(text) for text in texts):
-        before, after = (Counter(str(it).splitlines()) for it in texts)
-        added = after - before
-        removed = before - after
-        if bool(added) != bool(removed) and (added + removed).total() <= _MOST_LINES:
-            yield from (Change(table, name, None, {**named, "line": it}, "file") for it in added.elements())
-            yield from (Change(table, name, {**named, "line": it}, None, "file") for it in removed.elements())
+    name_column = {"name": name} if name else {}
+    old_text = old.get("text") if old else ""
+    new_text = new.get("text") if new else ""
+    if new and _consists_of_lines(old_text) and _consists_of_lines(new_text):
+        old_lines = Counter(str(old_text).splitlines())
+        new_lines = Counter(str(new_text).splitlines())
+        added = new_lines - old_lines
+        removed = old_lines - new_lines
+        only_adds_or_only_removes = bool(added) != bool(removed)
+        if only_adds_or_only_removes and (added + removed).total() <= _MAX_LINE_ROWS:
+            for line in added.elements():
+                yield Change(table, name, None, {**name_column, "line": line}, "file")
+            for line in removed.elements():
+                yield Change(table, name, {**name_column, "line": line}, None, "file")
             return
+
     if old != new:
-        yield Change(table, name, old and {**named, **_short(old)}, new and {**named, **_short(new)}, "file")
+        old_row = {**name_column, **_content_columns(old)} if old else old
+        new_row = {**name_column, **_content_columns(new)} if new else new
+        yield Change(table, name, old_row, new_row, "file")
+
+
+def _consists_of_lines(text: str | None) -> bool:
+    """Tell whether a file's content is a text of complete lines that are independent of each other."""
+    if text is None:
+        return False
+    return (not text or text.endswith("\n")) and not _is_document(text)
 
 
 def with_mode(changes: Sequence[Change], old: Version | None, new: Version | None) -> list[Change]:
@@ -78,10 +95,10 @@ def of_access(table: str, name: str, old: Version | None, new: Version | None) -
     """Return the change of a file's mode and owner as a row of its own, for a file whose content gives no new row."""
     if not new:
         return []
-    named = {"name": name} if name else {}
+    name_column = {"name": name} if name else {}
     before = _access(old or new._replace(mode=USUAL_MODE))
     after = _access(new)
-    return [Change(table, name, named | before, named | after, "file")] if before != after else []
+    return [Change(table, name, name_column | before, name_column | after, "file")] if before != after else []
 
 
 def _access(version: Version) -> dict[str, str]:
@@ -93,39 +110,50 @@ def _is_document(text: str) -> bool:
     return text.count("\n") > 1 and next(leaves(text), None) is not None
 
 
-def _short(row: Row) -> Row:
-    is_shown = row["text"] is not None and len(row["text"]) <= _MOST_CHARACTERS
+def _content_columns(row: Row) -> Row:
+    is_shown = row["text"] is not None and len(row["text"]) <= _MAX_TEXT_LENGTH
     return {name: row[name] for name in (("text",) if is_shown else ("bytes", "content"))}
 
 
 def parts_of(change: Change) -> set[Part]:
     """Return the parts of a file that have changed, or none if it cannot be divided."""
-    if "line" in (row := change.new or change.old or {}):
-        # A log in prose also tells of retries and new connections, which are no work.
+    row = change.new or change.old or {}
+    if "line" in row:
+        # A log in prose also reports retries and new connections, which are not the work of a request.
         return {("line", _shape(row["line"]))} if _is_record(row["line"]) else set()
-    old, new = ((it or {}).get("text", "") for it in (change.old, change.new))
-    if any(leaves(old)) and any(leaves(new)):
-        return {("value", _shape(it.removeprefix("text."))) for it in written(change)[1]}
-    before = set(old.splitlines())
-    after = set(new.splitlines())
-    return {("line", _shape(it)) for it in before ^ after} if before & after else set()
+
+    old_text = (change.old or {}).get("text", "")
+    new_text = (change.new or {}).get("text", "")
+    is_json = any(leaves(old_text)) and any(leaves(new_text))
+    if is_json:
+        _, new_values = written(change)
+        return {("value", _shape(path.removeprefix("text."))) for path in new_values}
+
+    old_lines = set(old_text.splitlines())
+    new_lines = set(new_text.splitlines())
+    if old_lines.isdisjoint(new_lines):
+        return set()
+    return {("line", _shape(line)) for line in old_lines ^ new_lines}
 
 
 def _is_record(line: str) -> bool:
     """Tell whether a line is JSON or delimited, with at most a word or a time in each field."""
-    fields = [it or "" for _, it in leaves(line)] or re.split(r"[,;|\t]", line)
-    return len(fields) > 1 and not any(" " in TIME.sub("#", it).strip() for it in fields)
+    fields = [leaf or "" for _, leaf in leaves(line)] or re.split(r"[,;|\t]", line)
+    return len(fields) > 1 and not any(" " in TIME.sub("#", field).strip() for field in fields)
 
 
 def without(content: Row | None, parts: Collection[Part]) -> Row | None:
     """Return a file's content without these parts, or None if nothing is left."""
-    if not (parts and content and (text := content["text"]) is not None):
+    if not (parts and content) or content["text"] is None:
         return content
-    if any(kind == "value" for kind, _ in parts) and (values := dict(leaves(text))):
-        kept = {path: it for path, it in values.items() if ("value", _shape(path)) not in parts}
-        text = json.dumps(kept, sort_keys=True) if kept else ""
+    text = content["text"]
+    has_json_parts = any(kind == "value" for kind, _ in parts)
+    values = dict(leaves(text)) if has_json_parts else {}
+    if values:
+        kept_values = {path: leaf for path, leaf in values.items() if ("value", _shape(path)) not in parts}
+        text = json.dumps(kept_values, sort_keys=True) if kept_values else ""
     else:
-        text = "".join(f"{it}\n" for it in text.splitlines() if ("line", _shape(it)) not in parts)
+        text = "".join(f"{line}\n" for line in text.splitlines() if ("line", _shape(line)) not in parts)
     digest = hashlib.sha256(text.encode()).hexdigest()[:12]
     return {"text": text, "bytes": len(text), "content": digest} if text else None
 
@@ -136,26 +164,37 @@ def _shape(text: str) -> str:
 
 
 class Tables:
-    """Turns the rows of SQLite tables into changes, and masks the keys that SQLite has drawn.
+    """Turns the rows of SQLite tables into changes, and masks the keys that SQLite has generated.
 
     A reset turns the next rowid back, so no run would show that it depends on the order of the inserts.
     The first inserts into a table show who chooses its keys, since a later retry may leave holes.
     """
 
     def __init__(self) -> None:
-        self._is_drawn: dict[str, bool] = {}
+        self._has_generated_keys: dict[str, bool] = {}
 
     def changes(
         self, table: str, key: Sequence[str], rows: Sequence[tuple[Row, int]], next_key: Sequence[int] | None
     ) -> Iterator[Change]:
-        """Yield a table's changes. next_key: the least and the greatest key that SQLite may have drawn first"""
+        """Yield a table's changes.
+
+        next_key: the lowest and the highest key that SQLite may have generated for the first new row
+        """
         has_key = all(column in row for row, _ in rows for column in key)
         changes = list(paired(table, key if has_key else (), rows, "sqlite"))
-        drawn = set()
-        if next_key and (keys := [it.new[key[0]] for it in changes if it.new and not it.old]):
-            least, greatest = next_key
-            if self._is_drawn.setdefault(table, least <= min(keys) <= greatest):
-                drawn = {it for it in keys if it >= least}
+
+        generated_keys = set()
+        if next_key:
+            lowest, highest = next_key
+            new_keys = [change.new[key[0]] for change in changes if change.new and not change.old]
+            if new_keys:
+                self._has_generated_keys.setdefault(table, lowest <= min(new_keys) <= highest)
+                if self._has_generated_keys[table]:
+                    generated_keys = {new_key for new_key in new_keys if new_key >= lowest}
+
         for change in changes:
-            is_masked = drawn and change.new and len(change.new) > 1 and change.new[key[0]] in drawn
-            yield replace(change, new={**change.new, key[0]: "#"}) if change.new and is_masked else change
+            row = change.new
+            if generated_keys and row and len(row) > 1 and row[key[0]] in generated_keys:
+                yield replace(change, new={**row, key[0]: "#"})
+            else:
+                yield change

@@ -9,7 +9,7 @@ from pathlib import Path
 from crosswind.harness.explore.state.tracker import Change, Delta, Store, StoreError, minus
 
 
-class Calls:
+class StubCalls:
     """Tracks a stub's calls as table rows."""
 
     def __init__(self, store: Store) -> None:
@@ -23,14 +23,14 @@ class Calls:
 
     def delta(self) -> Delta:
         lines = self._file.read_text().split("\n")[:-1]  # the last one may be half written
-        return {(self._table, it): 1 for it in enumerate(lines)}
+        return {(self._table, numbered_line): 1 for numbered_line in enumerate(lines)}
 
-    def restore(self, wanted: Delta) -> None:
-        self._file.write_text("".join(f"{line}\n" for _, (_, line) in sorted(wanted)))
+    def restore(self, target: Delta) -> None:
+        self._file.write_text("".join(f"{line}\n" for _, (_, line) in sorted(target)))
 
     def changes(self, delta: Delta) -> Iterator[Change]:
-        for (table, (place, line)), count in delta.items():
-            call = json.loads(line) | {"place": place}
+        for (table, (index, line)), count in delta.items():
+            call = json.loads(line) | {"place": index}
             old, new = (None, call) if count > 0 else (call, None)
             yield Change(table, call["call"], old, new, "stub")
 
@@ -49,16 +49,16 @@ class Folder:
         self._start = self._files()
 
     def _files(self) -> Delta:
-        files = (it for it in self._path.rglob("*") if it.is_file() and not it.is_symlink())
+        files = (path for path in self._path.rglob("*") if path.is_file() and not path.is_symlink())
         return {(str(file), (file.read_bytes(), file.stat().st_mode)): 1 for file in files}
 
     def delta(self) -> Delta:
         return minus(self._files(), self._start)
 
-    def restore(self, wanted: Delta) -> None:
-        for (name, (content, mode)), count in sorted(
-            minus(wanted, self.delta()).items(), key=lambda it: it[1]
-        ):
+    def restore(self, target: Delta) -> None:
+        needed = minus(target, self.delta())
+        # The versions to remove have a negative count, so they come before those that replace them.
+        for (name, (content, mode)), count in sorted(needed.items(), key=lambda entry: entry[1]):
             # A command may have put a link in the file's place, and that leads to a file of the user's.
             if any(parent.is_symlink() for parent in Path(name).parents if self._path in parent.parents):
                 raise StoreError(

@@ -10,17 +10,27 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterator, Sequence
 from itertools import pairwise
+from typing import NamedTuple
 
 from crosswind.checkers.words import count
 from crosswind.harness.explore.state.differences import Difference, show
 from crosswind.harness.explore.state.masks import TIME, Fact, Masks, id_in, written
 from crosswind.harness.explore.state.tracker import State
 
-# A table, the key of an updated row or "" for new rows, and a path.
-_Column = tuple[str, str, str]
-# A new row, or None for any other, with the rows that refer to it and their numbers.
-_Family = tuple[Fact | None, frozenset[tuple[Fact, int]]]
-_TOKEN_LENGTH = 6
+_MIN_TOKEN_LENGTH = 6
+
+
+class _Column(NamedTuple):
+    table: str
+    key: str  # of an updated row, or "" for new rows
+    path: str
+
+
+class _Family(NamedTuple):
+    """A row and the rows that refer to it."""
+
+    parent: Fact | None  # None if it is not a new row
+    children: frozenset[tuple[Fact, int]]  # each with its number of copies
 
 
 class _Graph:
@@ -28,31 +38,37 @@ class _Graph:
 
     def __init__(self, state: State, masks: Masks) -> None:
         self.rows: dict[str, dict[str, Fact]] = defaultdict(dict)
-        self.holders: dict[_Column, dict[str, list[Fact]]] = defaultdict(lambda: defaultdict(list))
+        self.rows_by_value: dict[_Column, dict[str, list[Fact]]] = defaultdict(lambda: defaultdict(list))
         for fact in filter(None, map(masks.fact, state)):
             if fact.kind == "insert" and fact.change.store != "stub":
                 self.rows[fact.table][id_in(fact.change.key)] = fact
-            for path, leaf in written(fact.change)[1].items():
+            _, new_values = written(fact.change)
+            for path, leaf in new_values.items():
                 if leaf and masks.varies(fact, path):
-                    self.holders[fact.table, fact.key, path][id_in(leaf)].append(fact)
+                    self.rows_by_value[_Column(fact.table, fact.key, path)][id_in(leaf)].append(fact)
 
     def families(self, column: _Column, table: str) -> Counter[_Family]:
+        """Group the rows of a column by the row that they refer to, if the column holds ids of `table`."""
         return Counter(
-            (self.rows[table].get(value), frozenset(Counter(facts).items()))
-            for value, facts in self.holders[column].items()
+            _Family(self.rows[table].get(value), frozenset(Counter(facts).items()))
+            for value, facts in self.rows_by_value[column].items()
         )
 
     def copies(self) -> set[tuple[_Column, _Column]]:
         """Return the pairs of columns that share a value which is too long for a coincidence."""
-        columns = defaultdict(list)
-        for column, values in self.holders.items():
-            for it in values:
-                if len(it) >= _TOKEN_LENGTH and not (it.isdecimal() or TIME.search(it)):
-                    columns[it].append(column)
-        return {pair for some in columns.values() for pair in pairwise(sorted(some))}
+        columns_by_value = defaultdict(list)
+        for column, values in self.rows_by_value.items():
+            for value in values:
+                if len(value) >= _MIN_TOKEN_LENGTH and not (value.isdecimal() or TIME.search(value)):
+                    columns_by_value[value].append(column)
+        return {pair for columns in columns_by_value.values() for pair in pairwise(sorted(columns))}
 
-    def shared(self, one: _Column, other: _Column) -> int:
-        return len(self.holders[one].keys() & self.holders[other].keys())
+    def shared_value_count(self, one: _Column, other: _Column) -> int:
+        return len(self.rows_by_value[one].keys() & self.rows_by_value[other].keys())
+
+    def first_row(self, column: _Column) -> Fact:
+        rows = next(iter(self.rows_by_value[column].values()))
+        return rows[0]
 
 
 class Links:
@@ -64,65 +80,102 @@ class Links:
         self._copies: dict[tuple[_Column, _Column], bool] = {}
 
     def learn(self, states: Sequence[State]) -> None:
-        if all(it == states[0] for it in states):
+        """Narrow down the links and the copies to those that hold in all of these fault-free states."""
+        if all(state == states[0] for state in states):
             return
-        graphs = [_Graph(it, self._masks) for it in states]
-        for pair in graphs[0].copies():
-            self._copies[pair] = (
-                self._copies.get(pair, True) and len({graph.shared(*pair) for graph in graphs}) == 1
-            )
-        for column in list(graphs[0].holders):
-            values = [set(graph.holders[column]) for graph in graphs]
-            constant = set.intersection(*values)
-            if values[0] == constant:
+        graphs = [_Graph(state, self._masks) for state in states]
+        first_graph = graphs[0]
+        for pair in first_graph.copies():
+            holds_in_all = len({graph.shared_value_count(*pair) for graph in graphs}) == 1
+            self._copies[pair] = self._copies.get(pair, True) and holds_in_all
+
+        for column in list(first_graph.rows_by_value):
+            values_by_run = [set(graph.rows_by_value[column]) for graph in graphs]
+            constant_values = set.intersection(*values_by_run)
+            if values_by_run[0] == constant_values:
                 continue
+            # A table fits if, in each run, the varying values are ids of its new rows, and the families are the same.
+            candidate_tables = self._targets.get(column, list(first_graph.rows))
             self._targets[column] = {
                 table
-                for table in self._targets.get(column, list(graphs[0].rows))
+                for table in candidate_tables
                 if all(
-                    some - constant <= it.rows[table].keys()
-                    and it.families(column, table) == graphs[0].families(column, table)
-                    for some, it in zip(values, graphs, strict=True)
+                    values - constant_values <= graph.rows[table].keys()
+                    and graph.families(column, table) == first_graph.families(column, table)
+                    for values, graph in zip(values_by_run, graphs, strict=True)
                 )
             }
 
     def extent(self) -> int:
+        """Return the number of links and copies that are checked."""
         return sum(map(len, self._targets.values())) + sum(self._copies.values())
 
     def differences(self, state: State, wanted: State, skipped: Collection[str]) -> Iterator[Difference]:
-        """Yield the wrong links. skipped: the tables whose rows differ anyway, and so cannot stand for their ids"""
-        links = {it: to for it, to in self._targets.items() if to and {it[0], *to}.isdisjoint(skipped)}
+        """Yield the wrong links.
+
+        skipped: the tables whose rows differ anyway, and so cannot stand for their ids
+        """
+        links = {
+            column: tables
+            for column, tables in self._targets.items()
+            if tables and {column.table, *tables}.isdisjoint(skipped)
+        }
         copies = [
-            (a, b) for (a, b), holds in self._copies.items() if holds and {a[0], b[0]}.isdisjoint(skipped)
+            (one, other)
+            for (one, other), holds in self._copies.items()
+            if holds and {one.table, other.table}.isdisjoint(skipped)
         ]
-        if not ((links or copies) and state):
+        if not (links or copies) or not state:
             return
-        graphs = _Graph(state, self._masks), _Graph(wanted, self._masks)
+        actual = _Graph(state, self._masks)
+        expected = _Graph(wanted, self._masks)
+
         for column, tables in links.items():
-            pairs = [
-                [graph.families(column, table) for graph in graphs]
-                for table in sorted(tables, key=lambda it: (it == column[0], it))
+            # The first table describes the difference, so the column's own table comes last.
+            families_by_table = [
+                (actual.families(column, table), expected.families(column, table))
+                for table in sorted(tables, key=lambda table: (table == column.table, table))
             ]
-            if all(got - usual and usual - got for got, usual in pairs):
-                got, usual = pairs[0]
-                yield _difference(column[2], got - usual, usual - got)
+            is_wrong_for_all = all(got - usual and usual - got for got, usual in families_by_table)
+            if is_wrong_for_all:
+                got, usual = families_by_table[0]
+                yield _difference(column.path, got - usual, usual - got)
+
         for one, other in copies:
-            if graphs[0].holders[one] and graphs[0].shared(one, other) < graphs[1].shared(one, other):
-                row, twin = (next(iter(graph.holders[one].values()))[0] for graph in graphs)
-                targets = tuple(
-                    f"{it} in `{other[0]}.{other[2]}`" for it in ("another value", "the same value")
-                )
-                yield Difference(row.table, "link", row, twin, paths=(one[2],), targets=targets)
+            if actual.rows_by_value[one] and actual.shared_value_count(
+                one, other
+            ) < expected.shared_value_count(one, other):
+                row = actual.first_row(one)
+                expected_row = expected.first_row(one)
+                location = f"`{other.table}.{other.path}`"
+                targets = f"another value in {location}", f"the same value in {location}"
+                yield Difference(row.table, "link", row, expected_row, paths=(one.path,), targets=targets)
+
+
+class _Move(NamedTuple):
+    """A row in its actual family, and the same row in the family in which it was expected."""
+
+    row: Fact
+    family: _Family
+    expected_row: Fact
+    expected_family: _Family
 
 
 def _difference(path: str, got: Collection[_Family], usual: Collection[_Family]) -> Difference:
     """Describe a row that has joined another family, if possible one whose parent looks different."""
-    homes = {row: (row, family) for family in usual for row, _ in family[1]}
-    moves = [(row, family, *homes.get(row, (row, family))) for family in got for row, _ in family[1]]
-    row, family, twin, home = min(moves, key=lambda it: it[1][0] == it[3][0])
-    targets = tuple(
-        (f"`{parent.table}` {show(parent).removeprefix('insert ')}" if parent else "no new row")
-        + f" ({count(sum(number for _, number in rows), 'link')} to it)"
-        for parent, rows in (family, home)
-    )
-    return Difference(row.table, "link", row, twin, paths=(path,), targets=targets)
+    expected_by_row = {row: (row, family) for family in usual for row, _ in family.children}
+    moves = []
+    for family in got:
+        for row, _ in family.children:
+            expected_row, expected_family = expected_by_row.get(row, (row, family))
+            moves.append(_Move(row, family, expected_row, expected_family))
+    move = min(moves, key=lambda move: move.family.parent == move.expected_family.parent)
+    targets = _describe(move.family), _describe(move.expected_family)
+    return Difference(move.row.table, "link", move.row, move.expected_row, paths=(path,), targets=targets)
+
+
+def _describe(family: _Family) -> str:
+    parent = family.parent
+    text = f"`{parent.table}` {show(parent).removeprefix('insert ')}" if parent else "no new row"
+    link_count = sum(copies for _, copies in family.children)
+    return f"{text} ({count(link_count, 'link')} to it)"

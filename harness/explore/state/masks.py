@@ -26,14 +26,16 @@ _WORDS = re.compile(r"(?:[A-Z]?[a-z]{2,}+|[A-Z]{2,}+(?![a-z])|[-_/=]|(?<=[-_/=])
 _FIRST_WORDS = re.compile(r"(?:[a-z]{3,}[-_/=])*")
 _FRACTION = re.compile(r"\.\d*[1-9]|^\d{10}0*[1-9]")
 _DAY_S = 86400
+# A time counts as just read from the clock unless it is this far ahead, or a day behind.
+_CLOCK_SLACK_S = 2
 # How much of a value is masked: its times, also its numbers, also its long words, or all of it.
 _TIMES, _NUMBERS, _TOKENS, _ALL = range(4)
 # A trial compares its state with a few others, again and again.
-_KEPT_VIEWS = 8
+_MAX_CACHED_VIEWS = 8
 
 Leaf = str | None
 # {(table, key, path): (the old time, the new time)}
-_Moves = dict[tuple[str, str, str], tuple[re.Match[str], re.Match[str]]]
+_TimeUpdates = dict[tuple[str, str, str], tuple[re.Match[str], re.Match[str]]]
 
 
 @dataclass(frozen=True)
@@ -56,15 +58,12 @@ class Fact:
         """Return the fact without these paths, or None if nothing is left of an update."""
         if not paths:
             return self
-        values, renewed = (
-            tuple(it for it in some if it[0] not in paths) for some in (self.values, self.renewed)
-        )
+        values = tuple((path, leaf) for path, leaf in self.values if path not in paths)
+        renewed = tuple((path, leaf) for path, leaf in self.renewed if path not in paths)
         kind = "touch" if self.kind == "update" and not values else self.kind
-        return (
-            Fact(self.table, kind, self.key, values, self.change, renewed)
-            if renewed or kind != "touch"
-            else None
-        )
+        if kind == "touch" and not renewed:
+            return None
+        return Fact(self.table, kind, self.key, values, self.change, renewed)
 
 
 View = Counter[Fact]
@@ -77,16 +76,17 @@ class Masks:
     """
 
     def __init__(self) -> None:
+        # {(table, key, path): how much of its value is masked}. The default is `_TIMES`.
         self._levels: dict[tuple[str, str, str], int] = {}
-        self._numbered: set[str] = set()  # tables with JSON whose names are ids
+        self._numbered_tables: set[str] = set()  # tables with JSON whose names are ids
         # {(table, the path of a JSON object that has random names): its other names}
-        self._keyed: dict[tuple[str, str], set[str]] = {}
-        self._chosen: set[str] = set()  # times that are compared exactly
+        self._fixed_names: dict[tuple[str, str], set[str]] = {}
+        self._exact_times: set[str] = set()  # times that are compared exactly
         # For each column of times: whether its updates are computed from stored times, and not from the clock.
         self._is_computed: dict[tuple[str, str], bool] = {}
         self._unsteady: set[tuple[str, str]] = set()  # times that only some runs renew
         self._now = time.time()
-        self._views: deque[tuple[State, View]] = deque(maxlen=_KEPT_VIEWS)
+        self._views: deque[tuple[State, View]] = deque(maxlen=_MAX_CACHED_VIEWS)
 
     def learn(self, states: Sequence[State]) -> None:
         """Add the minimum masking that makes the values in `states` equal. A missing row or a NULL is never masked."""
@@ -94,80 +94,105 @@ class Masks:
             return
         self._learn_times(states)
         self._views.clear()
-        if any(it != states[0] for it in states):
+        if any(state != states[0] for state in states):
             self._learn_levels(states)
 
     def _learn_levels(self, states: Sequence[State]) -> None:
-        paths = [{(it.table, path) for it in self.view(state) for path, _ in it.values} for state in states]
-        for table, path in set().union(*paths):
-            if _NUMBER.search(path) and not all((table, path) in some for some in paths):
-                alike = [{p for t, p in some if t == table} for some in paths]
-                if len(set(map(len, alike))) == 1:
-                    self._numbered.add(table)
-                    self._views.clear()
+        """Raise the level of each value that varies, one step at a time, until the runs look the same."""
+        self._learn_numbered_tables(states)
         self._learn_names(states)
         for level in (_TIMES, _NUMBERS, _TOKENS):
             views = list(map(self.view, states))
-            if all(it.items() == views[0].items() for it in views):
+            if all(view.items() == views[0].items() for view in views):
                 return
-            seen: dict[tuple[str, str, str], list[Counter[str]]] = defaultdict(
+
+            # {(table, key, path): for each run, the values found there}
+            values_by_location: dict[tuple[str, str, str], list[Counter[str]]] = defaultdict(
                 lambda: [Counter() for _ in states]
             )
             for run, view in enumerate(views):
                 for fact in view.elements():
                     for path, leaf in fact.values:
                         if leaf is not None:
-                            seen[fact.table, fact.key, path][run][leaf] += 1
-            for place, runs in seen.items():
-                varies = any(
-                    it != runs[0] if it.total() == runs[0].total() else it and runs[0] and not it & runs[0]
-                    for it in runs
-                )
-                if varies and self._levels.get(place, _TIMES) == level:
-                    self._levels[place] = level + 1
+                            values_by_location[fact.table, fact.key, path][run][leaf] += 1
+
+            for location, values_by_run in values_by_location.items():
+                varies = any(_values_vary(values, values_by_run[0]) for values in values_by_run)
+                if varies and self._levels.get(location, _TIMES) == level:
+                    self._levels[location] = level + 1
+                    self._views.clear()
+
+    def _learn_numbered_tables(self, states: Sequence[State]) -> None:
+        """Learn the tables in which each run has equally many paths, but with other numbers in them."""
+        paths_by_run = [
+            {(fact.table, path) for fact in self.view(state) for path, _ in fact.values} for state in states
+        ]
+        for table, path in set().union(*paths_by_run):
+            if _NUMBER.search(path) and not all((table, path) in paths for paths in paths_by_run):
+                path_counts = {
+                    sum(other_table == table for other_table, _ in paths) for paths in paths_by_run
+                }
+                if len(path_counts) == 1:
+                    self._numbered_tables.add(table)
                     self._views.clear()
 
     def _learn_names(self, states: Sequence[State]) -> None:
         """Learn the JSON objects in which each run has equally many names that no other run has, such as short ids."""
+        # {(table, the path of an object): for each run, the names in that object}
         objects: dict[tuple[str, str], list[set[str]]] = defaultdict(lambda: [set() for _ in states])
         for run, view in enumerate(map(self.view, states)):
-            for table, parts in {(it.table, tuple(path.split("."))) for it in view for path, _ in it.values}:
+            for table, path in {(fact.table, path) for fact in view for path, _ in fact.values}:
+                parts = path.split(".")
                 for depth in range(1, len(parts)):
                     objects[table, ".".join(parts[:depth])][run].add(parts[depth])
-        for place, runs in objects.items():
-            steady = set.intersection(*runs)
-            others = [name for it in runs for name in it - steady]
-            if others and len(set(others)) == len(others) and len(set(map(len, runs))) == 1:
-                self._keyed[place] = steady
+
+        for location, names_by_run in objects.items():
+            common_names = set.intersection(*names_by_run)
+            other_names = [name for names in names_by_run for name in names - common_names]
+            are_unique = len(set(other_names)) == len(other_names)
+            are_equally_many = len({len(names) for names in names_by_run}) == 1
+            if other_names and are_unique and are_equally_many:
+                self._fixed_names[location] = common_names
                 self._views.clear()
 
     def _without_names(self, table: str, path: str) -> str:
-        masked, *names = path.split(".")
+        """Replace the random names in a path with "*"."""
+        masked_path, *names = path.split(".")
         for name in names:
-            masked += f".{name}" if name in self._keyed.get((table, masked), (name,)) else ".*"
-        return masked
+            fixed_names = self._fixed_names.get((table, masked_path))
+            masked_path += f".{name}" if fixed_names is None or name in fixed_names else ".*"
+        return masked_path
 
     def _learn_times(self, states: Sequence[State]) -> None:
         """Learn which times are compared exactly, and which are renewed only now and then."""
-        chosen, runs = zip(*map(self._times, states), strict=True)
-        self._chosen |= set.intersection(*chosen)
-        for place, (_, new) in {place: it for run in runs for place, it in run.items()}.items():
-            column = place[::2]
-            seen = [place in run for run in runs]
+        exact_times_by_run, updates_by_run = zip(*map(self._times, states), strict=True)
+        self._exact_times |= set.intersection(*exact_times_by_run)
+
+        latest_updates: _TimeUpdates = {}
+        for updates in updates_by_run:
+            latest_updates |= updates
+        for location, (_, new_time) in latest_updates.items():
+            table, _, path = location
+            column = table, path
+            is_updated_by_run = [location in updates for updates in updates_by_run]
+            new_times = [updates[location][1] for updates in updates_by_run if location in updates]
             # Runs within one second may read the same time from the clock. A later control then corrects this.
-            is_same = all(seen) and all(run[place][1][0] == new[0] for run in runs)
-            is_now = -_DAY_S < (_seconds(new) or 0) - time.time() < 2
+            is_same = all(is_updated_by_run) and all(other[0] == new_time[0] for other in new_times)
+            is_now = -_DAY_S < (_seconds(new_time) or 0) - time.time() < _CLOCK_SLACK_S
             is_computed = is_same and not is_now
             self._is_computed[column] = is_computed and self._is_computed.get(column, True)
             # Early runs lack a renewal while the old time is still the current second.
-            if seen != sorted(seen):
+            # So a column is unsteady only if a run without the renewal follows a run with it.
+            if is_updated_by_run != sorted(is_updated_by_run):
                 self._unsteady.add(column)
 
     def view(self, state: State) -> View:
         """Return the facts of a state. The caller must not change the result."""
-        view = next((view for other, view in self._views if other == state), None)
-        if view is None:
-            self._views.appendleft((state, view := Counter(filter(None, map(self.fact, state)))))
+        for cached_state, view in self._views:
+            if cached_state == state:
+                return view
+        view = Counter(filter(None, map(self.fact, state)))
+        self._views.appendleft((state, view))
         return view
 
     def varies(self, fact: Fact, path: str) -> bool:
@@ -175,17 +200,17 @@ class Masks:
 
     def listed(self) -> list[str]:
         """Return the columns and paths that are masked."""
-        names = [(*it, "*") for it in self._keyed]
-        return sorted(
-            {".".join(it) for it in (*(level[::2] for level in self._levels), *self._unsteady, *names)}
-        )
+        names = {f"{table}.{path}" for table, _, path in self._levels}
+        names |= {f"{table}.{path}" for table, path in self._unsteady}
+        names |= {f"{table}.{path}.*" for table, path in self._fixed_names}
+        return sorted(names)
 
     def extent(self) -> int:
         """Return a number that grows whenever more is masked."""
         return (
             sum(self._levels.values())
             + len(self._unsteady)
-            + len(self._keyed)
+            + len(self._fixed_names)
             - sum(self._is_computed.values())
         )
 
@@ -197,14 +222,20 @@ class Masks:
         old, new = written(change)
         if change.old is None:
             return Fact(table, "insert", "", self._masked(table, "", new), change)
-        others = {path: it for path, it in new.items() if not self._is_renewed(old.get(path), it)}
+
+        # An update's renewed times are kept apart from its other values.
+        changed_values = {
+            path: leaf for path, leaf in new.items() if not self._is_renewed(old.get(path), leaf)
+        }
         renewed = tuple(
-            (without_tokens(path), it if self._is_computed.get((table, path)) else "<time>")
-            for path, it in sorted(new.items())
-            if path not in others and (table, path) not in self._unsteady
+            (without_tokens(path), leaf if self._is_computed.get((table, path)) else "<time>")
+            for path, leaf in sorted(new.items())
+            if path not in changed_values and (table, path) not in self._unsteady
         )
-        if others:
-            return Fact(table, "update", change.key, self._masked(table, change.key, others), change, renewed)
+        if changed_values:
+            return Fact(
+                table, "update", change.key, self._masked(table, change.key, changed_values), change, renewed
+            )
         return Fact(table, "touch", change.key, (), change, renewed) if renewed else None
 
     def _is_renewed(self, old: Leaf, new: Leaf) -> bool:
@@ -213,57 +244,80 @@ class Masks:
         after = TIME.fullmatch(new or "")
         if not (before and after) or (_seconds(after) or 0) < (_seconds(before) or 0):
             return False
-        return not self._is_far(_seconds(after) or 0) and self._day(after) in ("<time>", self._day(before))
+        return not self._is_ancient(_seconds(after) or 0) and self._mask_time(after) in (
+            "<time>",
+            self._mask_time(before),
+        )
 
-    def _is_far(self, at: float) -> bool:
+    def _is_ancient(self, epoch_s: float) -> bool:
         """Tell whether a time is too old to come from the clock. It may well be a large number instead."""
-        return at < self._now - 400 * _DAY_S
+        return epoch_s < self._now - 400 * _DAY_S
 
     def _masked(self, table: str, key: str, values: dict[str, Leaf]) -> tuple[tuple[str, Leaf], ...]:
-        masked = []
-        for whole, leaf in values.items():
-            path = without_tokens(whole)
-            path = _NUMBER.sub("#", path) if table in self._numbered else path
-            path = self._without_names(table, path) if self._keyed else path
-            masked.append((path, leaf and self._text(leaf, self._levels.get((table, key, path), _TIMES))))
-        return tuple(sorted(masked, key=repr))
+        masked_values = []
+        for raw_path, leaf in values.items():
+            path = without_tokens(raw_path)
+            if table in self._numbered_tables:
+                path = _NUMBER.sub("#", path)
+            if self._fixed_names:
+                path = self._without_names(table, path)
+            level = self._levels.get((table, key, path), _TIMES)
+            masked_values.append((path, self._mask_text(leaf, level) if leaf else leaf))
+        return tuple(sorted(masked_values, key=repr))
 
-    def _text(self, text: str, level: int) -> str:
+    def _mask_text(self, text: str, level: int) -> str:
         if level == _TIMES:
-            return TIME.sub(self._day, text)
+            return TIME.sub(self._mask_time, text)
         if level == _ALL:
             return "*"
         text = _UUID.sub("*", text)
-        return _NUMBER.sub("#", TIME.sub("#", _LONG.sub("*", text) if level == _TOKENS else text))
+        if level == _TOKENS:
+            text = _LONG.sub("*", text)
+        return _NUMBER.sub("#", TIME.sub("#", text))
 
-    def _day(self, found: re.Match[str]) -> str:
+    def _mask_time(self, match: re.Match[str]) -> str:
         """Replace a timestamp with a placeholder that gives its distance from now in days.
 
         Timestamps are always masked, since runs within the same second would not show that they vary.
         """
-        if found[0] in self._chosen or (at := _seconds(found)) is None:
-            return found[0]
-        # The days part at 17 hours from now, since few things last that long.
-        days = math.floor((at - self._now) / _DAY_S + 0.3)
+        if match[0] in self._exact_times:
+            return match[0]
+        epoch_s = _seconds(match)
+        if epoch_s is None:
+            return match[0]
+        # The boundary between two days lies 17 hours from now, since few things last that long.
+        days = math.floor((epoch_s - self._now) / _DAY_S + 0.3)
         return f"<time{days:+}d>" if days not in (-1, 0) else "<time>"
 
-    def _times(self, state: State) -> tuple[set[str], _Moves]:
+    def _times(self, state: State) -> tuple[set[str], _TimeUpdates]:
         """Return the times that count exactly if all runs have them, and the updates from one time to another."""
-        chosen = set()
-        moves = _Moves()
+        exact_times = set()
+        updates = _TimeUpdates()
         for change in state:
             old, new = written(change)
             for path, leaf in new.items():
-                for it in TIME.finditer(leaf or ""):
-                    at = _seconds(it) or self._now
-                    is_picked = ":" in it[0] and at % 60 == 0 and not -_DAY_S < at - self._now < 3600
+                for match in TIME.finditer(leaf or ""):
+                    text = match[0]
+                    epoch_s = _seconds(match) or self._now
+                    # A whole minute that is not near now was chosen by someone, and not read from the clock.
+                    is_whole_minute = ":" in text and epoch_s % 60 == 0
+                    is_chosen = is_whole_minute and not -_DAY_S < epoch_s - self._now < 3600
                     # No two runs read the same fraction of a second from the clock.
-                    is_exact = _FRACTION.search(it[0]) and not -_DAY_S < at - time.time() < 2
-                    if is_picked or (is_exact and not old.get(path)) or self._is_far(at):
-                        chosen.add(it[0])
-                    if it[0] == leaf and (before := TIME.fullmatch(old.get(path) or "")):
-                        moves[change.table, change.key, path] = before, it
-        return chosen, moves
+                    is_exact = _FRACTION.search(text) and not -_DAY_S < epoch_s - time.time() < _CLOCK_SLACK_S
+                    if is_chosen or (is_exact and not old.get(path)) or self._is_ancient(epoch_s):
+                        exact_times.add(text)
+                    if text == leaf:
+                        old_time = TIME.fullmatch(old.get(path) or "")
+                        if old_time:
+                            updates[change.table, change.key, path] = old_time, match
+        return exact_times, updates
+
+
+def _values_vary(values: Counter[str], reference: Counter[str]) -> bool:
+    """Tell whether two runs have different values in one column, and not only different numbers of rows."""
+    if values.total() == reference.total():
+        return values != reference
+    return bool(values and reference and not values & reference)
 
 
 def written(change: Change) -> tuple[dict[str, Leaf], dict[str, Leaf]]:
@@ -272,34 +326,37 @@ def written(change: Change) -> tuple[dict[str, Leaf], dict[str, Leaf]]:
     after = change.new or {}
     if not before:
         # The headers of a call hold credentials, traces and counts of retries, and not its work.
-        is_call = change.store == "stub"
-        return {}, dict(
-            leaves({name: it for name, it in after.items() if not (is_call and name in ("headers", "place"))})
-        )
-    columns = [it for it in {**before, **after} if before.get(it) != after.get(it)]
-    old, new = (dict(leaves({it: row[it] for it in columns if it in row})) for row in (before, after))
+        skipped_columns = ("headers", "place") if change.store == "stub" else ()
+        row = {column: value for column, value in after.items() if column not in skipped_columns}
+        return {}, dict(leaves(row))
+    changed_columns = [column for column in {**before, **after} if before.get(column) != after.get(column)]
+    old = dict(leaves({column: before[column] for column in changed_columns if column in before}))
+    new = dict(leaves({column: after[column] for column in changed_columns if column in after}))
     return old, {path: new.get(path) for path in old | new if old.get(path) != new.get(path)}
 
 
 def seconds_of(leaf: Leaf) -> float | None:
     """Return the seconds since 1970 if a value is a time."""
-    found = TIME.fullmatch(leaf or "")
-    return _seconds(found) if found else None
+    match = TIME.fullmatch(leaf or "")
+    return _seconds(match) if match else None
 
 
 def id_in(text: str) -> str:
     """Return the only UUID or number in a text such as "/orders/7", or else the whole text."""
-    found: list[str] = _UUID.findall(text) or _NUMBER.findall(text)
-    return found[0] if len(found) == 1 else text
+    ids: list[str] = _UUID.findall(text) or _NUMBER.findall(text)
+    return ids[0] if len(ids) == 1 else text
 
 
-def _seconds(found: re.Match[str]) -> float | None:
+def _seconds(match: re.Match[str]) -> float | None:
+    """Convert a match of `TIME` to seconds since 1970. A time without a zone is taken as UTC."""
     try:
-        at = datetime.fromtimestamp(int(found["epoch"]), UTC) if found["epoch"] else None
-        at = at or datetime.fromisoformat(found[0])
+        if match["epoch"]:
+            moment = datetime.fromtimestamp(int(match["epoch"]), UTC)
+        else:
+            moment = datetime.fromisoformat(match[0])
     except ValueError:
         return None
-    return at.replace(tzinfo=at.tzinfo or UTC).timestamp()
+    return moment.replace(tzinfo=moment.tzinfo or UTC).timestamp()
 
 
 def leaves(value: object, path: str = "") -> Iterator[tuple[str, Leaf]]:
@@ -310,8 +367,9 @@ def leaves(value: object, path: str = "") -> Iterator[tuple[str, Leaf]]:
         except (ValueError, RecursionError):
             value = str(value)
     if isinstance(value, (dict, list)) and value:
-        for name, each in value.items() if isinstance(value, dict) else enumerate(value):
-            yield from leaves(each, f"{path}.{name}" if path else str(name))
+        children = value.items() if isinstance(value, dict) else enumerate(value)
+        for name, child in children:
+            yield from leaves(child, f"{path}.{name}" if path else str(name))
     elif path:
         yield path, value if value is None or isinstance(value, str) else json.dumps(value)
 
@@ -321,8 +379,11 @@ def without_tokens(text: str, by: str = "*") -> str:
     if len(text) < 16:
         return text
 
-    def replace(found: re.Match[str]) -> str:
-        first = _FIRST_WORDS.match(found[0])
-        return found[0] if _WORDS.fullmatch(found[0]) or not first else first[0] + by
+    def replace(match: re.Match[str]) -> str:
+        token = match[0]
+        leading_words = _FIRST_WORDS.match(token)
+        if _WORDS.fullmatch(token) or not leading_words:
+            return token
+        return leading_words[0] + by
 
     return _LONG.sub(replace, _UUID.sub(by, text))

@@ -15,8 +15,8 @@ from typing import Any
 
 from crosswind.harness.explore.state.schema import Definition, Schema
 from crosswind.harness.explore.state.tracker import (
-    ANSWER_S,
-    PATIENCE_S,
+    LOCK_TIMEOUT_S,
+    REPLY_TIMEOUT_S,
     SMALL_TABLE,
     Change,
     Delta,
@@ -39,7 +39,10 @@ _SERVER_COLLECTION = re.compile(
     r"|user_writes_critical_sections|(cache\.|tenantMigration|shardSplit|shardMerge|sampledQueries|analyzeShardKey"
     r"|queryShape|fast_count_metadata).*)"
 )
-_OPEN = [{"$currentOp": {"allUsers": True}}, {"$match": {"transaction.parameters.autocommit": False}}]
+_OPEN_TRANSACTIONS = [
+    {"$currentOp": {"allUsers": True}},
+    {"$match": {"transaction.parameters.autocommit": False}},
+]
 _DUPLICATE_KEY = 11000
 
 
@@ -61,39 +64,40 @@ class Documents:
             username=store.user or None,
             password=store.password or None,
             directConnection=True,
-            socketTimeoutMS=1000 * ANSWER_S,
+            socketTimeoutMS=1000 * REPLY_TIMEOUT_S,
             w=1,
             retryWrites=False,  # the database `local` refuses such writes
         )
-        self._now: dict[str, list[bytes]] = {}
-        self._start: dict[str, list[bytes]] = {}
+        self._documents: dict[str, list[bytes]] = {}
+        self._initial_documents: dict[str, list[bytes]] = {}
         self._deltas: dict[str, dict[bytes, int]] = {}
-        self._writes: dict[str, object] = {}
-        self._epoch = self._commits = object()
+        self._write_counts: dict[str, object] = {}  # what `top` reported at the last read
+        # If the epoch changes, all collections are read again. If the count of commits does, the written ones are.
+        self._epoch = object()
+        self._commits = object()
         self._written: set[str] = set()  # since the last reset, perhaps by a transaction that is still open
         self._uncounted: set[str] = set()  # collections that have changed without a counted write
         self._present: dict[str, Any] = {}  # what listCollections says
-        self._definitions: dict[
-            str, tuple[Any, list[Any]]
-        ] = {}  # the same and the indexes, as of the last reset
-        self._unsorted: set[str] = set()
-        self._ordered: set[str] = set()
-        self._first: set[str] = set()  # the databases that were the first to have collections
+        # {collection: (what listCollections says, its indexes)}, as of the last reset
+        self._definitions: dict[str, tuple[Any, list[Any]]] = {}
+        self._unsorted: set[str] = set()  # collections whose documents may be out of their original order
+        self._ordered: set[str] = set()  # those whose order is restored at any cost
+        self._first_databases: set[str] = set()  # the databases that were the first to have collections
         self._views: dict[str, Any] = {}  # what listCollections says
         try:
-            with self._translated():
+            with self._as_store_errors():
                 self._refresh()
-                self._keep_definitions()
+                self._remember_definitions()
                 self._schema = Schema(store.name, self._read_schema(()), remarks)
         except BaseException:
             self.close()
             raise
-        self._start = dict(self._now)
+        self._initial_documents = dict(self._documents)
         self._deltas = {}
         self._written = set()
 
     def delta(self) -> Delta:
-        with self._translated():
+        with self._as_store_errors():
             self._refresh()
         return {(name, row): count for name, rows in self._deltas.items() for row, count in rows.items()}
 
@@ -101,177 +105,187 @@ class Documents:
         """Read the collections that may have changed, and return them."""
         status = self._command("serverStatus", wiredTiger=0, tcmalloc=0, locks=0, metrics={"commands": False})
         writes = {
-            name: (it["writeLock"]["count"], it["writeLock"]["time"])
-            for name, it in self._command("top")["totals"].items()
+            name: (usage["writeLock"]["count"], usage["writeLock"]["time"])
+            for name, usage in self._command("top")["totals"].items()
             if "." in name and not _SERVER_COLLECTION.fullmatch(name)
         }
         # A restart clears the counts, and neither an expiry nor a commit is counted as a write.
         epoch = status["pid"], status["metrics"]["ttl"]["deletedDocuments"]
         commits = status.get("transactions", {}).get("totalCommitted")
-        stale = {name for name, _ in writes.items() ^ self._writes.items()} | self._uncounted
+
+        stale = {name for name, _ in writes.items() ^ self._write_counts.items()} | self._uncounted
         self._written |= stale
-        stale |= self._written if commits != self._commits else set()
-        before = self._present
+        if commits != self._commits:
+            stale |= self._written
+        previous_catalog = self._present
         self._present = self._catalog()
-        for name in before | self._present:
-            if epoch != self._epoch or before.get(name) != self._present.get(name):
+        for name in previous_catalog | self._present:
+            if epoch != self._epoch or previous_catalog.get(name) != self._present.get(name):
                 stale.add(name)
         for name in stale:
             self._load(name)
-        self._writes = {**writes}
+        self._write_counts = dict(writes)
         self._epoch = epoch
         self._commits = commits
         return stale
 
     def _catalog(self) -> dict[str, Any]:
-        found = {}
+        collections = {}
         self._views = {}
         for database in self._client.list_database_names():
-            for it in self._client[database].list_collections():
-                name = f"{database}.{it['name']}"
-                if it["type"] == "timeseries":
+            for listing in self._client[database].list_collections():
+                name = f"{database}.{listing['name']}"
+                if listing["type"] == "timeseries":
                     self._remarks.gap(
-                        f"{self._store.name}: the time series `{it['name']}` is neither read nor reset"
+                        f"{self._store.name}: the time series `{listing['name']}` is neither read nor reset"
                     )
-                elif it["type"] == "view":
-                    self._views[name] = it
+                elif listing["type"] == "view":
+                    self._views[name] = listing
                 elif not _SERVER_COLLECTION.fullmatch(name):
-                    found[name] = it
-        return found
+                    collections[name] = listing
+        return collections
 
     def _read_schema(self, changed: Collection[str]) -> Iterator[Definition]:
-        """Yield the views, users, roles, indexes and options. changed: the collections to ask for their indexes"""
+        """Yield the views, users, roles, indexes and options.
+
+        changed: the collections whose indexes are read again
+        """
         for name, view in self._views.items():
             yield Definition(f"view {name}", str(view["options"]))
         for kind in ("user", "role"):
-            for it in self._client.admin[f"system.{kind}s"].find({}, ["roles", "privileges"]):
-                yield Definition(f"{kind} {it['_id']}", str(it))
+            for account in self._client.admin[f"system.{kind}s"].find({}, ["roles", "privileges"]):
+                yield Definition(f"{kind} {account['_id']}", str(account))
 
         for name in sorted(self._present.keys() | self._definitions.keys()):
-            listed, indexes = self._definitions.get(name, ({}, []))
+            listing, indexes = self._definitions.get(name, ({}, []))
             if name in self._present:
-                now = self._present[name]
+                current_listing = self._present[name]
                 # A reset gives a dropped collection its options and its indexes back, so their loss is no gap.
-                is_replaced = listed.get("info") != now["info"]
+                is_replaced = listing.get("info") != current_listing["info"]
                 if is_replaced or name in changed:
-                    kept = indexes if is_replaced else []
-                    indexes = [*kept, *self._collection(name).list_indexes()]
-                if now["options"] or not is_replaced:
-                    listed = now
-            if listed.get("options"):
-                yield Definition(f"options of {name}", _as_text(listed["options"]))
-            for index_name, index in {it["name"]: it for it in indexes}.items():
+                    lost_indexes = indexes if is_replaced else []
+                    indexes = [*lost_indexes, *self._collection(name).list_indexes()]
+                if current_listing["options"] or not is_replaced:
+                    listing = current_listing
+            if listing.get("options"):
+                yield Definition(f"options of {name}", _as_text(listing["options"]))
+            for index_name, index in {index["name"]: index for index in indexes}.items():
                 if index_name != "_id_":
                     yield Definition(f"index {index_name} on {name}", _as_text(index))
 
     def _load(self, name: str) -> bool:
         """Read a collection, and return whether it has changed."""
         rows = []
-        for batch in self._collection(name).find_raw_batches() if name in self._present else ():
-            at = 0
-            while at < len(batch):
-                rows.append(batch[at : at + int.from_bytes(batch[at : at + 4], "little")])
-                at += len(rows[-1])
-        if rows == self._now.get(name, []):
+        if name in self._present:
+            for batch in self._collection(name).find_raw_batches():
+                rows += _split_documents(batch)
+        if rows == self._documents.get(name, []):
             return False
-        start = set(self._start.get(name, ()))
-        self._deltas[name] = dict.fromkeys(start.difference(rows), -1) | {
-            it: 1 for it in rows if it not in start
-        }
-        self._now[name] = rows
+        initial_rows = set(self._initial_documents.get(name, ()))
+        lost = dict.fromkeys(initial_rows.difference(rows), -1)
+        gained = {row: 1 for row in rows if row not in initial_rows}
+        self._deltas[name] = lost | gained
+        self._documents[name] = rows
         return True
 
     def verify(self) -> list[str]:
-        with self._translated():
+        with self._as_store_errors():
             self._refresh()
-            if wrong := {name for name in self._now | self._present if self._load(name)}:
-                time.sleep(PATIENCE_S / 10)  # a write is counted only after it has become visible
-                wrong -= self._refresh()
+            if missed := {name for name in self._documents | self._present if self._load(name)}:
+                time.sleep(LOCK_TIMEOUT_S / 10)  # a write is counted only after it has become visible
+                missed -= self._refresh()
             self._schema.update(self._read_schema(self._present))
-        self._uncounted |= wrong
-        return sorted(map(self._label, wrong))
+        self._uncounted |= missed
+        return sorted(map(self._label, missed))
 
     def keep_order(self, tables: Collection[str]) -> list[str]:
-        names = {it for it in self._unsorted - self._ordered if self._label(it) in tables}
+        names = {name for name in self._unsorted - self._ordered if self._label(name) in tables}
         self._ordered |= names
         return sorted(map(self._label, names))
 
-    def restore(self, wanted: Delta) -> None:
-        with self._translated():
+    def restore(self, target: Delta) -> None:
+        with self._as_store_errors():
             self._end_transactions()
-            needed = by_table(minus(wanted, self.delta()))
-            deltas = by_table(wanted)
+            needed = by_table(minus(target, self.delta()))
+            deltas = by_table(target)
             self._schema.update(self._read_schema(self._written))
-            for name, (was, indexes) in self._definitions.items():
-                if (
-                    self._present.get(name, {}).get("info") != was["info"]
-                ):  # it was dropped, and its indexes with it
+            for name, (listing, indexes) in self._definitions.items():
+                # A collection that was dropped has lost its options and its indexes too.
+                was_dropped = self._present.get(name, {}).get("info") != listing["info"]
+                if was_dropped:
                     collection = self._collection(name)
                     collection.drop()
-                    collection.database.command("create", collection.name, **was["options"])
+                    collection.database.command("create", collection.name, **listing["options"])
                     collection.database.command("createIndexes", collection.name, indexes=indexes)
-                    needed = by_table(minus(wanted, self.delta()))
+                    needed = by_table(minus(target, self.delta()))
             for name in {*needed, *(self._unsorted & self._ordered)}:
                 self._write(name, needed[name], deltas[name])
             self._written |= self._refresh()
-            self._keep_definitions()
+            self._remember_definitions()
             # A worker may have begun a transaction meanwhile.
-            if not list(self._client.admin.aggregate(_OPEN)):
+            if not list(self._client.admin.aggregate(_OPEN_TRANSACTIONS)):
                 self._written = set()
 
     def _write(self, name: str, needed: dict[bytes, int], delta: dict[bytes, int]) -> None:
         """Remove and add the needed documents. If that would lose their order, write the collection anew."""
         driver = self._driver
         raw = library("bson").raw_bson.RawBSONDocument
-        lost, gained = ({self._id(row): row for row, n in needed.items() if n == sign} for sign in (-1, 1))
+        lost = {self._id_filter(row): row for row, count in needed.items() if count == -1}
+        gained = {self._id_filter(row): row for row, count in needed.items() if count == 1}
         if gained.keys() - lost.keys():
             self._unsorted.add(name)
-        if name not in self._unsorted or (
-            len(self._now.get(name, ())) > SMALL_TABLE and name not in self._ordered
-        ):
-            steps = [driver.DeleteOne(raw(it)) for it in lost.keys() - gained.keys()]
-            if self._run(
-                name, [*steps, *(driver.ReplaceOne(raw(it), raw(row), True) for it, row in gained.items())]
-            ):
+
+        is_worth_sorting = len(self._documents.get(name, ())) <= SMALL_TABLE or name in self._ordered
+        if not (name in self._unsorted and is_worth_sorting):
+            steps = [driver.DeleteOne(raw(id_filter)) for id_filter in lost.keys() - gained.keys()]
+            steps += [
+                driver.ReplaceOne(raw(id_filter), raw(row), upsert=True) for id_filter, row in gained.items()
+            ]
+            if self._bulk_write(name, steps):
                 return
-        # An update keeps a document's position.
-        rows = {
-            self._id(row): row for row in (*self._start.get(name, ()), *(it for it in delta if delta[it] > 0))
-        }
+
+        # An updated document replaces its initial version in this dict, and so keeps its position.
+        rows = {self._id_filter(row): row for row in self._initial_documents.get(name, ())}
+        rows |= {self._id_filter(row): row for row, count in delta.items() if count > 0}
         steps = [
-            driver.ReplaceOne(raw(it), raw(row), True) for it, row in rows.items() if delta.get(row) != -1
+            driver.ReplaceOne(raw(id_filter), raw(row), upsert=True)
+            for id_filter, row in rows.items()
+            if delta.get(row) != -1
         ]
-        if not self._run(name, [driver.DeleteMany({}), *steps]):
+        if not self._bulk_write(name, [driver.DeleteMany({}), *steps]):
             raise StoreError(
                 f"a unique index refuses the earlier documents of `{self._label(name)}`; run all migrations first"
             )
         self._unsorted.discard(name)
 
-    def _run(self, name: str, steps: list[Any]) -> bool:
+    def _bulk_write(self, name: str, steps: list[Any]) -> bool:
         """Write to a collection. Return False if a unique index refuses, as when two documents trade their values."""
         try:
             self._collection(name).bulk_write(steps, bypass_document_validation=True)
         except self._driver.errors.BulkWriteError as error:
-            codes = [writeerror["code"] for writeerror in error.details["writeErrors"]]
+            codes = [write_error["code"] for write_error in error.details["writeErrors"]]
             if codes != [_DUPLICATE_KEY]:
-                # The error's text has the document.
+                # The error's own text is left out, because it contains the document.
                 raise StoreError(
                     f"`{self._label(name)}` refuses its earlier documents, with the codes {codes}"
                 ) from None
             return False
         return True
 
-    def _keep_definitions(self) -> None:
-        for name, now in self._present.items():
-            if name in self._written or self._definitions.get(name, [None])[0] != now:
-                self._definitions[name] = now, list(self._collection(name).list_indexes())
+    def _remember_definitions(self) -> None:
+        for name, listing in self._present.items():
+            if name in self._written or self._definitions.get(name, [None])[0] != listing:
+                self._definitions[name] = listing, list(self._collection(name).list_indexes())
 
     def _end_transactions(self) -> None:
         """Wait for the open transactions, which would otherwise commit after the reset, and then abort them."""
-        until_s = time.monotonic() + PATIENCE_S
-        while found := list(self._client.admin.aggregate(_OPEN)):
+        until_s = time.monotonic() + LOCK_TIMEOUT_S
+        while transactions := list(self._client.admin.aggregate(_OPEN_TRANSACTIONS)):
             if time.monotonic() > until_s:
-                self._client.admin.command("killAllSessionsByPattern", [{"lsid": it["lsid"]} for it in found])
+                self._client.admin.command(
+                    "killAllSessionsByPattern",
+                    [{"lsid": transaction["lsid"]} for transaction in transactions],
+                )
                 self._remarks.ended(self._store)
                 return
             time.sleep(0.01)
@@ -283,11 +297,13 @@ class Documents:
 
     def _label(self, name: str) -> str:
         """Return a collection's name, with its database if there are several."""
-        self._first = self._first or _databases_of(self._start) or _databases_of(self._present)
+        self._first_databases = (
+            self._first_databases or _databases_of(self._initial_documents) or _databases_of(self._present)
+        )
         database, _, collection = name.partition(".")
-        return self._prefix + (collection if self._first == {database} else name)
+        return self._prefix + (collection if self._first_databases == {database} else name)
 
-    def _id(self, row: bytes) -> bytes:
+    def _id_filter(self, row: bytes) -> bytes:
         """Return the filter, as BSON, that selects a document."""
         return bytes(self._bson.encode({"_id": self._bson.decode(row, self._options)["_id"]}))
 
@@ -298,14 +314,13 @@ class Documents:
     def _command(self, name: str, **arguments: object) -> Any:
         try:
             return self._client.admin.command(name, **arguments)
-        except (
-            self._driver.errors.AutoReconnect
-        ):  # the server was restarted, and in a container it has the same pid
+        except self._driver.errors.AutoReconnect:
+            # The server was restarted. In a container it has the same pid, so the epoch would not change.
             self._epoch = None
             return self._client.admin.command(name, **arguments)
 
     @contextmanager
-    def _translated(self) -> Iterator[None]:
+    def _as_store_errors(self) -> Iterator[None]:
         try:
             yield
         except self._driver.errors.PyMongoError as error:
@@ -313,6 +328,15 @@ class Documents:
 
     def close(self) -> None:
         self._client.close()
+
+
+def _split_documents(batch: bytes) -> Iterator[bytes]:
+    """Yield the BSON documents of a batch. Each begins with its own length, in four bytes."""
+    offset = 0
+    while offset < len(batch):
+        length = int.from_bytes(batch[offset : offset + 4], "little")
+        yield batch[offset : offset + length]
+        offset += length
 
 
 def _databases_of(collections: Collection[str]) -> set[str]:
@@ -327,7 +351,7 @@ def _as_text(settings: Mapping[str, Any]) -> str:
 def _plain(value: Any) -> Any:
     """Convert a BSON value to a JSON value."""
     if isinstance(value, dict):
-        return {name: _plain(it) for name, it in value.items()}
+        return {name: _plain(item) for name, item in value.items()}
     if isinstance(value, list):
         return list(map(_plain, value))
     if isinstance(value, bytes):

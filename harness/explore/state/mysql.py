@@ -4,8 +4,9 @@ All rows are read once, into a snapshot in a temporary file. After that, trigger
 those rows are read again. Each table has its own log in the database `crosswind`. The log has no index, so writers
 never block each other on it.
 
-Where triggers do not tell, checksums do: after TRUNCATE or ALTER, below a cascading foreign key, and in a table without
-our triggers. The rows of a table are spread over buckets, and a bucket is read again if its checksum is not ours.
+Triggers miss some changes: after TRUNCATE or ALTER, below a cascading foreign key, and in a table without our triggers.
+Checksums find those. The rows of a table are spread over buckets, and a bucket is read again if its checksum on the
+server differs from ours.
 """
 
 from __future__ import annotations
@@ -23,8 +24,8 @@ from crosswind.harness.explore.state import mysql_schema
 from crosswind.harness.explore.state.mysql_schema import SHARED_SCHEMAS
 from crosswind.harness.explore.state.schema import Schema
 from crosswind.harness.explore.state.tracker import (
-    ANSWER_S,
-    PATIENCE_S,
+    LOCK_TIMEOUT_S,
+    REPLY_TIMEOUT_S,
     SMALL_TABLE,
     Change,
     Delta,
@@ -45,7 +46,7 @@ _NULL = b"-"
 
 _SESSION = """set time_zone = '+00:00', sql_mode = 'NO_AUTO_VALUE_ON_ZERO,ALLOW_INVALID_DATES', foreign_key_checks = 0,
     innodb_lock_wait_timeout = 1, lock_wait_timeout = 1 /*M!100201 , check_constraint_checks = 0 */"""
-# The server counts these statements, which change rows without a trigger, tables, and triggers.
+# The server counts these statements. They rewrite rows without firing a trigger, or change tables or triggers.
 _REWRITING = {"Com_truncate", "Com_alter_table"}
 _DEFINING = {*_REWRITING, "Com_create_table", "Com_drop_table", "Com_rename_table", "Com_drop_db"}
 _COUNTED = (*sorted(_DEFINING), "Com_create_trigger", "Com_drop_trigger")
@@ -56,18 +57,18 @@ _BINARY = ("binary", "blob", "bit", "geom", "point", "linestring", "polygon", "v
 # These have the same short text in each session, so that a trigger can name a row by them.
 _LOCATING = ("int", "char", "binary", "decimal", "date", "enum", "uuid")
 _NUMBERS = ("tinyint", "smallint", "mediumint", "int", "bigint", "decimal")
-_LOCKED = (1205, 1213, 3572)
-_LOST = (2006, 2013)
-_DENIED = (1044, 1142, 1227, 1419)
-_STALE = (1054, 1146, 1412)  # a column or a table has just changed
-_BATCH = 500
+_LOCK_ERRORS = (1205, 1213, 3572)
+_CONNECTION_ERRORS = (2006, 2013)
+_PERMISSION_ERRORS = (1044, 1142, 1227, 1419)
+_STALE_SCHEMA_ERRORS = (1054, 1146, 1412)  # a column or a table has just changed
+_BATCH_ROWS = 500
 _EVENTS = ("insert", "update", "delete")
 _BUCKET_ROWS = 200
 _BUCKETS_AT_ONCE = 1000
 _STATEMENT_BYTES = 1 << 20
-_MOST_PACKET_BYTES = 1 << 30
+_MAX_PACKET_BYTES = 1 << 30
 # A reset cannot lock out the writers of a table without transactions, and needs a moment between two of their writes.
-_ATTEMPTS = 20
+_MAX_RESET_ATTEMPTS = 20
 
 
 @dataclass(frozen=True)
@@ -78,11 +79,11 @@ class _Column:
 
     @property
     def is_binary(self) -> bool:
-        return any(it in self.kind for it in _BINARY)
+        return any(word in self.kind for word in _BINARY)
 
     def exact(self, prefix: str) -> str:
         """Return an SQL expression for the column's exact value. A FLOAT read as text would be rounded."""
-        column = prefix + _name(self.name)
+        column = prefix + _quoted(self.name)
         value = column + (" + 0e0" if self.kind == "float" else "")
         value = f"cast({value} as binary)" if self.is_binary else f"convert({value} using utf8mb4)"
         return f"if({column} <=> null, '-', hex({value}))"
@@ -105,11 +106,13 @@ class _Column:
 
 @dataclass
 class _Table:
-    """A tracked table. A row's `place` is the values by which it is found: its primary key, if it has one.
+    """A tracked table. A row's locator is the values by which it is found: its primary key, if it has one.
 
-    delta:      {place: {row: the copies gained or lost since the snapshot}}
+    log:        the table to which our triggers write, or "" if there is none that can be trusted
+    delta:      {locator: {row: the copies gained or lost since the snapshot}}
     checksums:  {bucket: the checksum of its rows in the snapshot and the delta}
-    referenced: the columns whose changes the log marks as cascading. entries: how much of the log has been followed
+    referenced: the columns whose changes the log marks as cascading
+    entries_read, cascades_read: how many entries of the log have been read, and how many of them may cascade
     """
 
     number: int
@@ -123,51 +126,65 @@ class _Table:
     delta: dict[_Row, dict[_Row, int]] = field(default_factory=dict)
     checksums: Counter[int] = field(default_factory=Counter)
     referenced: Collection[str] = ()
-    entries: tuple[int, int] = (0, 0)
+    entries_read: int = 0
+    cascades_read: int = 0
 
     def __post_init__(self) -> None:
-        key = [at for at, it in enumerate(self.columns) if it.in_key]
-        self.is_heap = not (key and self.is_innodb)  # its rows are stored in the order of their insertion
-        self._locating = [
-            at
-            for at in key or range(len(self.columns))
-            if any(it in self.columns[at].kind for it in _LOCATING)
+        key_indices = [index for index, column in enumerate(self.columns) if column.in_key]
+        # The rows of a heap are stored in the order of their insertion.
+        self.is_heap = not (key_indices and self.is_innodb)
+        self._locator_indices = [
+            index
+            for index in key_indices or range(len(self.columns))
+            if any(word in self.columns[index].kind for word in _LOCATING)
         ]
-        self.key = [self.columns[at] for at in self._locating]
-        self.row_sql = _spelled(self.columns)
-        self.place_sql = _spelled(self.key)
+        self.key = [self.columns[index] for index in self._locator_indices]
+        self.row_sql = _row_expression(self.columns)
+        self.locator_sql = _row_expression(self.key)
 
-    def place(self, row: _Row) -> _Row:
+    def locator(self, row: _Row) -> _Row:
         values = row.split(b",")
-        return b",".join([values[at] for at in self._locating])
+        return b",".join([values[index] for index in self._locator_indices])
 
-    def bucket(self, place: _Row) -> int:
-        return crc32(place) % (1 + self.size // _BUCKET_ROWS)
+    def rewind_log(self) -> None:
+        self.entries_read = 0
+        self.cascades_read = 0
+
+    def decode(self, row: _Row) -> dict[str, str | None]:
+        values = row.split(b",")
+        return {column.name: column.shown(value) for column, value in zip(self.columns, values, strict=True)}
+
+    def bucket(self, locator: _Row) -> int:
+        return crc32(locator) % (1 + self.size // _BUCKET_ROWS)
 
     @property
     def bucket_sql(self) -> str:
-        return f"crc32({self.place_sql}) % {1 + self.size // _BUCKET_ROWS}"
+        return f"crc32({self.locator_sql}) % {1 + self.size // _BUCKET_ROWS}"
 
     def around(self, rows: Collection[_Row]) -> str:
         """Return a condition for all that a reset of these rows may write."""
-        return (
-            self.where(set(map(self.place, rows))) if 0 < len(rows) <= _BATCH and not self.is_heap else "true"
-        )
+        if self.is_heap or not 0 < len(rows) <= _BATCH_ROWS:
+            return "true"
+        return self.where(set(map(self.locator, rows)))
 
-    def where(self, places: Collection[_Row]) -> str:
-        """Return a condition for the rows at these places. Its first parts can use an index, and its last is exact."""
-        parts = []
-        ranges = 1
-        for column, values in zip(
-            self.key, zip(*(it.split(b",") for it in places), strict=True), strict=False
-        ):
-            ranges *= len(set(values))
-            if _NULL not in values and ranges <= 10 * _BATCH:
-                parts.append(f"{_name(column.name)} in ({','.join(map(column.literal, set(values)))})")
-        return " and ".join([*parts, f"{self.place_sql} in ({','.join(repr(it.decode()) for it in places)})"])
+    def where(self, locators: Collection[_Row]) -> str:
+        """Return a condition for the rows with these locators. Its first parts can use an index, and its last is exact."""
+        conditions = []
+        range_count = 1  # the combinations of values that the server has to look up
+        values_by_column = zip(*(locator.split(b",") for locator in locators), strict=True)
+        for column, values in zip(self.key, values_by_column, strict=False):
+            range_count *= len(set(values))
+            if _NULL not in values and range_count <= 10 * _BATCH_ROWS:
+                literals = ",".join(map(column.literal, set(values)))
+                conditions.append(f"{_quoted(column.name)} in ({literals})")
+        locator_literals = ",".join(repr(locator.decode()) for locator in locators)
+        conditions.append(f"{self.locator_sql} in ({locator_literals})")
+        return " and ".join(conditions)
 
 
-class Server:
+class MysqlServer:
+    """The tracker of all databases of one server. Tables are known by their quoted names, with their schemas."""
+
     def __init__(self, store: Store, prefix: str, remarks: Remarks) -> None:
         try:
             self._driver = library("pymysql")
@@ -178,54 +195,60 @@ class Server:
         self._remarks = remarks
         self._connection: Any = None
         self._snapshot = sqlite3.connect("", check_same_thread=False)  # a file that is already unlinked
-        self._known: dict[str, _Table] = {}  # all tables that were ever seen
+        self._seen_tables: dict[str, _Table] = {}  # all tables that were ever seen
         self._tables: dict[str, _Table] = {}  # those that can be read now
         self._required: set[str] = set()  # those that existed at a reset, unlike an action's scratch table
-        self._altered: set[str] = set()
+        self._altered: set[str] = set()  # those whose columns have changed, or that were dropped
         self._rewritten: set[str] = set()  # those that a reset fills from the snapshot, whatever their size
-        self._unsorted: set[str] = set()
-        self._children: dict[str, set[str]] = {}  # by foreign keys that cascade
+        self._unsorted: set[str] = set()  # those whose rows may be out of their original order
+        self._children: dict[str, set[str]] = {}  # {table: the tables to which its changes cascade}
         self._triggers: list[list[str]] = []  # the schema, the name and the table
-        self._counters: set[tuple[str, ...]] = set()
-        self._dropped: list[list[str]] = []  # the statements that create the application's triggers again
+        self._counters: set[tuple[str, ...]] = (
+            set()
+        )  # (a statement of `_COUNTED`, its count at the last read)
+        self._dropped_triggers: list[
+            list[str]
+        ] = []  # the statements that create the application's triggers again
         self._schema_version: object = None  # what `_read_schema_version` returned at the last check
         try:
-            self._patiently(self._install)
-            self._patiently(self._copy)
-            self._patiently(self._read_schema)
+            self._retrying(self._install)
+            self._retrying(self._take_snapshot)
+            self._retrying(self._read_schema)
         except BaseException:
             self.close()
             raise
 
     def _install(self) -> None:
-        self._known = {}
-        self._survey()
-        self._survey_triggers()
+        """Create a log and triggers for each table, in place of those of an earlier run."""
+        self._seen_tables = {}
+        self._read_tables()
+        self._read_triggers()
         self._required = set(self._tables)
         try:
             for schema, trigger, _ in self._triggers:
                 if trigger.startswith("crosswind_"):
-                    self._sql(f"drop trigger {_name(schema, trigger)}")
+                    self._sql(f"drop trigger {_quoted(schema, trigger)}")
             self._sql("drop database if exists crosswind; create database crosswind; use crosswind")
             for name, table in self._tables.items():
                 if table.is_innodb and table.schema != "mysql":  # the server allows no triggers there
-                    self._sql(_tracking(table, name))
+                    self._sql(_tracking_sql(table, name))
                     table.log = f"crosswind.log{table.number}"
         except self._driver.MySQLError as error:
-            if error.args[0] not in _DENIED:
+            if error.args[0] not in _PERMISSION_ERRORS:
                 raise
             self._remarks.note(
                 f"{self._store.name}: changed tables are read whole; as root, reading is quicker"
             )
 
-    def _copy(self) -> None:
-        """Take the snapshot."""
+    def _take_snapshot(self) -> None:
+        """Copy all rows into the snapshot, and compute the checksums of their buckets."""
 
         def entries(name: str, table: _Table) -> Iterator[tuple[int, int, _Row, _Row]]:
             for row in self._rows(name, "use index ()"):
-                bucket = table.bucket(place := table.place(row))
+                locator = table.locator(row)
+                bucket = table.bucket(locator)
                 table.checksums[bucket] += _checksum(row)
-                yield table.number, bucket, place, row
+                yield table.number, bucket, locator, row
 
         self._snapshot.executescript(
             "drop table if exists copy; create table copy (number, bucket, place, spelled)"
@@ -263,38 +286,48 @@ class Server:
             self._schema.update(mysql_schema.definitions(self._texts), filled_tables)
         self._schema_version = version
 
-    def _survey(self) -> None:
+    def _read_tables(self) -> None:
         """Read the tables' columns and their cascading foreign keys."""
-        of_users = mysql_schema.table_filter(self._texts)
+        table_filter = mysql_schema.table_filter(self._texts)
         tables = self._texts(f"""select table_schema, table_name, table_type, engine from information_schema.tables
-            where {of_users} and table_type in ('BASE TABLE', 'SYSTEM VERSIONED')""")
+            where {table_filter} and table_type in ('BASE TABLE', 'SYSTEM VERSIONED')""")
         columns: dict[tuple[str, str], list[_Column]] = defaultdict(list)
         for schema, table, name, kind, key in self._texts(
             f"""select table_schema, table_name, column_name, data_type, column_key from information_schema.columns
-            where {of_users} and extra not regexp '(VIRTUAL|STORED) GENERATED'
+            where {table_filter} and extra not regexp '(VIRTUAL|STORED) GENERATED'
             order by ordinal_position"""
         ):
             columns[schema, table].append(_Column(name, kind, key == "PRI"))
+
         self._tables = {}
-        has_schemas = len({it for it, _ in columns if it not in SHARED_SCHEMAS}) > 1
+        has_several_schemas = len({schema for schema, _ in columns if schema not in SHARED_SCHEMAS}) > 1
         for schema, table, kind, engine in tables:
-            name = _name(schema, table)
-            label = self._prefix + (f"{schema}.{table}" if has_schemas or schema in SHARED_SCHEMAS else table)
+            name = _quoted(schema, table)
+            needs_schema = has_several_schemas or schema in SHARED_SCHEMAS
+            label = self._prefix + (f"{schema}.{table}" if needs_schema else table)
             if kind == "SYSTEM VERSIONED":
                 self._remarks.gap(f"the history of the table `{label}` is neither read nor reset")
-            if found := columns.get((schema, table)):
-                known = self._known.setdefault(
-                    name, _Table(len(self._known), schema, table, label, found, engine == "InnoDB")
+            current_columns = columns.get((schema, table))
+            if not current_columns:
+                continue
+            if name not in self._seen_tables:
+                number = len(self._seen_tables)
+                self._seen_tables[name] = _Table(
+                    number, schema, table, label, current_columns, engine == "InnoDB"
                 )
-                if known.columns != found:
-                    self._altered.add(name)
-                elif name not in self._altered:
-                    self._tables[name] = known
+            if self._seen_tables[name].columns != current_columns:
+                self._altered.add(name)
+            elif name not in self._altered:
+                self._tables[name] = self._seen_tables[name]
+
         self._altered |= self._required - self._tables.keys()
         for name in sorted(self._altered):
-            self._remarks.altered(self._known[name].label)
+            self._remarks.altered(self._seen_tables[name].label)
+        self._read_foreign_keys()
+
+    def _read_foreign_keys(self) -> None:
         self._children = defaultdict(set)
-        for schema, table, *of_parent, column in self._texts(
+        for schema, table, parent_schema, parent_table, column in self._texts(
             """select k.table_schema, k.table_name, k.referenced_table_schema, k.referenced_table_name,
                 k.referenced_column_name
             from information_schema.key_column_usage k join information_schema.referential_constraints r
@@ -302,21 +335,24 @@ class Server:
                     = (k.table_schema, k.constraint_name, k.table_name)
             where concat(delete_rule, update_rule) regexp 'CASCADE|SET' and k.referenced_table_name is not null"""
         ):
-            self._children[_name(*of_parent)].add(_name(schema, table))
-            parent = self._tables.get(_name(*of_parent))
+            parent_name = _quoted(parent_schema, parent_table)
+            self._children[parent_name].add(_quoted(schema, table))
+            parent = self._tables.get(parent_name)
             if parent and column not in parent.referenced:
                 parent.referenced = [*parent.referenced, column]
-                parent.log = ""
+                parent.log = ""  # triggers that exist already do not watch this column
 
-    def _survey_triggers(self) -> None:
+    def _read_triggers(self) -> None:
         self._triggers = self._texts(
             """select trigger_schema, trigger_name, event_object_table from information_schema.triggers
             where trigger_schema <> 'crosswind' and (trigger_schema, event_object_table) <> ('sys', 'sys_config')
             order by action_order"""
         )
-        found = {(_name(schema, table), trigger) for schema, trigger, table in self._triggers}
+        present_triggers = {(_quoted(schema, table), trigger) for schema, trigger, table in self._triggers}
         for name, table in self._tables.items():
-            if table.log and any((name, f"crosswind_{it}_{table.number}") not in found for it in _EVENTS):
+            if table.log and any(
+                (name, f"crosswind_{event}_{table.number}") not in present_triggers for event in _EVENTS
+            ):
                 table.log = ""
                 self._remarks.slower(table.label, "was replaced or has lost its triggers")
 
@@ -325,7 +361,7 @@ class Server:
             self._refresh(self._begin())
             self._sql("commit")
 
-        self._patiently(read, may_end=False)
+        self._retrying(read, may_end=False)
         return self._delta()
 
     def _delta(self) -> Delta:
@@ -339,84 +375,116 @@ class Server:
     def _begin(self) -> set[str]:
         """Follow changes of the schema, and begin a transaction. Return the tables whose logs may lack changes."""
         counters = set(map(tuple, self._texts(f"{_COUNTERS}; start transaction")))
-        if changed := {name for name, _ in counters - self._counters}:
+        changed = {name for name, _ in counters - self._counters}
+        if changed:
             # A statement is counted when it begins, so one that is still running needs another look.
             if not self._sql(_RUNNING_DDL):
                 self._counters = counters
             if changed & _DEFINING:
-                self._survey()
-            self._survey_triggers()
+                self._read_tables()
+            self._read_triggers()
             self._sql("start transaction")
         return set(self._tables) if changed & _REWRITING else set()
 
     def _refresh(self, suspects: set[str], *, is_reset: bool = False) -> None:
-        """Bring the deltas up to date. is_reset: whether all new changes are ours, which do not cascade"""
-        parents = [name for name, table in self._tables.items() if not table.log]
-        suspects = suspects | set(parents)
-        logs = {
-            name: f"count(*), ifnull(sum(cascades), 0) from {it.log}"
-            for name, it in self._tables.items()
-            if it.log
+        """Bring the deltas up to date.
+
+        suspects: the tables whose logs may lack changes, and that are therefore compared by checksums
+        is_reset: whether all new changes are ours, which do not cascade
+        """
+        unlogged_tables = [name for name, table in self._tables.items() if not table.log]
+        suspects = suspects | set(unlogged_tables)
+        cascading_tables = list(unlogged_tables)
+
+        log_queries = {
+            name: f"count(*), ifnull(sum(cascades), 0) from {table.log}"
+            for name, table in self._tables.items()
+            if table.log
         }
-        for name, count, cascades in self._select(logs):
+        for name, entry_count, cascade_count in self._select(log_queries):
             table = self._tables[name]
-            if cascades != table.entries[1]:
-                parents.append(name)
-            if count != table.entries[0]:
-                if count > _BATCH and table.is_heap:  # each batch would scan the table
+            if cascade_count != table.cascades_read:
+                cascading_tables.append(name)
+            if entry_count != table.entries_read:
+                if entry_count > _BATCH_ROWS and table.is_heap:  # each batch would scan the table
                     suspects.add(name)
                 else:
-                    for places in _batches({it for (it,) in self._sql(f"select place from {table.log}")}):
-                        old = [row for it in places for row in self._stored(table, table.bucket(it), it)]
-                        self._load(name, table.where(places), old, places)
-            table.entries = count, cascades
-        below: set[str] = set()
-        while parents and not is_reset:
-            parents += (children := self._children[parents.pop()] - below)
-            below |= children
-        self._compare((suspects | below) & self._tables.keys())
+                    self._load_logged_rows(name)
+            table.entries_read = entry_count
+            table.cascades_read = cascade_count
+
+        # A cascade fires no triggers, so all tables that it may have reached are compared too.
+        descendants: set[str] = set()
+        while cascading_tables and not is_reset:
+            children = self._children[cascading_tables.pop()] - descendants
+            cascading_tables += children
+            descendants |= children
+        self._compare((suspects | descendants) & self._tables.keys())
+
+    def _load_logged_rows(self, name: str) -> None:
+        table = self._tables[name]
+        logged_locators = {locator for (locator,) in self._sql(f"select place from {table.log}")}
+        for locators in _batches(logged_locators):
+            self._load(name, table.where(locators), self._snapshot_rows_at(table, locators), locators)
 
     def _compare(self, names: Collection[str]) -> list[str]:
-        """Read the buckets of these tables whose checksums are not ours, and return the tables that had any."""
+        """Read the buckets of these tables whose checksums differ from ours, and return the tables that had any."""
         tables = {name: self._tables[name] for name in names}
-        found: dict[str, Counter[int]] = defaultdict(Counter)
-        for name, bucket, checksum in self._select(
-            {
-                name: f"{it.bucket_sql}, sum(ifnull(crc32(crc32({it.row_sql})), 1)) from {name} group by 2"
-                for name, it in tables.items()
-            }
-        ):
-            found[name][bucket] = checksum
-        differing = [name for name, table in tables.items() if found[name] != table.checksums]
-        for name in differing:
-            table = tables[name]
-            wrong = [it for it in {*found[name], *table.checksums} if found[name][it] != table.checksums[it]]
-            for buckets in (
-                set(wrong[at : at + _BUCKETS_AT_ONCE]) for at in range(0, len(wrong), _BUCKETS_AT_ONCE)
-            ):
-                old = (row for it in buckets for row in self._stored(table, it))
-                places = [it for it in table.delta if table.bucket(it) in buckets]
-                self._load(name, f"{table.bucket_sql} in ({','.join(map(str, buckets))})", old, places)
-        return differing
+        queries = {
+            name: f"{table.bucket_sql}, sum(ifnull(crc32(crc32({table.row_sql})), 1)) from {name} group by 2"
+            for name, table in tables.items()
+        }
+        server_checksums: dict[str, Counter[int]] = defaultdict(Counter)
+        for name, bucket, checksum in self._select(queries):
+            server_checksums[name][bucket] = checksum
 
-    def _load(self, name: str, where: str, old: Iterable[_Row], places: Iterable[_Row]) -> None:
-        """Read a part of a table. old: that part of the snapshot. places: that part of the delta, which is replaced"""
+        changed_tables = [name for name, table in tables.items() if server_checksums[name] != table.checksums]
+        for name in changed_tables:
+            table = tables[name]
+            checksums = server_checksums[name]
+            changed_buckets = [
+                bucket
+                for bucket in {*checksums, *table.checksums}
+                if checksums[bucket] != table.checksums[bucket]
+            ]
+            for start in range(0, len(changed_buckets), _BUCKETS_AT_ONCE):
+                buckets = set(changed_buckets[start : start + _BUCKETS_AT_ONCE])
+                old_rows = (row for bucket in buckets for row in self._snapshot_rows(table, bucket))
+                locators = [locator for locator in table.delta if table.bucket(locator) in buckets]
+                self._load(name, f"{table.bucket_sql} in ({','.join(map(str, buckets))})", old_rows, locators)
+        return changed_tables
+
+    def _load(self, name: str, where: str, old_rows: Iterable[_Row], locators: Iterable[_Row]) -> None:
+        """Read the part of a table that `where` selects, and update its delta and its checksums.
+
+        old_rows: that part of the snapshot
+        locators: that part of the delta, which is replaced
+        """
         table = self._tables[name]
         rows = Counter(self._rows(name, f"where {where}"))
-        rows.subtract(old)
-        for place in places:
-            for row, count in table.delta.pop(place, {}).items():
-                table.checksums[table.bucket(place)] -= count * _checksum(row)
+        rows.subtract(old_rows)
+        for locator in locators:
+            for row, count in table.delta.pop(locator, {}).items():
+                table.checksums[table.bucket(locator)] -= count * _checksum(row)
         for row, count in rows.items():
             if count:
-                table.delta.setdefault(place := table.place(row), {})[row] = count
-                table.checksums[table.bucket(place)] += count * _checksum(row)
+                locator = table.locator(row)
+                table.delta.setdefault(locator, {})[row] = count
+                table.checksums[table.bucket(locator)] += count * _checksum(row)
 
-    def _stored(self, table: _Table, *part: object) -> list[_Row]:
-        """Return rows of the snapshot in their order. part: nothing, a bucket, or a bucket and a place"""
+    def _snapshot_rows(self, table: _Table, *part: object) -> list[_Row]:
+        """Return rows of the snapshot in their order.
+
+        part: nothing for the whole table, a bucket, or a bucket and a locator
+        """
         where = " and ".join(["number = ?", "bucket = ?", "place = ?"][: 1 + len(part)])
         query = f"select spelled from copy where {where} order by rowid"
         return [row for (row,) in self._snapshot.execute(query, (table.number, *part))]
+
+    def _snapshot_rows_at(self, table: _Table, locators: Iterable[_Row]) -> list[_Row]:
+        return [
+            row for locator in locators for row in self._snapshot_rows(table, table.bucket(locator), locator)
+        ]
 
     def _rows(self, name: str, clause: str) -> Iterator[_Row]:
         """Yield rows of the server, without holding them all in memory."""
@@ -433,115 +501,142 @@ class Server:
     def _select(self, queries: dict[str, str]) -> list[Any]:
         """Run a SELECT of numbers for each table in one statement, and return their rows after their table's name."""
         names = list(queries)
-        parts = [f"(select {at}, {it})" for at, it in enumerate(queries.values())]
+        parts = [f"(select {index}, {query})" for index, query in enumerate(queries.values())]
         rows = self._sql(" union all ".join(parts)) if parts else []
-        return [(names[int(at)], *map(int, numbers)) for at, *numbers in rows]
+        return [(names[int(index)], *map(int, numbers)) for index, *numbers in rows]
 
     def verify(self) -> list[str]:
-        wrong: list[str] = []
+        wrong_tables: list[str] = []
 
         def compare() -> None:
             self._refresh(self._begin())
-            wrong.extend(self._compare([name for name, table in self._tables.items() if table.log]))
+            wrong_tables.extend(self._compare([name for name, table in self._tables.items() if table.log]))
             self._sql("commit")
 
-        self._patiently(compare, may_end=False)
+        self._retrying(compare, may_end=False)
         self._schema_version = None
-        self._patiently(self._check_schema, may_end=False)
-        for name in wrong:
-            self._known[name].log = ""
-        return sorted(self._known[name].label for name in wrong)
+        self._retrying(self._check_schema, may_end=False)
+        for name in wrong_tables:
+            self._seen_tables[name].log = ""
+        return sorted(self._seen_tables[name].label for name in wrong_tables)
 
     def keep_order(self, tables: Collection[str]) -> list[str]:
-        names = {it for it in self._unsorted - self._rewritten if self._known[it].label in tables}
+        names = {name for name in self._unsorted - self._rewritten if self._seen_tables[name].label in tables}
         self._rewritten |= names
-        return sorted(self._known[it].label for it in names)
+        return sorted(self._seen_tables[name].label for name in names)
 
-    def restore(self, wanted: Delta) -> None:
-        for attempt in range(_ATTEMPTS):
-            self._patiently(lambda: self._restore(wanted))
-            left = by_table(minus(wanted, self._delta()))
-            if not left:
+    def restore(self, target: Delta) -> None:
+        for attempt in range(_MAX_RESET_ATTEMPTS):
+            self._retrying(lambda: self._restore(target))
+            unrestored = by_table(minus(target, self._delta()))
+            if not unrestored:
                 self._required |= self._tables.keys()
                 return
             # At first, a late write may have reached a table whose triggers were still there.
-            for name in left if attempt else ():
-                self._rewritten.add(name)
-                self._remarks.slower(self._known[name].label, "does not take its earlier rows back")
-        raise StoreError(f"the reset could not restore the rows of `{self._known[min(left)].label}`")
-
-    def _restore(self, wanted: Delta) -> None:
-        if not self._dropped:  # or an earlier attempt has left the application's triggers dropped
-            self._check_schema()
-        has_triggers = not self._counters or any(
-            not it.startswith("crosswind_") for _, it, _ in self._triggers
+            if attempt > 0:
+                for name in unrestored:
+                    self._rewritten.add(name)
+                    self._remarks.slower(self._seen_tables[name].label, "does not take its earlier rows back")
+        raise StoreError(
+            f"the reset could not restore the rows of `{self._seen_tables[min(unrestored)].label}`"
         )
-        with self._without_triggers(self._needed(wanted, self.delta()) if has_triggers else ()):
-            needed = self._lock(wanted)
-            deltas = by_table(wanted)
-            whole = {name for name, rows in needed.items() if self._write(name, rows, deltas[name])}
-            if needed:
-                self._refresh(whole, is_reset=True)
-            used = [it for it in self._tables.values() if it.log and it.entries[0]]
-            self._sql("".join(f"delete from {it.log};" for it in used) + "commit")
-            self._unsorted -= whole
-            for table in used:
-                table.entries = 0, 0
 
-    def _lock(self, wanted: Delta) -> dict[str, dict[_Row, int]]:
-        """Begin a transaction that locks the logs and the rows to reset, and return what `_needed` does.
+    def _restore(self, target: Delta) -> None:
+        """Make one attempt to write the target's rows, and empty the logs."""
+        # If an earlier attempt has left the application's triggers dropped, the schema only looks changed.
+        if not self._dropped_triggers:
+            self._check_schema()
+        # Without counters the connection is new, and the list of triggers may be out of date.
+        may_have_triggers = not self._counters or any(
+            not trigger.startswith("crosswind_") for _, trigger, _ in self._triggers
+        )
+        tables_to_disarm = self._rows_to_write(target, self.delta()) if may_have_triggers else ()
+
+        with self._without_triggers(tables_to_disarm):
+            needed = self._lock(target)
+            deltas = by_table(target)
+            rewritten_tables = set()
+            for name, rows in needed.items():
+                was_rewritten = self._write(name, rows, deltas[name])
+                if was_rewritten:
+                    rewritten_tables.add(name)
+            if needed:
+                self._refresh(rewritten_tables, is_reset=True)
+
+            tables_with_entries = [
+                table for table in self._tables.values() if table.log and table.entries_read
+            ]
+            self._sql("".join(f"delete from {table.log};" for table in tables_with_entries) + "commit")
+            self._unsorted -= rewritten_tables
+            for table in tables_with_entries:
+                table.rewind_log()
+
+    def _lock(self, target: Delta) -> dict[str, dict[_Row, int]]:
+        """Begin a transaction that locks the logs and the rows to reset. Return the rows to write, by table.
 
         The logs are free once all transactions that have written have ended, so none can commit after the reset.
         At first we poll for the locks: to wait could close a deadlock, and the server may abort the application's side.
         """
         suspects = self._begin()
-        until_s = time.monotonic() + PATIENCE_S / 4
+        poll_until_s = time.monotonic() + LOCK_TIMEOUT_S / 4
 
-        def is_locked(parts: Iterable[str]) -> bool:
-            nowait = "/*!80001 nowait */ /*M!100300 nowait */" if time.monotonic() < until_s else ""
+        def try_to_lock(sources: Iterable[str]) -> bool:
+            nowait = "/*!80001 nowait */ /*M!100300 nowait */" if time.monotonic() < poll_until_s else ""
             try:
                 # MySQL may answer count(*) without locking the rows.
-                self._select({it: f"ifnull(sum(1), 0) from {it} for update {nowait}" for it in parts})
+                self._select(
+                    {source: f"ifnull(sum(1), 0) from {source} for update {nowait}" for source in sources}
+                )
             except self._driver.MySQLError as error:
-                if not nowait or error.args[0] not in _LOCKED:
+                if not nowait or error.args[0] not in _LOCK_ERRORS:
                     raise
                 self._sql("rollback; do sleep(0.002); start transaction")
                 return False
             return True
 
-        parts: list[
-            str
-        ] = []  # a writer locks its rows before the log, and so does each attempt but the first
+        # A writer locks its rows before the log, and so does each attempt but the first.
+        row_selections: list[str] = []
         while True:
-            if is_locked([*parts, *(it.log or name for name, it in self._tables.items())]):
-                self._refresh(suspects)
-                needed = self._needed(wanted, self._delta())
-                if lost := self._altered or needed.keys() - self._tables.keys():
-                    self._disconnect()
-                    raise StoreError(self._remarks.altered(self._known[min(lost)].label))
-                parts = [f"{name} where {self._tables[name].around(rows)}" for name, rows in needed.items()]
-                if is_locked(parts):
-                    return needed
+            logs = [table.log or name for name, table in self._tables.items()]
+            if not try_to_lock(row_selections + logs):
+                continue
+            self._refresh(suspects)
+            needed = self._rows_to_write(target, self._delta())
+            lost_tables = self._altered or needed.keys() - self._tables.keys()
+            if lost_tables:
+                self._disconnect()
+                raise StoreError(self._remarks.altered(self._seen_tables[min(lost_tables)].label))
+            row_selections = [
+                f"{name} where {self._tables[name].around(rows)}" for name, rows in needed.items()
+            ]
+            if try_to_lock(row_selections):
+                return needed
 
-    def _needed(self, wanted: Delta, delta: Delta) -> dict[str, dict[_Row, int]]:
+    def _rows_to_write(self, target: Delta, delta: Delta) -> dict[str, dict[_Row, int]]:
         """Return the rows to add and remove, for each table that a reset must write."""
-        return {name: {} for name in self._unsorted & self._rewritten} | by_table(minus(wanted, delta))
+        return {name: {} for name in self._unsorted & self._rewritten} | by_table(minus(target, delta))
 
     def _write(self, name: str, needed: dict[_Row, int], delta: dict[_Row, int]) -> bool:
         """Make a table differ from the snapshot by `delta`. Return whether all of it was written."""
         table = self._tables[name]
-        places = set(map(table.place, needed))
+        locators = set(map(table.locator, needed))
         rows = _applied(
-            [row for it in places for row in self._stored(table, table.bucket(it), it)],
-            {row: count for row, count in delta.items() if table.place(row) in places},
+            self._snapshot_rows_at(table, locators),
+            {row: count for row, count in delta.items() if table.locator(row) in locators},
         )
         if table.is_heap and rows:
             self._unsorted.add(name)
-        if is_whole := name in self._rewritten or (name in self._unsorted and table.size <= SMALL_TABLE):
-            rows = _applied(self._stored(table), delta)
-        for where in ["true"] if is_whole else map(table.where, _batches(places)):
-            self._sql(f"delete from {name} where {where}")
-        columns = ",".join(_name(column.name) for column in table.columns)
+
+        is_whole = name in self._rewritten or (name in self._unsorted and table.size <= SMALL_TABLE)
+        if is_whole:
+            rows = _applied(self._snapshot_rows(table), delta)
+            conditions = ["true"]
+        else:
+            conditions = [table.where(batch) for batch in _batches(locators)]
+        for condition in conditions:
+            self._sql(f"delete from {name} where {condition}")
+
+        columns = ",".join(_quoted(column.name) for column in table.columns)
         for batch in _batches(rows):
             values = "),(".join(
                 ",".join(map(_Column.literal, table.columns, row.split(b","))) for row in batch
@@ -552,57 +647,53 @@ class Server:
     @contextmanager
     def _without_triggers(self, tables: Collection[str]) -> Iterator[None]:
         """Drop the application's triggers on `tables`, and recreate them after the block. MySQL cannot disable them."""
-        for schema, trigger, table in self._triggers if tables else ():
-            if _name(schema, table) in tables and not trigger.startswith("crosswind_"):
-                _, mode, statement, *_ = self._texts(f"show create trigger {_name(schema, trigger)}")[0]
-                self._sql(f"drop trigger {_name(schema, trigger)}")
-                self._dropped.append([f"use {_name(schema)}; set sql_mode = '{mode}'", statement, _SESSION])
+        for schema, trigger, table in self._triggers:
+            if _quoted(schema, table) in tables and not trigger.startswith("crosswind_"):
+                _, mode, statement, *_ = self._texts(f"show create trigger {_quoted(schema, trigger)}")[0]
+                self._sql(f"drop trigger {_quoted(schema, trigger)}")
+                self._dropped_triggers.append(
+                    [f"use {_quoted(schema)}; set sql_mode = '{mode}'", statement, _SESSION]
+                )
         yield
-        while self._dropped:  # after an error, the next attempt gets here
-            for statement in self._dropped[0]:
+        while self._dropped_triggers:  # after an error, the next attempt gets here
+            for statement in self._dropped_triggers[0]:
                 self._sql(statement)
-            del self._dropped[0]
+            del self._dropped_triggers[0]
 
     def changes(self, delta: Delta) -> Iterator[Change]:
         for name, rows in by_table(delta).items():
-            table = self._known[name]
-            spelled = (
-                (
-                    {
-                        it.name: it.shown(value)
-                        for it, value in zip(table.columns, row.split(b","), strict=True)
-                    },
-                    count,
-                )
-                for row, count in rows.items()
-            )
-            yield from paired(
-                table.label, [column.name for column in table.columns if column.in_key], spelled, "mysql"
-            )
+            table = self._seen_tables[name]
+            key = [column.name for column in table.columns if column.in_key]
+            decoded_rows = ((table.decode(row), count) for row, count in rows.items())
+            yield from paired(table.label, key, decoded_rows, "mysql")
 
-    def _patiently(self, work: Callable[[], None], *, may_end: bool = True) -> None:
+    def _retrying(self, work: Callable[[], None], *, may_end: bool = True) -> None:
         """Call `work`, and retry it after a lock error or a lost connection.
 
         may_end: whether to end the transactions that hold the locks if the wait gets long
         """
-        began = time.monotonic()
+        started_s = time.monotonic()
         while True:
             try:
                 return work()
             except self._driver.MySQLError as error:
                 self._disconnect()
-                waited_s = time.monotonic() - began
-                if waited_s > 5 * PATIENCE_S or error.args[0] not in (*_LOCKED, *_LOST, *_STALE):
+                waited_s = time.monotonic() - started_s
+                if waited_s > 5 * LOCK_TIMEOUT_S or error.args[0] not in (
+                    *_LOCK_ERRORS,
+                    *_CONNECTION_ERRORS,
+                    *_STALE_SCHEMA_ERRORS,
+                ):
                     raise StoreError(error.args[-1]) from None
-                if error.args[0] in _LOCKED and may_end and waited_s > PATIENCE_S:
+                if error.args[0] in _LOCK_ERRORS and may_end and waited_s > LOCK_TIMEOUT_S:
                     self._end_transactions()
 
     def _end_transactions(self) -> None:
-        old = """select trx_mysql_thread_id from information_schema.innodb_trx
+        old_transactions = """select trx_mysql_thread_id from information_schema.innodb_trx
             where trx_started < now() - interval 1 second"""
         with suppress(self._driver.MySQLError):  # it has just ended, or this user may not see it
             self._sql("set time_zone = system")
-            for (thread,) in self._texts(old):
+            for (thread,) in self._texts(old_transactions):
                 self._sql(f"kill {thread}")
                 self._remarks.ended(self._store)
         self._disconnect()
@@ -617,7 +708,7 @@ class Server:
             use_unicode=False,
             conv={},
             autocommit=True,
-            read_timeout=ANSWER_S,
+            read_timeout=REPLY_TIMEOUT_S,
             client_flag=1 << 16,  # several statements in one query
             init_command=_SESSION,
         )
@@ -625,13 +716,14 @@ class Server:
     def _sql(self, statements: str) -> list[Any]:
         """Return the rows of the first statement, with each value as bytes or None."""
         if not self._connection:
-            # Our spelling doubles a row's length. A session gets its limit from the global one when it begins.
-            with self._connect() as first, suppress(self._driver.OperationalError):
-                first.query(f"set global max_allowed_packet = {_MOST_PACKET_BYTES}")
+            # Hexadecimal digits double a row's length, so our session needs a high limit. A session copies the
+            # global limit when it begins, so that limit is raised just while we connect.
+            with self._connect() as helper_connection, suppress(self._driver.OperationalError):
+                helper_connection.query(f"set global max_allowed_packet = {_MAX_PACKET_BYTES}")
                 try:
                     self._connection = self._connect()
                 finally:
-                    first.query("set global max_allowed_packet = @@session.max_allowed_packet")
+                    helper_connection.query("set global max_allowed_packet = @@session.max_allowed_packet")
             self._connection = self._connection or self._connect()
             self._sql("set session transaction isolation level repeatable read")
         with self._connection.cursor() as cursor:
@@ -639,7 +731,7 @@ class Server:
             return list(cursor.fetchall())
 
     def _texts(self, query: str) -> list[list[str]]:
-        return [[(it or b"").decode() for it in row] for row in self._sql(query)]
+        return [[(value or b"").decode() for value in row] for row in self._sql(query)]
 
     def _disconnect(self) -> None:
         """End the connection. Its transaction is rolled back, so the next read compares all tables."""
@@ -647,29 +739,36 @@ class Server:
             self._connection.close()
         self._connection = None
         self._counters = set()
-        for table in self._known.values():
-            table.entries = 0, 0
+        for table in self._seen_tables.values():
+            table.rewind_log()
 
     def close(self) -> None:
         self._disconnect()
         self._snapshot.close()
 
 
-def _tracking(table: _Table, name: str) -> str:
-    """Return the SQL that creates a table's log and its triggers. An entry has a place, and whether it may cascade."""
-    old = _spelled(table.key, "old.")
-    new = _spelled(table.key, "new.")
+def _tracking_sql(table: _Table, name: str) -> str:
+    """Return the SQL that creates a table's log and its triggers. An entry has a locator, and whether it may cascade."""
+    old = _row_expression(table.key, "old.")
+    new = _row_expression(table.key, "new.")
     log = f"crosswind.log{table.number}"
-    same = (f"cast(old.{it} as binary) <=> cast(new.{it} as binary)" for it in map(_name, table.referenced))
-    entries = f"({new}, 0)", f"({old}, not ({' and '.join(same) or 'true'})), ({new}, 0)", f"({old}, 1)"
+    comparisons = [
+        f"cast(old.{column} as binary) <=> cast(new.{column} as binary)"
+        for column in map(_quoted, table.referenced)
+    ]
+    keeps_references = " and ".join(comparisons) or "true"
+    on_insert = f"({new}, 0)"
+    on_update = f"({old}, not ({keeps_references})), ({new}, 0)"
+    on_delete = f"({old}, 1)"
+    entries = on_insert, on_update, on_delete
     return f"create table {log} (place longblob, cascades bool) engine InnoDB;" + ";".join(
-        f"""create trigger {_name(table.schema, f"crosswind_{event}_{table.number}")} after {event} on {name}
+        f"""create trigger {_quoted(table.schema, f"crosswind_{event}_{table.number}")} after {event} on {name}
         for each row insert into {log} values {values}"""
         for event, values in zip(_EVENTS, entries, strict=True)
     )
 
 
-def _spelled(columns: Sequence[_Column], prefix: str = "") -> str:
+def _row_expression(columns: Sequence[_Column], prefix: str = "") -> str:
     """Return an SQL expression for the values of these columns as a `_Row`."""
     return "concat(" + (", ',', ".join(column.exact(prefix) for column in columns) or "''") + ")"
 
@@ -681,21 +780,21 @@ def _checksum(row: _Row) -> int:
 
 def _applied(rows: Iterable[_Row], delta: dict[_Row, int]) -> list[_Row]:
     """Return the rows that a delta leaves, in their order, and then those that it adds."""
-    left = Counter(delta)
-    kept = []
+    pending = Counter(delta)
+    kept_rows = []
     for row in rows:
-        if left[row] < 0:
-            left[row] += 1
+        if pending[row] < 0:
+            pending[row] += 1
         else:
-            kept.append(row)
-    return [*kept, *left.elements()]
+            kept_rows.append(row)
+    return [*kept_rows, *pending.elements()]
 
 
 def _batches(rows: Iterable[_Row]) -> Iterator[list[_Row]]:
     batch = list[_Row]()
     size = 0
     for row in rows:
-        if batch and (len(batch) == _BATCH or size + len(row) > _STATEMENT_BYTES):
+        if batch and (len(batch) == _BATCH_ROWS or size + len(row) > _STATEMENT_BYTES):
             yield batch
             batch = []
             size = 0
@@ -705,5 +804,5 @@ def _batches(rows: Iterable[_Row]) -> Iterator[list[_Row]]:
         yield batch
 
 
-def _name(*parts: str) -> str:
-    return ".".join("`" + it.replace("`", "``") + "`" for it in parts)
+def _quoted(*parts: str) -> str:
+    return ".".join("`" + part.replace("`", "``") + "`" for part in parts)

@@ -28,36 +28,36 @@ COUNTERS = "show global status where variable_name regexp '^Com_(create|alter|dr
 
 def table_filter(query: Query) -> str:
     """Return an SQL condition that selects the application's tables in a view of information_schema."""
-    shared = query(f"""select concat(table_schema, '.', table_name) from information_schema.tables
+    shared_tables = query(f"""select concat(table_schema, '.', table_name) from information_schema.tables
         where table_schema in {SHARED_SCHEMAS} and table_type in ('BASE TABLE', 'SYSTEM VERSIONED')""")
-    added = [name for (name,) in shared if not _SERVER_TABLE.fullmatch(name)]
+    added_tables = [name for (name,) in shared_tables if not _SERVER_TABLE.fullmatch(name)]
     condition = f"table_schema not in {SHARED_SCHEMAS + _CLOSED_SCHEMAS}"
-    if not added:
+    if not added_tables:
         return condition
-    literals = ",".join(f"'{name.encode().hex()}'" for name in added)
+    literals = ",".join(f"'{name.encode().hex()}'" for name in added_tables)
     return f"({condition} or lower(hex(concat(table_schema, '.', table_name))) in ({literals}))"
 
 
 def definitions(query: Query) -> list[Definition]:
     """Return the objects of all databases, and the users. The `table` of a definition is "database.table"."""
-    of_users = table_filter(query)
+    is_user_table = table_filter(query)
     table = "concat(table_schema, '.', table_name)"
     # Each query returns an object's kind, its name, its `table`, and a part of its definition.
     queries = (
         "select 'database', schema_name, '' from information_schema.schemata",
         f"""select 'table', {table}, {table}, engine from information_schema.tables
-            where {of_users} and table_type in ('BASE TABLE', 'SYSTEM VERSIONED')""",
+            where {is_user_table} and table_type in ('BASE TABLE', 'SYSTEM VERSIONED')""",
         f"""select lower(table_type), {table}, '' from information_schema.tables
             where table_schema not in {_CLOSED_SCHEMAS} and table_type in ('VIEW', 'SEQUENCE')""",
         f"""select 'view', {table}, '', view_definition from information_schema.views
             where table_schema <> 'sys'""",
         f"""select 'index', concat(index_name, ' on ', {table}), if(index_name = 'PRIMARY', {table}, ''),
-            seq_in_index, column_name, non_unique from information_schema.statistics where {of_users}""",
+            seq_in_index, column_name, non_unique from information_schema.statistics where {is_user_table}""",
         f"""select 'constraint', concat(constraint_name, ' on ', {table}), {table}
             from information_schema.table_constraints
-            where {of_users} and constraint_type in ('CHECK', 'FOREIGN KEY')""",
+            where {is_user_table} and constraint_type in ('CHECK', 'FOREIGN KEY')""",
         f"""select 'partition', concat(partition_name, ' of ', {table}), {table}, partition_description
-            from information_schema.partitions where {of_users} and partition_name is not null""",
+            from information_schema.partitions where {is_user_table} and partition_name is not null""",
         """select lower(routine_type), concat(routine_schema, '.', routine_name), '', routine_definition
             from information_schema.routines""",
         """select 'trigger', concat(trigger_schema, '.', trigger_name), '', event_object_table, action_timing,
@@ -71,12 +71,15 @@ def definitions(query: Query) -> list[Definition]:
     )
     parts: dict[tuple[str, str], list[list[str]]] = defaultdict(list)
     for statement in queries:
-        for kind, name, of_table, *part in query(statement):
-            parts[f"{kind} {name}", of_table].append(part)
+        for kind, name, owner_table, *part in query(statement):
+            parts[f"{kind} {name}", owner_table].append(part)
 
     columns = f"""select {table}, column_name, column_type, is_nullable, column_default, extra
-        from information_schema.columns where {of_users}"""
+        from information_schema.columns where {is_user_table}"""
     for name, *column in query(columns):
         if (f"table {name}", name) in parts:  # views have columns too
             parts[f"table {name}", name].append(column)
-    return [Definition(name, str(sorted(it)), of_table or None) for (name, of_table), it in parts.items()]
+    return [
+        Definition(name, str(sorted(definition_parts)), owner_table or None)
+        for (name, owner_table), definition_parts in parts.items()
+    ]

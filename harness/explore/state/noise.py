@@ -11,12 +11,15 @@ from crosswind.harness.explore.state.differences import Difference, column_names
 from crosswind.harness.explore.state.masks import Fact, Leaf, View, written
 
 # After so many rows with the same change, or kinds of rows in one table, more are sure to come.
-_MOST_ALIKE = 3
+_MAX_SIMILAR_PATTERNS = 3
 
 
 @dataclass(frozen=True, slots=True)
 class Pattern:
-    """New rows with certain values, deletions, or one column. key: that of the row, "" for new rows, None for any"""
+    """A kind of change that is noise: new rows with certain values, deletions, or changes of one column.
+
+    key: the key of the row, "" for new rows, or None for any row
+    """
 
     table: str
     kind: str
@@ -34,43 +37,56 @@ class Pattern:
     def __str__(self) -> str:
         if self.path:
             return f"`{self.table}.{column_names([self.path])[0]}`{' of one row' if self.key else ''}"
-        rows = (
-            "deleted rows" if self.kind == "delete" else "new rows of one kind" if self.values else "new rows"
-        )
+        if self.kind == "delete":
+            rows = "deleted rows"
+        elif self.values:
+            rows = "new rows of one kind"
+        else:
+            rows = "new rows"
         return f"{rows} in `{self.table}`"
 
 
 def patterns_of(difference: Difference, steady: Iterable[Fact] = ()) -> list[Pattern]:
-    """Return the patterns that hide a difference. steady: the rows that they should not hide"""
+    """Return the patterns that hide a difference.
+
+    steady: the rows that the patterns should not hide
+    """
     fact = difference.fact
     if difference.effect in ("lost", "kept"):
         return [Pattern(fact.table, "delete", fact.key)]
     if difference.columns:
-        return [Pattern(fact.table, "column", fact.key, it) for it in difference.columns]
-    exact = frozenset(written(fact.change)[1].items() & set(fact.values))
+        return [Pattern(fact.table, "column", fact.key, path) for path in difference.columns]
+    _, new_values = written(fact.change)
+    unmasked_values = frozenset(new_values.items() & set(fact.values))
     # One row does not show which of its values vary, but ids, times and tokens have digits.
-    wide = Pattern(
-        fact.table, "insert", values=frozenset(it for it in exact if not re.search(r"\d", it[1] or ""))
+    values_without_digits = frozenset(
+        (path, leaf) for path, leaf in unmasked_values if not re.search(r"\d", leaf or "")
     )
-    return [replace(wide, values=exact) if any(map(wide.fits, steady)) else wide]
+    wide_pattern = Pattern(fact.table, "insert", values=values_without_digits)
+    if any(map(wide_pattern.fits, steady)):
+        return [replace(wide_pattern, values=unmasked_values)]
+    return [wide_pattern]
 
 
 class Noise:
-    """A set of patterns, which widens when many are alike. flushed: those of buffers, which land in any run"""
+    """A set of patterns, which widens when many are alike.
+
+    flushed: the patterns of writes that the application buffers, and that may therefore land in any run
+    """
 
     def __init__(self) -> None:
         self.flushed: set[Pattern] = set()
         self._groups: dict[tuple[str, str, str], set[Pattern]] = defaultdict(set)
 
     def __iter__(self) -> Iterator[Pattern]:
-        return (it for group in self._groups.values() for it in group)
+        return (pattern for group in self._groups.values() for pattern in group)
 
     def add(self, patterns: Iterable[Pattern]) -> None:
         for pattern in patterns:
             group = self._groups[pattern.table, pattern.kind, pattern.path]
             if not any(old.key in (None, pattern.key) and old.values <= pattern.values for old in group):
                 group.add(pattern)
-            if len(group) > _MOST_ALIKE:
+            if len(group) > _MAX_SIMILAR_PATTERNS:
                 common = frozenset.intersection(*(old.values for old in group))
                 self._groups[pattern.table, pattern.kind, pattern.path] = {
                     replace(pattern, key=None, values=common)
@@ -81,22 +97,27 @@ class Noise:
         self.add(self.flushed)
 
     def hides(self, difference: Difference) -> bool:
-        got, wanted = (without(View(filter(None, [it])), self) for it in (difference.got, difference.wanted))
+        got, wanted = (
+            without(View(filter(None, [fact])), self) for fact in (difference.got, difference.wanted)
+        )
         return not got if difference.kind == "doubled" else got == wanted
 
 
 def without(view: View, patterns: Iterable[Pattern], used: set[Pattern] | None = None) -> View:
     """Return a view without what the patterns hide, and add those that have hidden something to `used`."""
     by_table = defaultdict(list)
-    kept = View()
+    visible = View()
     for pattern in patterns:
         by_table[pattern.table].append(pattern)
     if not by_table:
         return view
     for fact, count in view.items():
-        fitting = [it for it in by_table[fact.table] if it.fits(fact)]
+        matches = [pattern for pattern in by_table[fact.table] if pattern.fits(fact)]
         if used is not None:
-            used.update(fitting)
-        if all(it.path for it in fitting) and (rest := fact.without({it.path for it in fitting})):
-            kept[rest] += count
-    return kept
+            used.update(matches)
+        # A pattern without a path hides the whole row.
+        if all(pattern.path for pattern in matches):
+            remainder = fact.without({pattern.path for pattern in matches})
+            if remainder:
+                visible[remainder] += count
+    return visible

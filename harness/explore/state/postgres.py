@@ -25,7 +25,7 @@ from crosswind.harness.explore.state.postgres_schema import FIRST_USER_ID, INTER
 from crosswind.harness.explore.state.postgres_wire import Connection, Refused
 from crosswind.harness.explore.state.schema import Definition, Schema
 from crosswind.harness.explore.state.tracker import (
-    PATIENCE_S,
+    LOCK_TIMEOUT_S,
     SMALL_TABLE,
     Change,
     Delta,
@@ -45,14 +45,14 @@ _LOG = "information_schema.crosswind_log"
 _SNAPSHOT = "information_schema.crosswind_snapshot"
 _POSITION = "information_schema.crosswind_position"
 # With these, a row has the same text in each session, and that text is exact.
-_SPELLING = {
+_TEXT_FORMAT = {
     "TimeZone": "UTC",
     "DateStyle": "ISO",
     "IntervalStyle": "postgres",
     "extra_float_digits": "3",
     "bytea_output": "hex",
 }
-_SESSION = _SPELLING | {
+_SESSION = _TEXT_FORMAT | {
     "application_name": "crosswind",
     "crosswind.resets": "on",
     "client_encoding": "UTF8",
@@ -72,7 +72,7 @@ _SEARCH_PATH = """
     select concat_ws(',', nullif(current_setting('search_path'), ''), string_agg(quote_ident(nspname), ','))
     from pg_namespace where nspname !~ '^pg_' and nspname <> 'information_schema'"""
 _FUNCTION = "language plpgsql security definer " + " ".join(
-    f"set {it} from current" for it in (*_SPELLING, "search_path")
+    f"set {setting} from current" for setting in (*_TEXT_FORMAT, "search_path")
 )
 # In the log, an entry without a name says that the schema may have changed.
 _INSTALL = f"""
@@ -138,15 +138,16 @@ _OBSTACLES = """
     where not convalidated and (contypid <> 0 or contype = 'n' and conrelid = {0}::regclass)"""
 _CHECKSUM = 'coalesce(sum(hashtextextended(spelled collate "C", 0)::numeric * copies), 0)'
 # Deleted entries slow the log down, but TRUNCATE costs more than DELETE.
-_MOST_LOG_BYTES = 200_000
+_MAX_LOG_BYTES = 200_000
 # After this many waits in vain, a reader is taken to keep its transaction open for good.
-_MOST_WAITS = 3
+_MAX_SORT_WAITS = 3
 _T = TypeVar("_T")
-_LOCKED = ("55P03", "40P01")
-# a table, a column or a schema
+_LOCK_ERRORS = ("55P03", "40P01")
 _DEADLOCK = "40P01"
-_MISSING = ("42P01", "42703", "3F000")
+_MISSING_OBJECT_ERRORS = ("42P01", "42703", "3F000")  # a table, a column or a schema does not exist
+# The first match in a qualified name is its schema.
 _SCHEMA = re.compile(r'(?:"[^"]*")+|[^.]+')
+# One field in the text of a record, either in quotes or bare.
 _FIELD = re.compile(r'[(,](?:"((?>[^"\\]|""|\\.)*+)"|([^,)]*))', re.DOTALL)
 
 
@@ -164,18 +165,23 @@ class _Table:
 
     def record_of(self, alias: str) -> str:
         """Return SQL for a row as a trigger sees it, which is without the values of virtual columns."""
-        values = ("null::text" if how == "v" else f"{alias}.{_name(it)}" for it, _, how in self.columns)
+        values = (
+            "null::text" if generated == "v" else f"{alias}.{_name(column)}"
+            for column, _, generated in self.columns
+        )
         return f"row({','.join(values)})"
 
-    def row(self, spelled: str) -> Row:
+    def row(self, record_text: str) -> Row:
+        """Parse the text of a record, such as `(1,"a b",)`. An empty field without quotes is NULL."""
         row = {}
-        for (name, kind, _), found in zip(self.columns, _FIELD.finditer(spelled), strict=False):
-            text = found[1] if found[1] is not None else found[2] or None
+        for (name, kind, _), match in zip(self.columns, _FIELD.finditer(record_text), strict=False):
+            quoted_text, bare_text = match.groups()
+            text = quoted_text if quoted_text is not None else (bare_text or None)
             if text and ('"' in text or "\\" in text):
                 text = re.sub(r'(?s)["\\](.)', r"\1", text)
             if kind == "bytea" and text:
-                text = readable(bytes.fromhex(text[2:]))
-            row[name] = text == "t" if kind == "boolean" and text else text
+                text = readable(bytes.fromhex(text[2:]))  # after the prefix \x
+            row[name] = (text == "t") if kind == "boolean" and text else text
         return row
 
 
@@ -187,12 +193,11 @@ def databases(store: Store, prefix: str, remarks: Remarks) -> list[Tracker]:
             templates = [name for (name,) in connection.query(_TEMPLATES)]
     except Refused as error:
         raise StoreError(f"{error}; a reset needs the name and the password of a superuser") from None
-    found = [Database(store, name, names, remarks) for name in names]
-    for it in found:
-        it.prefix = prefix + (
-            f"{it.name}." if any(other.tables for other in found if other is not it) else ""
-        )
-    return [*found, *(Template(store, name, remarks) for name in templates)]
+    trackers = [Database(store, name, names, remarks) for name in names]
+    for database in trackers:
+        others_have_tables = any(other.tables for other in trackers if other is not database)
+        database.prefix = f"{prefix}{database.name}." if others_have_tables else prefix
+    return [*trackers, *(Template(store, name, remarks) for name in templates)]
 
 
 class Template:
@@ -230,7 +235,7 @@ class Template:
     def delta(self) -> Delta:
         return {}
 
-    def restore(self, wanted: Delta) -> None:
+    def restore(self, target: Delta) -> None:
         """Leave the template as it is."""
 
     def changes(self, delta: Delta) -> Iterator[Change]:
@@ -241,38 +246,40 @@ class Template:
 
 
 class Database:
-    def __init__(self, store: Store, name: str, known: list[str], remarks: Remarks) -> None:
+    """The tracker of one database. Tables are known by their qualified names, and rows by the text of their records."""
+
+    def __init__(self, store: Store, name: str, known_databases: list[str], remarks: Remarks) -> None:
         self._store = store
         self.name = name
-        self._known = known
+        self._known_databases = known_databases
         self._remarks = remarks
         self.prefix = ""
         self._connection: Connection | None = None
         self._settings = dict(_SESSION)
         self.tables: dict[str, _Table] = {}  # all that were ever seen, as they were then
         self._present: dict[str, _Table] = {}
-        self._required: set[str] = (
-            set()
-        )  # the tables that existed at a reset, unlike an action's scratch table
-        self._altered: set[str] = set()
+        # The tables that existed at a reset, unlike an action's scratch table.
+        self._required: set[str] = set()
+        self._altered: set[str] = set()  # the tables whose columns have changed, or that were dropped
         self._logged: set[str] = set()  # the tables whose log is trusted
         self._checksums: dict[str, int] = {}  # of the snapshot
         self._sizes = Counter[str]()
         self._offset: Delta = {}  # the delta when the log was last emptied
         self._delta: Delta = {}
         self._commits: object = None  # the transactions that had ended at the last read
-        self._ddl: int | None = None  # how many changes of the schema the log had then
+        self._ddl_count: int | None = None  # how many changes of the schema the log had then
         self._forced: set[str] = set()  # the tables for which a reset in place has failed
         self._unsorted: set[str] = set()  # the tables whose rows may be out of order
         self._ordered: set[str] = set()  # those whose order is restored at any cost
-        self._waits = Counter[str]()
-        self._is_contended = False
+        self._sort_waits = Counter[str]()  # how often in a row the sorting of each table has waited in vain
+        self._is_contended = False  # whether a reset has ever run into a deadlock
         self._settings["search_path"] = self._sql(_SEARCH_PATH)[0][0]
-        self.close()
-        self._patiently(self._install)
-        self._schema = Schema(store.name, self._patiently(self._definitions), remarks)
+        self.close()  # the next connection gets the new setting
+        self._retrying(self._install)
+        self._schema = Schema(store.name, self._retrying(self._definitions), remarks)
 
     def _install(self) -> None:
+        """Create the log and the triggers, and take the snapshot."""
         self._sql(f"begin; {_INSTALL}")
         for name, table in self._catalog().items():
             if table.is_durable:
@@ -283,7 +290,8 @@ class Database:
         for name, size, checksum in self._sql(
             f"select name, count(*), {_CHECKSUM} from {_SNAPSHOT} group by 1"
         ):
-            self._sizes[name], self._checksums[name] = int(size), int(checksum)
+            self._sizes[name] = int(size)
+            self._checksums[name] = int(checksum)
         self.tables = self._catalog()
         self._required = set(self.tables)
         self._sql(
@@ -291,9 +299,9 @@ class Database:
         )
 
     def delta(self) -> Delta:
-        return self._patiently(self._current, may_end=False)
+        return self._retrying(self._current_delta, may_end=False)
 
-    def _current(self) -> Delta:
+    def _current_delta(self) -> Delta:
         """Return the delta. It is read only if a transaction has ended since the last time."""
         commits = self._sql("select txid_current_snapshot()")
         if commits != self._commits:
@@ -303,29 +311,39 @@ class Database:
 
     def _read(self) -> Delta:
         """Return the delta, with the rows of the log in the order in which they were written."""
-        compared = self._present.keys() - self._logged - self._altered if self._ddl is not None else ()
+        # A table whose log is not trusted is compared with the snapshot, and its entries in the log are cancelled.
+        has_read_catalog = self._ddl_count is not None
+        compared_tables = self._present.keys() - self._logged - self._altered if has_read_catalog else ()
         parts = [f"select * from {_LOG}"] + [
             f"""select {_text(name)}, {self.tables[name].record}::text, 1, null from only {name} t
             union all select name, spelled, -copies, null from {_SNAPSHOT} where name = {_text(name)}
             union all select name, spelled, -copies, null from {_LOG} where name = {_text(name)}"""
-            for name in compared
+            for name in compared_tables
         ]
-        found = self._sql(f"""select name, spelled, sum(copies) from ({" union all ".join(parts)}) entries
+        entries = self._sql(f"""select name, spelled, sum(copies) from ({" union all ".join(parts)}) entries
             group by 1, 2 having sum(copies) <> 0 order by max(at), 2""")
-        rows = {(name, row): int(count) for name, row, count in found}
-        ddl = rows.pop(("", ""), 0)
-        if ddl != self._ddl:
-            self._survey()
-            self._ddl = ddl
-            return self._read()
-        delta = {it: count for it, count in self._offset.items() if it[0] in self._logged}
-        return add(delta, (it for it in rows.items() if it[0][0] not in self._altered))
+        rows = {(name, row): int(count) for name, row, count in entries}
 
-    def _survey(self) -> None:
+        # Entries without a name count the changes of the schema. After a new one, the query above was out of date.
+        ddl_count = rows.pop(("", ""), 0)
+        if ddl_count != self._ddl_count:
+            self._check_tables()
+            self._ddl_count = ddl_count
+            return self._read()
+
+        delta = {(name, row): count for (name, row), count in self._offset.items() if name in self._logged}
+        return add(
+            delta, (((name, row), count) for (name, row), count in rows.items() if name not in self._altered)
+        )
+
+    def _check_tables(self) -> None:
+        """Read the catalog, and stop trusting the tables that were altered or whose triggers have changed."""
         self._present = self._catalog()
         for name in self._required | self._present.keys():
             table = self._present.get(name)
-            if not table or self.tables.setdefault(name, table) != table:
+            if table and name not in self.tables:
+                self.tables[name] = table
+            if not table or self.tables[name] != table:
                 self._altered.add(name)
                 self._logged.discard(name)
                 self._remarks.altered(self._label(name))
@@ -345,147 +363,179 @@ class Database:
             self._schema.update(self._definitions(), filled_tables)
 
     def _catalog(self) -> dict[str, _Table]:
+        """Return the tables that can be tracked, and record a gap for all other data."""
         tables = {}
         store = self._store.name
         # Hypertables refuse our triggers, and TimescaleDB moves their rows when it compresses them.
         hypertables = postgres_schema.hypertables(self._sql)
-        for name, kind, kept, root, columns, key, triggers in self._sql(_TABLES):
+        for name, kind, persistence, root, columns, key, triggers in self._sql(_TABLES):
             if name in hypertables:
                 label = self._label(hypertables[name])
                 self._remarks.gap(f"{store}: the hypertable `{label}` is neither read nor reset")
             elif kind == "r":
+                is_durable = persistence == "p"
                 tables[name] = _Table(
-                    json.loads(columns or "[]"), json.loads(key or "[]"), root, kept == "p", triggers
+                    json.loads(columns or "[]"), json.loads(key or "[]"), root, is_durable, triggers
                 )
             else:
-                what = "materialized view" if kind == "m" else "foreign table"
-                self._remarks.gap(f"{store}: the {what} `{self._label(name)}` is neither read nor reset")
+                description = "materialized view" if kind == "m" else "foreign table"
+                self._remarks.gap(
+                    f"{store}: the {description} `{self._label(name)}` is neither read nor reset"
+                )
+
+        # The second statement returns a NULL if there is a large object.
         for (name,) in self._sql(f"{_DATABASES}; select null from pg_largeobject_metadata limit 1"):
-            if name not in self._known:
-                what = f"the new database {name} is" if name else "large objects are"
-                self._remarks.gap(f"{store}: {what} neither read nor reset")
+            if name not in self._known_databases:
+                description = f"the new database {name} is" if name else "large objects are"
+                self._remarks.gap(f"{store}: {description} neither read nor reset")
         return tables
 
     def verify(self) -> list[str]:
         def compare() -> set[str]:
-            self._ddl = self._commits = None
+            """Return the tables whose rows, with the delta undone, do not have the checksum of the snapshot."""
+            self._ddl_count = self._commits = None
             self._sql("begin isolation level repeatable read")
             delta = self._read()
             undone = by_table(minus({}, delta))
             self._check_schema(delta)  # in any case, because the log does not tell of new roles
             queries = "".join(
-                f"""select {_text(name)}, {_CHECKSUM} from (select spelled, copies from {_rows(undone[name])}
+                f"""select {_text(name)}, {_CHECKSUM} from (select spelled, copies from {_rows_sql(undone[name])}
                 union all select {self.tables[name].record}::text, 1 from only {name} t) found;"""
                 for name in self._logged
             )
             return {
-                name for name, it in self._sql(f"{queries} commit") if int(it) != self._checksums.get(name, 0)
+                name
+                for name, checksum in self._sql(f"{queries} commit")
+                if int(checksum) != self._checksums.get(name, 0)
             }
 
         # A concurrent TRUNCATE can spoil one comparison.
-        wrong = self._patiently(compare, may_end=False) and self._patiently(compare, may_end=False)
-        self._logged -= wrong
-        return sorted(set(map(self._label, wrong)))
+        wrong_tables = self._retrying(compare, may_end=False) and self._retrying(compare, may_end=False)
+        self._logged -= wrong_tables
+        return sorted(set(map(self._label, wrong_tables)))
 
     def keep_order(self, tables: Collection[str]) -> list[str]:
-        names = {it for it in self._unsorted - self._ordered if self._label(it) in tables}
+        names = {name for name in self._unsorted - self._ordered if self._label(name) in tables}
         self._ordered |= names
         return sorted(set(map(self._label, names)))
 
-    def restore(self, wanted: Delta) -> None:
-        while refused := self._patiently(lambda: self._restore(wanted)):
+    def restore(self, target: Delta) -> None:
+        while refusing_table := self._retrying(lambda: self._restore(target)):
             self._sql("rollback")
-            if refused in self._forced:
-                raise StoreError(f"the reset could not restore the rows of `{self._label(refused)}`")
-            self._forced.add(refused)
-            self._remarks.slower(self._label(refused), "does not take its earlier rows back")
+            if refusing_table in self._forced:
+                raise StoreError(f"the reset could not restore the rows of `{self._label(refusing_table)}`")
+            self._forced.add(refusing_table)
+            self._remarks.slower(self._label(refusing_table), "does not take its earlier rows back")
 
-    def _restore(self, wanted: Delta) -> str | None:
+    def _restore(self, target: Delta) -> str | None:
         """Restore the rows and commit, or return a table that does not get its rows back."""
-        if self._ddl is None:
+        if self._ddl_count is None:
             self._read()
+
         # The locks wait for transactions that have written, which would otherwise commit after the reset.
         # A writer locks its row before the log. After a deadlock, we therefore lock its table before the log.
-        compared = self._present.keys() - self._logged
-        locked = compared | ({name for name, _ in self._read()} if self._is_contended else set())
-        moved = self._sql(f"""begin; set constraints all immediate;
-            lock table {",".join([*sorted(locked), _LOG])} in share row exclusive mode;
+        unlogged_tables = self._present.keys() - self._logged
+        tables_to_lock = set(unlogged_tables)
+        if self._is_contended:
+            tables_to_lock |= {name for name, _ in self._read()}
+        tables_with_removals = self._sql(f"""begin; set constraints all immediate;
+            lock table {",".join([*sorted(tables_to_lock), _LOG])} in share row exclusive mode;
             select distinct name from {_LOG} where copies < 0""")
-        delta = self._current()
-        needed = by_table(minus(wanted, delta))
-        if self._ddl:
+
+        delta = self._current_delta()
+        needed = by_table(minus(target, delta))
+        if self._ddl_count:
             self._check_schema(delta)
-        if lost := self._altered or needed.keys() - self._present.keys():
-            raise StoreError(self._remarks.altered(self._label(min(lost))))
-        for name, rows in needed.items():
-            try:
-                self._sql(
-                    self._rewriting(name, wanted) if name in self._forced else self._patching(name, rows)
-                )
-            except Refused as error:
-                if error.code in _LOCKED or name in self._forced:
-                    raise
-                return name
-        if needed and (left := minus(wanted, self._read())):
-            return min(left)[0]
-        gaining = {name for name, rows in needed.items() if max(rows.values()) > 0 or name in self._forced}
-        unsorted = {*self._unsorted, *compared, *gaining, *(name for (name,) in moved)} & self._present.keys()
-        tables = by_table(wanted)
-        unsorted = {name for name in sorted(unsorted) if not self._sort(name, tables[name])}
-        is_bloated = int(self._sql(f"select pg_relation_size('{_LOG}')")[0][0]) > _MOST_LOG_BYTES
+        lost_tables = self._altered or needed.keys() - self._present.keys()
+        if lost_tables:
+            raise StoreError(self._remarks.altered(self._label(min(lost_tables))))
+
+        refusing_table = self._write(needed, target)
+        if refusing_table:
+            return refusing_table
+
+        # A row that was inserted or updated, by the application or by us, may be stored at another position.
+        written_tables = {
+            name for name, rows in needed.items() if max(rows.values()) > 0 or name in self._forced
+        }
+        written_tables |= {name for (name,) in tables_with_removals}
+        tables_to_sort = (self._unsorted | unlogged_tables | written_tables) & self._present.keys()
+        deltas = by_table(target)
+        still_unsorted = set()
+        for name in sorted(tables_to_sort):
+            if not self._sort(name, deltas[name]):
+                still_unsorted.add(name)
+
+        is_bloated = int(self._sql(f"select pg_relation_size('{_LOG}')")[0][0]) > _MAX_LOG_BYTES
         self._sql(f"{'truncate' if is_bloated else 'delete from'} {_LOG}; commit")
-        self._offset = wanted
-        self._unsorted = unsorted
-        self._ddl = 0
+        self._offset = target
+        self._unsorted = still_unsorted
+        self._ddl_count = 0
         self._commits = None
         self._required |= self._present.keys()
         return None
 
-    def _patching(self, name: str, rows: dict[str, int]) -> str:
+    def _write(self, needed: dict[str, dict[str, int]], target: Delta) -> str | None:
+        """Remove and add the needed rows. Return a table that refuses them or still differs from the target."""
+        for name, rows in needed.items():
+            try:
+                self._sql(
+                    self._rewrite_sql(name, target) if name in self._forced else self._patch_sql(name, rows)
+                )
+            except Refused as error:
+                if error.code in _LOCK_ERRORS or name in self._forced:
+                    raise
+                return name
+        unrestored_rows = minus(target, self._read()) if needed else {}
+        return min(name for name, _ in unrestored_rows) if unrestored_rows else None
+
+    def _patch_sql(self, name: str, rows: dict[str, int]) -> str:
         """Return SQL that removes and adds these rows."""
         table = self.tables[name]
         statements = ""
         if lost := {row: -count for row, count in rows.items() if count < 0}:
-            by_key = "".join(f" and t.{it} = (v.r).{it}" for it in map(_name, table.key))
+            by_key = "".join(f" and t.{column} = (v.r).{column}" for column in map(_name, table.key))
             statements += f"""delete from only {name} where ctid = any(array(select place from (
                 select t.ctid place, v.copies, row_number() over (partition by v.spelled order by t.ctid desc) i
-                from (select *, spelled::{name} r from {_rows(lost)} offset 0) v
+                from (select *, spelled::{name} r from {_rows_sql(lost)} offset 0) v
                 join only {name} t on {table.record}::text = v.spelled{by_key}) found where i <= copies));"""
         if gained := {row: count for row, count in rows.items() if count > 0}:
-            statements += self._inserting(name, _rows(gained))
+            statements += self._insert_sql(name, _rows_sql(gained))
         return statements
 
-    def _rewriting(self, name: str, wanted: Delta) -> str:
+    def _rewrite_sql(self, name: str, target: Delta) -> str:
         """Return SQL that fills a table from the snapshot, past its checks, rules and triggers, including ours."""
         self._logged.discard(name)
-        rows = f"""(select spelled, sum(copies) copies from (select spelled, copies from {_rows(by_table(wanted)[name])}
+        rows = f"""(select spelled, sum(copies) copies from (select spelled, copies from {_rows_sql(by_table(target)[name])}
             union all select spelled, copies from {_SNAPSHOT} where name = {_text(name)}) parts group by 1) v"""
-        off, on = zip(*self._sql(_OBSTACLES.format(_text(name))), strict=True)
-        steps = *reversed(off), f"delete from only {name}", self._inserting(name, rows), *on
+        disabling, enabling = zip(*self._sql(_OBSTACLES.format(_text(name))), strict=True)
+        steps = *reversed(disabling), f"delete from only {name}", self._insert_sql(name, rows), *enabling
         return ";".join([f"lock table {name} in share row exclusive mode", *steps])
 
-    def _inserting(self, name: str, rows: str) -> str:
+    def _insert_sql(self, name: str, rows: str) -> str:
         columns = [_name(column) for column, _, generated in self.tables[name].columns if not generated]
         return f"""insert into {name} ({",".join(columns)}) overriding system value
-            select {",".join(f"(r).{it}" for it in columns)}
+            select {",".join(f"(r).{column}" for column in columns)}
             from (select spelled::{name} r, copies from {rows} offset 0) typed, generate_series(1, copies)"""
 
     def _sort(self, name: str, delta: dict[str, int]) -> bool:
         """Store a table's rows in the order of their positions. Return False if that would cost too much."""
         size = self._sizes[name] + sum(delta.values())
-        if name not in self._ordered and (size > SMALL_TABLE or self._waits[name] >= _MOST_WAITS):
+        if name not in self._ordered and (size > SMALL_TABLE or self._sort_waits[name] >= _MAX_SORT_WAITS):
             return False
         record = self.tables[name].record
-        named = f"from {_SNAPSHOT} s where name = {_text(name)}"
-        position = f"(select min(position) {named} and hashtextextended(s.spelled, 0) = hashtextextended(v.spelled, 0))"
+        in_snapshot = f"from {_SNAPSHOT} s where name = {_text(name)}"
+        position = f"(select min(position) {in_snapshot} and hashtextextended(s.spelled, 0) = hashtextextended(v.spelled, 0))"
         # A row that is newer than the snapshot gets its position once, so that all resets agree on it.
-        if size > 1 and self._sql(f"""
-            insert into {_SNAPSHOT} select {_text(name)}, spelled, 0, (select count(*) {named}) + row_number() over ()
-            from {_rows(delta)} where {position} is null;
+        # The SELECT then returns a row if any row is stored after one with a later position.
+        is_out_of_order = size > 1 and self._sql(f"""
+            insert into {_SNAPSHOT} select {_text(name)}, spelled, 0, (select count(*) {in_snapshot}) + row_number() over ()
+            from {_rows_sql(delta)} where {position} is null;
             select from (select at < lag(at) over (order by place) is_early from (select place, {position} at
                 from (select ctid place, {record}::text collate "C" spelled from only {name} t) v offset 0) found) pairs
-            where is_early limit 1"""):
-            self._waits[name] += 1
+            where is_early limit 1""")
+        if is_out_of_order:
+            self._sort_waits[name] += 1  # this stays counted if the lock below times out
             try:
                 # Only CLUSTER stores rows in a given order. INSERT fills the gaps in earlier pages.
                 self._sql(f"""savepoint sorting; lock table only {name};
@@ -493,11 +543,11 @@ class Database:
                         ({_POSITION}({_text(name)}, {self.tables[name].record_of(name)}));
                     cluster {name} using crosswind_order; drop index {_SCHEMA.findall(name)[0]}.crosswind_order""")
             except Refused as error:
-                if error.code in _LOCKED or name in self._ordered:
+                if error.code in _LOCK_ERRORS or name in self._ordered:
                     raise
                 self._sql("rollback to sorting")
                 return False
-            self._waits[name] = 0
+            self._sort_waits[name] = 0
         return True
 
     def changes(self, delta: Delta) -> Iterator[Change]:
@@ -505,34 +555,36 @@ class Database:
         for name, rows in by_table(delta).items():
             table = self.tables[name]
             tables[self._label(name), *table.key] += [(table.row(row), count) for row, count in rows.items()]
-        for (label, *key), counted in tables.items():
-            yield from paired(label, key, counted, "postgres")
+        for (label, *key), decoded_rows in tables.items():
+            yield from paired(label, key, decoded_rows, "postgres")
 
     def _label(self, name: str) -> str:
         root = self.tables[name].root if name in self.tables else name
         return self.prefix + root.removeprefix("public.").replace('"', "")
 
-    def _patiently(self, work: Callable[[], _T], *, may_end: bool = True) -> _T:
+    def _retrying(self, work: Callable[[], _T], *, may_end: bool = True) -> _T:
         """Call `work`, and retry it after a lock error or a lost connection.
 
         may_end: whether to end the transactions that hold the locks if the wait gets long
         """
-        began = time.monotonic()
+        started_s = time.monotonic()
         while True:
             was_connected = self._connection is not None
             try:
                 return work()
             except (OSError, StoreError) as error:
                 self.close()
-                waited_s = time.monotonic() - began
+                waited_s = time.monotonic() - started_s
                 code = error.code if isinstance(error, Refused) else ""
-                is_stale = code in _MISSING or (was_connected and isinstance(error, OSError))
-                if waited_s > 5 * PATIENCE_S or not (code in _LOCKED or is_stale):
+                is_stale = code in _MISSING_OBJECT_ERRORS or (was_connected and isinstance(error, OSError))
+                if waited_s > 5 * LOCK_TIMEOUT_S or not (code in _LOCK_ERRORS or is_stale):
                     raise
                 self._is_contended |= code == _DEADLOCK
-                ending = _END_BLOCKERS.format(f"array[{','.join(map(_text, self._ordered))}]")
-                if code in _LOCKED and may_end and waited_s > PATIENCE_S and self._sql(ending):
-                    self._remarks.ended(self._store)
+                if code in _LOCK_ERRORS and may_end and waited_s > LOCK_TIMEOUT_S:
+                    ordered_tables = f"array[{','.join(map(_text, self._ordered))}]"
+                    ended_connections = self._sql(_END_BLOCKERS.format(ordered_tables))
+                    if ended_connections:
+                        self._remarks.ended(self._store)
 
     def _sql(self, statements: str) -> list[list[Any]]:
         if not self._connection:
@@ -542,14 +594,14 @@ class Database:
     def close(self) -> None:
         if self._connection:
             self._connection.close()
-        self._connection = self._commits = self._ddl = None
+        self._connection = self._commits = self._ddl_count = None
 
 
-def _rows(rows: dict[str, int]) -> str:
+def _rows_sql(rows: dict[str, int]) -> str:
     """Return SQL for a table `v` of these rows and their copies."""
-    spelled = ",".join(map(_text, rows))
+    texts = ",".join(map(_text, rows))
     copies = ",".join(map(str, rows.values()))
-    return f"unnest(array[{spelled}]::text[], array[{copies}]::int[]) v(spelled, copies)"
+    return f"unnest(array[{texts}]::text[], array[{copies}]::int[]) v(spelled, copies)"
 
 
 def _text(value: str) -> str:

@@ -16,7 +16,7 @@ from typing import Any
 
 from crosswind.harness.explore.state.masks import without_tokens
 from crosswind.harness.explore.state.tracker import (
-    ANSWER_S,
+    REPLY_TIMEOUT_S,
     Change,
     Delta,
     Remarks,
@@ -40,7 +40,10 @@ _NOT_FOUND = 404
 
 @dataclass(frozen=True)
 class _Message:
-    """A message. age: its place among all messages that were read, by which a reset orders a queue"""
+    """A message in a queue.
+
+    age: its index among all messages that were read, by which a reset orders a queue
+    """
 
     routing_key: str
     body: bytes
@@ -53,18 +56,18 @@ class Queues:
     """Tracks each queue as a table. In a delta, None stands for a message that is only counted."""
 
     def __init__(
-        self, app: App, name: str, amqp: Address, listing: tuple[str, int], remarks: Remarks
+        self, app: App, name: str, amqp: Address, census_address: tuple[str, int], remarks: Remarks
     ) -> None:
         self._app = app
         self._name = name
         self._amqp = amqp
-        self._listing = listing
+        self._census_address = census_address
         self._remarks = remarks
         self._pika = library("pika")
         self._ages = count()
         self._cursor = 0
-        self._read: dict[str, list[_Message]] = {}
-        self._left = Counter[str]()  # the messages that consumers have kept through a reset
+        self._cached_messages: dict[str, list[_Message]] = {}
+        self._leftover_counts = Counter[str]()  # the messages that consumers have kept through a reset
         self._start = self._contents()
 
     def delta(self) -> Delta:
@@ -72,39 +75,46 @@ class Queues:
 
     def _queues(self) -> dict[str, Queue]:
         queues = {}
-        for it in census.ask(self._listing, ANSWER_S):
-            table = f"{self._name}{'' if it.vhost == '/' else f'/{it.vhost}'}:{it.name}"
-            if it.type in (_CLASSIC, _QUORUM):
-                queues[table] = it
+        for queue in census.ask(self._census_address, REPLY_TIMEOUT_S):
+            vhost = "" if queue.vhost == "/" else f"/{queue.vhost}"
+            table = f"{self._name}{vhost}:{queue.name}"
+            if queue.type in (_CLASSIC, _QUORUM):
+                queues[table] = queue
             else:
                 self._remarks.gap(f"`{table}` is a stream or delays messages, and is neither read nor reset")
         return queues
 
     def _contents(self) -> Delta:
-        for it in self._app.exchanges(self._cursor):
-            if it.index > self._cursor or (it.target == self._name and not it.routine):
-                self._read.clear()
-            self._cursor = it.index + 1
+        """Return all messages that the queues hold now, apart from those that have outlived a reset."""
+        # The messages that were read earlier are still valid, unless someone may have called the broker since.
+        for exchange in self._app.exchanges(self._cursor):
+            has_missed_exchanges = exchange.index > self._cursor
+            if has_missed_exchanges or (exchange.target == self._name and not exchange.routine):
+                self._cached_messages.clear()
+            self._cursor = exchange.index + 1
+
         contents: Delta = {}
         for table, queue in self._queues().items():
-            self._left[table] = min(self._left[table], queue.ready + queue.held)
-            counted = queue.held - self._left[table]
-            if queue.consumers or queue.is_exclusive or counted < 0:
-                counted += queue.ready
+            self._leftover_counts[table] = min(self._leftover_counts[table], queue.ready + queue.held)
+            unread_count = queue.held - self._leftover_counts[table]
+            if queue.consumers or queue.is_exclusive or unread_count < 0:
+                unread_count += queue.ready
             else:
-                if len(self._read.setdefault(table, [])) != queue.ready:
-                    self._read[table] = self._browse(queue)
-                add(contents, (((table, it), 1) for it in self._read[table]))
-            add(contents, [((table, None), counted)])
+                self._cached_messages.setdefault(table, [])
+                if len(self._cached_messages[table]) != queue.ready:
+                    self._cached_messages[table] = self._browse(queue)
+                add(contents, (((table, message), 1) for message in self._cached_messages[table]))
+            add(contents, [((table, None), unread_count)])
         return contents
 
     def _browse(self, queue: Queue) -> list[_Message]:
+        """Take all messages from a queue, put them back, and return them."""
         messages = []
         with self._channel(queue) as channel:
             for method, properties, body in iter(lambda: channel.basic_get(queue.name), (None, None, None)):
                 (properties.headers or {}).pop("x-delivery-count", None)
                 properties.user_id = None  # only that user could publish it again
-                columns = {name: it for name, it in vars(properties).items() if it}
+                columns = {name: value for name, value in vars(properties).items() if value}
                 text = json.dumps(columns, sort_keys=True, default=str)
                 messages.append(_Message(method.routing_key, body, text, properties, next(self._ages)))
             if queue.type == _QUORUM:  # it drops a message that comes back too often
@@ -115,13 +125,13 @@ class Queues:
             channel.queue_declare(queue.name, passive=True)  # the queue answers once it has them back
         return messages
 
-    def restore(self, wanted: Delta) -> None:
-        changed = by_table(minus(wanted, self.delta()))
-        targets = by_table(add(dict(self._start), wanted.items()))
-        queues = self._queues() if changed else {}
-        for table in changed:
+    def restore(self, target: Delta) -> None:
+        changed_tables = by_table(minus(target, self.delta()))
+        targets = by_table(add(dict(self._start), target.items()))
+        queues = self._queues() if changed_tables else {}
+        for table in changed_tables:
             rows = Counter(targets[table])
-            counted = rows.pop(None, 0)
+            unread_count = rows.pop(None, 0)
             queue = queues.get(table)
             if not queue:
                 if rows:
@@ -130,10 +140,12 @@ class Queues:
             if not queue.is_exclusive:
                 with self._channel(queue) as channel:
                     channel.queue_purge(queue.name)
-                    _publish(channel, queue, sorted(rows.elements(), key=lambda it: it.age))
-            self._read.pop(table, None)
-            self._left[table] = queue.held + (queue.ready if queue.is_exclusive else 0) - counted
-            if self._left[table]:
+                    _publish(channel, queue, sorted(rows.elements(), key=lambda message: message.age))
+            self._cached_messages.pop(table, None)
+
+            unpurged_count = queue.held + queue.ready if queue.is_exclusive else queue.held
+            self._leftover_counts[table] = unpurged_count - unread_count
+            if self._leftover_counts[table]:
                 self._remarks.note(
                     f"the messages that a consumer of `{table}` holds are counted, but not reset"
                 )
@@ -141,26 +153,30 @@ class Queues:
     def changes(self, delta: Delta) -> Iterator[Change]:
         """Yield the changes. Equal messages with one `message_id` count once, since a consumer can drop the repeat."""
         seen = set()
-        for (table, it), copies in delta.items():
+        for (table, message), copies in delta.items():
             row: dict[str, object] = {"message": "not yet acknowledged"}
-            times = abs(copies)
-            if it:
-                row = {"routing_key": it.routing_key, "body": readable(it.body), **json.loads(it.columns)}
+            row_count = abs(copies)
+            if message:
+                row = {
+                    "routing_key": message.routing_key,
+                    "body": readable(message.body),
+                    **json.loads(message.columns),
+                }
                 if message_id := row.pop("message_id", None):
-                    identity = table, message_id, it.body, copies > 0
-                    times = int(identity not in seen)
+                    identity = table, message_id, message.body, copies > 0
+                    row_count = 0 if identity in seen else 1
                     seen.add(identity)
             old, new = (None, row) if copies > 0 else (row, None)
-            yield from [Change(without_tokens(table), "", old, new, "rabbitmq")] * times
+            yield from [Change(without_tokens(table), "", old, new, "rabbitmq")] * row_count
 
     @contextmanager
     def _channel(self, queue: Queue) -> Iterator[Any]:
         """Open a channel for one step, since a fault may restart the broker between two."""
         pika = self._pika
-        census.ask(self._listing, ANSWER_S, adds_user=True)
+        census.ask(self._census_address, REPLY_TIMEOUT_S, adds_user=True)
         login = pika.PlainCredentials(census.USER, census.USER)
         settings = pika.ConnectionParameters(
-            self._amqp.host, self._amqp.port, queue.vhost, login, blocked_connection_timeout=ANSWER_S
+            self._amqp.host, self._amqp.port, queue.vhost, login, blocked_connection_timeout=REPLY_TIMEOUT_S
         )
         try:
             with pika.BlockingConnection(settings) as connection:

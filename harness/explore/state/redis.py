@@ -22,7 +22,7 @@ from typing import Any, TypeVar
 from crosswind.harness.explore.state.masks import without_tokens
 from crosswind.harness.explore.state.schema import Definition, Schema
 from crosswind.harness.explore.state.tracker import (
-    ANSWER_S,
+    REPLY_TIMEOUT_S,
     Change,
     Delta,
     Remarks,
@@ -62,34 +62,41 @@ return sum"""
 _BATCH = 1000
 # So that no key expires within a trial, a reset renews one with less than this left, once a tenth of its time is over.
 _RENEW_S = 600
+_DAY_MS = 86_400_000
 
 _T = TypeVar("_T")
-_Place = tuple[int, bytes]  # the database and the key
+_Location = tuple[int, bytes]  # the database and the key
 
 
 @dataclass(frozen=True)
 class _Key:
-    place: _Place
+    location: _Location
     kind: str
     value: str  # the columns of its row, as JSON
     counters: str  # of a stream. Like sequences they are not judged, but snapshots may differ in them
     expires: bool
     dump: bytes = field(compare=False)
     ttl_ms: int = field(compare=False)
-    fields: list[Any] = field(
-        compare=False
-    )  # of a hash in which some expire: the name, the value, the time to live
+    # For a hash in which some fields expire: the name, the value and the time to live of each field.
+    fields: list[Any] = field(compare=False)
 
     @classmethod
     def of(cls, database: int, reply: list[Any]) -> _Key:
+        """Make a key from one entry of the reply to the script `_READ`."""
         name, kind, value, dump, ttl_ms, fields = reply
         kind = kind.decode()
-        plain, counters = _stream(value) if kind == "stream" else (_plain(kind, value), "")
-        row = {kind: plain}
-        # As with other times, the days part at 17 hours from now, since few things last that long.
-        if days := int(ttl_ms / 86_400_000 + 0.3):
+        if kind == "stream":
+            plain_value, counters = _stream(value)
+        else:
+            plain_value = _plain(kind, value)
+            counters = ""
+        row = {kind: plain_value}
+        # As with other times, the boundary between two days lies 17 hours from now, since few things last that long.
+        days = int(ttl_ms / _DAY_MS + 0.3)
+        if days:
             row["days_to_live"] = days
-        if expiring := [it for it, _, left_ms in fields if left_ms >= 0]:
+        expiring = [field_name for field_name, _, field_ttl_ms in fields if field_ttl_ms >= 0]
+        if expiring:
             row["expiring"] = _plain("set", expiring)
         return cls(
             (database, name),
@@ -105,43 +112,46 @@ class _Key:
     @property
     def life_s(self) -> float:
         """Return the time until the key or one of its fields expires."""
-        return min(
-            (it / 1000 for it in (self.ttl_ms, *(it[2] for it in self.fields)) if it >= 0), default=math.inf
-        )
+        ttls_ms = [self.ttl_ms, *(ttl_ms for _, _, ttl_ms in self.fields)]
+        return min((ttl_ms / 1000 for ttl_ms in ttls_ms if ttl_ms >= 0), default=math.inf)
 
     def commands(self) -> Iterator[tuple[object, ...]]:
         """Yield the commands that create this key. A dump has the deadlines of fields, not their times to live."""
-        name = self.place[1]
+        _, name = self.location
         if not self.fields:
             yield "RESTORE", name, 0, self.dump
-        for key, value, ttl_ms in self.fields:
-            yield "HSET", name, key, value
+        for field_name, value, ttl_ms in self.fields:
+            yield "HSET", name, field_name, value
             if ttl_ms >= 0:
-                yield "HPEXPIRE", name, max(ttl_ms, 1), "FIELDS", 1, key
+                yield "HPEXPIRE", name, max(ttl_ms, 1), "FIELDS", 1, field_name
         if self.expires:
             yield "PEXPIRE", name, max(self.ttl_ms, 1)
 
 
-class Keys:
+class RedisKeys:
+    """The tracker of all databases of one server. Keys whose names differ only in their ids share a table."""
+
     def __init__(self, store: Store, remarks: Remarks) -> None:
         self._store = store
         self._remarks = remarks
         self._reports_changes = True
         self._connections: tuple[Any, Any] | None = None  # one for commands, and one that hears of changes
-        self._now: dict[_Place, _Key] = {}
+        self._keys: dict[_Location, _Key] = {}
         self._delta: Delta = {}
         self._databases = {0}
-        self._swaps = b""
-        self._streams: set[_Place] = set()  # the server does not tell when a group of consumers changes
-        self._unreported: set[_Place] = set()  # other keys that have changed without notice
+        self._swaps = b""  # the server's count of SWAPDB commands
+        self._streams: set[_Location] = set()  # the server does not tell when a group of consumers changes
+        self._unreported: set[_Location] = set()  # other keys that have changed without notice
         self._has_field_expiry = False
-        self._deadlines: dict[_Place, float] = {}  # when each key that expires is to be renewed
-        self._touched: set[_Place] = set()  # since the last reset
-        self._first: dict[_Key, _Key] = {}  # with the time to live that a value had when it was first seen
+        self._deadlines: dict[_Location, float] = {}  # when each key that expires is to be renewed
+        self._touched: set[_Location] = set()  # since the last reset
+        self._first_seen: dict[
+            _Key, _Key
+        ] = {}  # with the time to live that a value had when it was first seen
         self.delta()
         self._delta = {}
         self._touched = set()
-        self._start = dict(self._now)
+        self._initial_keys = dict(self._keys)
         self._schema = Schema(store.name, self._retrying(self._read_schema), remarks)
 
     def delta(self) -> Delta:
@@ -149,66 +159,76 @@ class Keys:
         return dict(self._delta)
 
     def verify(self) -> list[str]:
-        wrong: set[_Place] = set()
+        """Compare checksums of all keys with the server's, and return the tables that have changed without notice."""
+        missed_keys: set[_Location] = set()
 
         def compare() -> None:
             self._refresh()
-            before = dict(self._now)
+            before = dict(self._keys)
             for database in self._databases:
                 for batch in _batches(self._names(database)):
-                    ours = b""
-                    for key in (before.get((database, it)) for it in batch):
-                        ours = hashlib.sha1(ours + (key.dump if key else b"")).hexdigest().encode()
-                    if self._ask(("EVAL", _CHECKSUM, len(batch), *batch)) != [ours]:
+                    checksum = b""  # computed in the same way as by the script `_CHECKSUM`
+                    for name in batch:
+                        key = before.get((database, name))
+                        checksum = hashlib.sha1(checksum + (key.dump if key else b"")).hexdigest().encode()
+                    if self._execute(("EVAL", _CHECKSUM, len(batch), *batch)) != [checksum]:
                         self._load(database, batch)
-            changed = (
-                {place for place, _ in before.items() ^ self._now.items()} - self._streams - self._unreported
-            )
-            reported = self._refresh()
-            if reported is not None:
-                wrong.update(it for it in changed if it[1] not in reported)
+            changed_keys = {location for location, _ in before.items() ^ self._keys.items()}
+            changed_keys -= self._streams | self._unreported
+
+            # A key that has changed during the comparison is reported now, and was not missed.
+            reported_names = self._refresh()
+            if reported_names is not None:
+                missed_keys.update(
+                    (database, name) for database, name in changed_keys if name not in reported_names
+                )
 
         self._retrying(compare)
         self._schema.update(self._retrying(self._read_schema))
-        self._unreported |= wrong
-        return sorted(set(map(self._table, wrong)))
+        self._unreported |= missed_keys
+        return sorted(set(map(self._table, missed_keys)))
 
     def _read_schema(self) -> list[Definition]:
         """Return the libraries of functions and the search indexes. Not each server has these commands."""
         if not self._connections:
             self._refresh()
-        found = []
+        definitions = []
         with suppress(library("redis").ResponseError):
-            for reply in self._ask(("FUNCTION", "LIST", "WITHCODE"))[0]:
+            for reply in self._execute(("FUNCTION", "LIST", "WITHCODE"))[0]:
                 functions = _plain("hash", reply)
-                found.append(Definition(f"library {functions['library_name']}", functions["library_code"]))
+                definitions.append(
+                    Definition(f"library {functions['library_name']}", functions["library_code"])
+                )
         with suppress(library("redis").ResponseError):
-            found += [Definition(f"index {name}") for name in _plain("", self._ask(("FT._LIST",))[0])]
-        return found
+            definitions += [
+                Definition(f"index {name}") for name in _plain("", self._execute(("FT._LIST",))[0])
+            ]
+        return definitions
 
     def _refresh(self) -> set[bytes] | None:
         """Read the keys that have changed. Return those that the server has reported, or None if all were read."""
         names = self._changed_names()
-        keyspace, statistics = self._ask(("INFO", "keyspace"), ("INFO", "commandstats"))
-        self._databases |= {int(it) for it in re.findall(rb"db(\d+):", keyspace)}
-        swaps = self._swaps
+        keyspace, statistics = self._execute(("INFO", "keyspace"), ("INFO", "commandstats"))
+        self._databases |= {int(number) for number in re.findall(rb"db(\d+):", keyspace)}
+        previous_swaps = self._swaps
         self._swaps = b"".join(re.findall(rb"cmdstat_swapdb:calls=\d+", statistics))
-        names = names if swaps == self._swaps else None
+        if self._swaps != previous_swaps:
+            names = None
+
+        always_read = self._streams | self._unreported
         for database in self._databases:
             if names is None:
                 self._load(database, self._names(database))
             else:
-                self._load(
-                    database, names | {key for at, key in self._streams | self._unreported if at == database}
-                )
+                self._load(database, names | {name for number, name in always_read if number == database})
         return names
 
     def _names(self, database: int) -> set[bytes]:
         """Select a database, and return the keys that it has or had."""
-        keys = {key for at, key in self._now if at == database}
+        keys = {key for number, key in self._keys if number == database}
         cursor = b"0"
         while True:  # Dragonfly cuts the reply to KEYS short
-            cursor, batch = self._ask(("SELECT", database), ("SCAN", cursor, "COUNT", _BATCH))[1]
+            cursor, batch = self._execute(("SELECT", database), ("SCAN", cursor, "COUNT", _BATCH))[1]
             keys.update(batch)
             if cursor == b"0":
                 return keys
@@ -216,26 +236,33 @@ class Keys:
     def _changed_names(self) -> set[bytes] | None:
         """Return the keys that have changed in any database, or None if all may have."""
         if not self._connections:
-            store = self._store
-            login = {"username": store.user or None, "password": store.password or None, "protocol": 2}
-            connect = library("redis").Connection
-            self._connections = _, listener = tuple(
-                connect(host=store.address[0], port=store.address[1], socket_timeout=ANSWER_S, **login)
-                for _ in range(2)
-            )
-            self._subscribe(listener)
-            with suppress(library("redis").ResponseError):
-                self._has_field_expiry = any(self._ask(("COMMAND", "INFO", "HPTTL"))[0] or ())
+            self._connect()
             return None
         if not self._reports_changes:
             return None
-        listener = self._connections[1]
+        _, listener = self._connections
         batches = []
-        for _ in range(2):  # the server sends names at the end of a turn of its loop, so after the first pong
+        # The server sends names at the end of a turn of its loop, which is after the first pong. So we ping twice.
+        for _ in range(2):
             listener.send_command("PING")
             while (message := listener.read_response())[0] == b"message":
-                batches.append(message[2])
-        return None if None in batches else {name for batch in batches for name in batch}
+                _, _, names = message
+                batches.append(names)
+        if None in batches:  # a database was flushed
+            return None
+        return {name for batch in batches for name in batch}
+
+    def _connect(self) -> None:
+        store = self._store
+        host, port = store.address
+        login = {"username": store.user or None, "password": store.password or None, "protocol": 2}
+        connect = library("redis").Connection
+        connection = connect(host=host, port=port, socket_timeout=REPLY_TIMEOUT_S, **login)
+        listener = connect(host=host, port=port, socket_timeout=REPLY_TIMEOUT_S, **login)
+        self._connections = connection, listener
+        self._subscribe(listener)
+        with suppress(library("redis").ResponseError):
+            self._has_field_expiry = any(self._execute(("COMMAND", "INFO", "HPTTL"))[0] or ())
 
     def _subscribe(self, listener: Any) -> None:
         """Ask the server to report changed keys on this connection."""
@@ -255,52 +282,69 @@ class Keys:
     def _read(self, database: int, names: list[bytes]) -> dict[bytes, _Key]:
         """Return those of the keys that exist."""
         script = "EVAL", _READ, len(names), *names, int(self._has_field_expiry), int(self._reports_changes)
-        replies = self._ask(("SELECT", database), script)[1]
-        for reply in replies:
-            if reply[1] == b"stream" and not self._reports_changes:  # Dragonfly refuses XINFO in a script
-                reply[2] = self._ask(("XINFO", "STREAM", reply[0], "FULL", "COUNT", 0))[0]
-        return {reply[0]: _Key.of(database, reply) for reply in replies}
+        _, replies = self._execute(("SELECT", database), script)
+        keys = {}
+        for name, kind, value, *rest in replies:
+            if kind == b"stream" and not self._reports_changes:  # Dragonfly refuses XINFO in a script
+                [stream] = self._execute(("XINFO", "STREAM", name, "FULL", "COUNT", 0))
+                keys[name] = _Key.of(database, [name, kind, stream, *rest])
+            else:
+                keys[name] = _Key.of(database, [name, kind, value, *rest])
+        return keys
 
     def _load(self, database: int, names: Collection[bytes]) -> None:
+        """Read these keys from the server, and update the delta."""
         for batch in _batches(names):
-            found = self._read(database, batch)
-            for place in ((database, key) for key in batch):
-                old = self._now.pop(place, None)
-                new = found.get(place[1])
-                if not (old and new and old.dump == new.dump and new.life_s == math.inf):
-                    self._touched.add(place)
-                self._deadlines.pop(place, None)
-                self._streams.discard(place)
-                add(self._delta, [(("", old), -1)] if old else [])
-                if new:
-                    left_s = new.life_s
-                    if left_s < math.inf:
-                        new = self._first.setdefault(new, new)
-                        self._deadlines[place] = time.monotonic() + left_s - min(_RENEW_S, 0.9 * new.life_s)
-                    self._now[place] = new
-                    add(self._delta, [(("", new), 1)])
-                    if new.kind == "stream":
-                        self._streams.add(place)
+            keys = self._read(database, batch)
+            for name in batch:
+                self._replace((database, name), keys.get(name))
 
-    def restore(self, wanted: Delta) -> None:
-        self._retrying(lambda: self._restore(wanted))
+    def _replace(self, location: _Location, new: _Key | None) -> None:
+        """Record the current version of a key, which is None if the key does not exist."""
+        old = self._keys.pop(location, None)
+        is_unchanged = old and new and old.dump == new.dump and new.life_s == math.inf
+        if not is_unchanged:
+            self._touched.add(location)
+        self._deadlines.pop(location, None)
+        self._streams.discard(location)
+        if old:
+            add(self._delta, [(("", old), -1)])
+        if not new:
+            return
 
-    def _restore(self, wanted: Delta) -> None:
+        remaining_s = new.life_s
+        if remaining_s < math.inf:
+            # An equal key that was seen earlier has the original time to live, which a reset should restore.
+            new = self._first_seen.setdefault(new, new)
+            self._deadlines[location] = time.monotonic() + remaining_s - min(_RENEW_S, 0.9 * new.life_s)
+        self._keys[location] = new
+        add(self._delta, [(("", new), 1)])
+        if new.kind == "stream":
+            self._streams.add(location)
+
+    def restore(self, target: Delta) -> None:
+        self._retrying(lambda: self._restore(target))
+
+    def _restore(self, target: Delta) -> None:
         self._refresh()
         now = time.monotonic()
-        needed = minus(wanted, self._delta)
-        places = {place for place, deadline in self._deadlines.items() if deadline < now}
-        places |= (self._touched & self._now.keys()) | {key.place for _, key in needed}
-        keys = {
-            key.place: key if count > 0 else None
-            for (_, key), count in sorted(wanted.items(), key=lambda it: it[1])
-        }
+        needed = minus(target, self._delta)
+        locations = {location for location, deadline in self._deadlines.items() if deadline < now}
+        locations |= (self._touched & self._keys.keys()) | {key.location for _, key in needed}
+
+        # The target's key at each location where it differs from the start, or None if it has no key there.
+        target_keys: dict[_Location, _Key | None] = {key.location: None for _, key in target}
+        target_keys |= {key.location: key for (_, key), count in target.items() if count > 0}
         commands: dict[int, list[tuple[object, ...]]] = defaultdict(list)
-        for place in places:
-            key = keys.get(place, self._start.get(place))
-            commands[place[0]] += [("DEL", place[1]), *(key.commands() if key else ())]
+        for location in locations:
+            database, name = location
+            commands[database].append(("DEL", name))
+            key = target_keys.get(location, self._initial_keys.get(location))
+            if key:
+                commands[database] += key.commands()
+
         for database, writes in commands.items():  # Dragonfly refuses SELECT within MULTI
-            for reply in self._ask(("SELECT", database), ("MULTI",), *writes, ("EXEC",))[-1]:
+            for reply in self._execute(("SELECT", database), ("MULTI",), *writes, ("EXEC",))[-1]:
                 if isinstance(reply, Exception):
                     raise reply
         if commands:
@@ -308,26 +352,33 @@ class Keys:
         self._touched = set()
 
     def changes(self, delta: Delta) -> Iterator[Change]:
-        sides: dict[_Place, list[_Key | None]] = defaultdict(lambda: [None, None])
+        old_keys: dict[_Location, _Key] = {}
+        new_keys: dict[_Location, _Key] = {}
         for (_, key), count in delta.items():
-            sides[key.place][count > 0] = key
-        for place, pair in sides.items():
-            name = _plain("", place[1])
+            keys = new_keys if count > 0 else old_keys
+            keys[key.location] = key
+
+        for location in dict.fromkeys(key.location for _, key in delta):
+            _, raw_name = location
+            name = _plain("", raw_name)
+            versions = old_keys.get(location), new_keys.get(location)
             old, new = (
-                {"key": name, **json.loads(it.value), "expires": it.expires} if it else None for it in pair
+                {"key": name, **json.loads(key.value), "expires": key.expires} if key else None
+                for key in versions
             )
             if old != new:
-                yield Change(
-                    self._table(place), name, old, new, "redis", all(it.expires for it in pair if it)
-                )
+                expires = all(key.expires for key in versions if key)
+                yield Change(self._table(location), name, old, new, "redis", expires)
 
-    def _table(self, place: _Place) -> str:
-        database = place[0]
-        name = _plain("", place[1])
-        shape = re.sub(r"[^\W_]*\d[^\W_]*", "#", without_tokens(re.sub(r"[\w.+-]+@[\w.-]+", "*", name)))
-        return f"{self._store.name}{f'/{database}' if database else ''}:{shape}"
+    def _table(self, location: _Location) -> str:
+        """Return the table of a key, which is its name without mail addresses, tokens and words with digits."""
+        database, name = location
+        shape = re.sub(r"[\w.+-]+@[\w.-]+", "*", _plain("", name))
+        shape = re.sub(r"[^\W_]*\d[^\W_]*", "#", without_tokens(shape))
+        suffix = f"/{database}" if database else ""
+        return f"{self._store.name}{suffix}:{shape}"
 
-    def _ask(self, *commands: tuple[object, ...]) -> list[Any]:
+    def _execute(self, *commands: tuple[object, ...]) -> list[Any]:
         assert self._connections
         connection = self._connections[0]
         connection.send_packed_command(connection.pack_commands(commands))
@@ -353,15 +404,17 @@ class Keys:
 
 def _batches(names: Collection[bytes]) -> Iterator[list[bytes]]:
     keys = list(names)
-    return (keys[at : at + _BATCH] for at in range(0, len(keys), _BATCH))
+    return (keys[start : start + _BATCH] for start in range(0, len(keys), _BATCH))
 
 
 def _stream(reply: list[Any]) -> tuple[dict[str, Any], str]:
     """Convert the reply to XINFO STREAM FULL to a JSON value, and to the last id and the counts of deliveries."""
     stream = _plain("hash", reply)
-    groups = [_plain("hash", it) for it in stream["groups"]]
-    return {
-        "entries": [{"id": at, "fields": _plain("hash", fields)} for at, fields in stream["entries"]],
+    groups = [_plain("hash", group) for group in stream["groups"]]
+    value = {
+        "entries": [
+            {"id": entry_id, "fields": _plain("hash", fields)} for entry_id, fields in stream["entries"]
+        ],
         "groups": {
             group["name"]: {
                 "pending": group["pel-count"],
@@ -370,7 +423,10 @@ def _stream(reply: list[Any]) -> tuple[dict[str, Any], str]:
             }
             for group in groups
         },
-    }, str((stream["last-generated-id"], [entry[3] for group in groups for entry in group["pending"]]))
+    }
+    # A pending entry has its id, its owner, the time of its last delivery, and its number of deliveries.
+    delivery_counts = [entry[3] for group in groups for entry in group["pending"]]
+    return value, str((stream["last-generated-id"], delivery_counts))
 
 
 def _plain(kind: str, value: Any) -> Any:
@@ -382,7 +438,7 @@ def _plain(kind: str, value: Any) -> Any:
         return value.decode(errors="backslashreplace")
     if not isinstance(value, list):
         return value
-    items = [_plain("", it) for it in value]
+    items = [_plain("", item) for item in value]
     if kind == "set":
         return dict.fromkeys(sorted(items), True)
     return dict(sorted(zip(items[::2], items[1::2], strict=True))) if kind in ("hash", "zset") else items

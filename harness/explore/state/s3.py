@@ -18,7 +18,7 @@ from xml.etree import ElementTree
 
 from crosswind.harness.explore.state.s3_buckets import BucketGaps
 from crosswind.harness.explore.state.tracker import (
-    ANSWER_S,
+    REPLY_TIMEOUT_S,
     Change,
     Delta,
     Remarks,
@@ -40,7 +40,7 @@ _HEADERS = (
     "Metadata",
 )
 # A shorter text is compared as such, so that masks can cover its ids and times.
-_MOST_TEXT_BYTES = 64 * 1024
+_MAX_TEXT_BYTES = 64 * 1024
 
 
 class _Object(NamedTuple):
@@ -56,13 +56,13 @@ class Objects:
         boto3 = library("boto3")
         self._botocore = library("botocore")
         self._name = store.name
-        with self._translated():
+        with self._as_store_errors():
             self._client = boto3.Session(store.user, store.password, region_name="us-east-1").client(
                 "s3",
                 endpoint_url="http://{}:{}".format(*store.address),
                 config=self._botocore.config.Config(
                     proxies={},
-                    read_timeout=ANSWER_S,
+                    read_timeout=REPLY_TIMEOUT_S,
                     s3={"addressing_style": "path"},
                     request_checksum_calculation="when_required",
                 ),
@@ -73,11 +73,12 @@ class Objects:
         self._unlisted_tags: set[str] = set()  # the buckets in which a tag has changed unseen
         self._file = TemporaryFile()  # noqa: SIM115
         self._contents: dict[str, tuple[int, int]] = {}  # {digest: its size and its offset in the file}
-        self._listed: dict[tuple[Any, ...], _Object] = {}
+        # {(bucket, key, ETag, time, tags): the object}, as of the last listing
+        self._objects_by_version: dict[tuple[Any, ...], _Object] = {}
         self._buckets: set[str] = set()
         try:
             self._start = self._objects()
-            with self._translated():
+            with self._as_store_errors():
                 self._gaps = BucketGaps(self._client, store.name, self._buckets, remarks)
         except BaseException:
             self.close()
@@ -90,42 +91,50 @@ class Objects:
         return minus(objects, self._start)
 
     def verify(self) -> list[str]:
-        """Name what no row shows. Return the buckets whose tags have changed unseen, as on an older server."""
+        """Record gaps for changes that are no rows. Return the buckets whose tags have changed unseen.
+
+        That happens on an older server, whose listings have no tags.
+        """
         self.delta()
-        with self._translated():
+        with self._as_store_errors():
             self._gaps.check_leftovers(self._buckets)
             self._gaps.check_settings(self._buckets)
             if self._lists_tags:
                 return []
-            unseen = set()
-            for (bucket, *_), known in self._listed.items():
+            missed_buckets = set()
+            for (bucket, *_), stored_object in self._objects_by_version.items():
                 with suppress(self._client.exceptions.NoSuchKey):  # it has just been deleted
-                    if self._tags(bucket, known.key) != json.loads(known.headers).get("Tagging", ""):
-                        unseen.add(bucket)
-        self._unlisted_tags |= unseen
-        return sorted(f"{self._name}:{bucket}" for bucket in unseen)
+                    if self._tags(bucket, stored_object.key) != json.loads(stored_object.headers).get(
+                        "Tagging", ""
+                    ):
+                        missed_buckets.add(bucket)
+        self._unlisted_tags |= missed_buckets
+        return sorted(f"{self._name}:{bucket}" for bucket in missed_buckets)
 
     def _objects(self) -> Delta:
-        listed = {}
-        with self._translated():
-            self._buckets = {it["Name"] for it in self._client.list_buckets()["Buckets"]}
+        """List all buckets, download the objects that are new, and return all objects."""
+        objects = {}
+        with self._as_store_errors():
+            self._buckets = {entry["Name"] for entry in self._client.list_buckets()["Buckets"]}
             for bucket in self._buckets:
                 for page in self._client.get_paginator("list_objects_v2").paginate(Bucket=bucket):
                     self._lists_tags |= bool(page["TagsByKey"])
-                    for it in page.get("Contents", ()):
+                    for entry in page.get("Contents", ()):
                         with suppress(self._client.exceptions.NoSuchKey):  # it has just been deleted
-                            tags = page["TagsByKey"].get(it["Key"], "")
+                            tags = page["TagsByKey"].get(entry["Key"], "")
                             if bucket in self._unlisted_tags:
-                                tags = self._tags(bucket, it["Key"])
-                            version = bucket, it["Key"], it["ETag"], it["LastModified"], tags
-                            listed[version] = self._listed.get(version) or self._download(bucket, it["Key"])
-        self._listed = listed
-        return {(bucket, it): 1 for (bucket, *_), it in listed.items()}
+                                tags = self._tags(bucket, entry["Key"])
+                            version = bucket, entry["Key"], entry["ETag"], entry["LastModified"], tags
+                            objects[version] = self._objects_by_version.get(version) or self._download(
+                                bucket, entry["Key"]
+                            )
+        self._objects_by_version = objects
+        return {(bucket, stored_object): 1 for (bucket, *_), stored_object in objects.items()}
 
     def _download(self, bucket: str, key: str) -> _Object:
         reply = self._client.get_object(Bucket=bucket, Key=key)
         content = reply["Body"].read()
-        headers = {it: reply[it] for it in _HEADERS if reply.get(it)}
+        headers = {name: reply[name] for name in _HEADERS if reply.get(name)}
         if reply.get("TagCount"):
             headers["Tagging"] = self._tags(bucket, key)
         digest = hashlib.sha256(content).hexdigest()
@@ -142,34 +151,39 @@ class Objects:
     def _content(self, digest: str) -> bytes:
         return os.pread(self._file.fileno(), *self._contents[digest])
 
-    def restore(self, wanted: Delta) -> None:
-        needed = minus(wanted, self.delta())
-        with self._translated():
+    def restore(self, target: Delta) -> None:
+        needed = minus(target, self.delta())
+        with self._as_store_errors():
             self._gaps.check_leftovers(self._buckets)
-            for bucket in (self._required | {it for it, _ in needed}) - self._buckets:
+            for bucket in (self._required | {bucket for bucket, _ in needed}) - self._buckets:
                 self._client.create_bucket(Bucket=bucket)
-            for (bucket, it), count in sorted(needed.items(), key=lambda it: it[1]):
+            # The objects to delete have a negative count, so they come before those that replace them.
+            for (bucket, stored_object), count in sorted(needed.items(), key=lambda entry: entry[1]):
+                key, digest, headers = stored_object
                 if count < 0:
-                    self._client.delete_object(Bucket=bucket, Key=it.key)
+                    self._client.delete_object(Bucket=bucket, Key=key)
                 else:
                     self._client.put_object(
-                        Bucket=bucket, Key=it.key, Body=self._content(it.digest), **json.loads(it.headers)
+                        Bucket=bucket, Key=key, Body=self._content(digest), **json.loads(headers)
                     )
 
     def changes(self, delta: Delta) -> Iterator[Change]:
         for bucket, rows in by_table(delta).items():
             yield from paired(
-                f"{self._name}:{bucket}", ["name"], ((self._row(it), n) for it, n in rows.items()), "s3"
+                f"{self._name}:{bucket}",
+                ["name"],
+                ((self._row(stored_object), count) for stored_object, count in rows.items()),
+                "s3",
             )
 
-    def _row(self, it: _Object) -> dict[str, object]:
-        size = self._contents[it.digest][0]
-        text = readable(self._content(it.digest)) if size <= _MOST_TEXT_BYTES else "\\x"
-        content = f"{size} bytes, {it.digest}" if text.startswith("\\x") else text
-        return {"name": it.key, "content": content, **json.loads(it.headers)}
+    def _row(self, stored_object: _Object) -> dict[str, object]:
+        size, _ = self._contents[stored_object.digest]
+        text = readable(self._content(stored_object.digest)) if size <= _MAX_TEXT_BYTES else "\\x"
+        content = f"{size} bytes, {stored_object.digest}" if text.startswith("\\x") else text
+        return {"name": stored_object.key, "content": content, **json.loads(stored_object.headers)}
 
     @contextmanager
-    def _translated(self) -> Iterator[None]:
+    def _as_store_errors(self) -> Iterator[None]:
         try:
             yield
         except (self._botocore.exceptions.BotoCoreError, self._botocore.exceptions.ClientError) as error:

@@ -41,13 +41,13 @@ class Schema:
 
         filled_tables: {a table that has gained rows: its label}. A new one is no gap, because its rows are judged
         """
-        before = self._known
+        old_definitions = self._known
         self._known = list(definitions)
-        old_names = {it.name for it in before}
-        old_tables = {it.table for it in before}
+        old_names = {definition.name for definition in old_definitions}
+        old_tables = {definition.table for definition in old_definitions}
 
         named_tables = set()
-        for created in (it for it in self._known if it.name not in old_names):
+        for created in (definition for definition in self._known if definition.name not in old_names):
             if created.table is None or created.table in old_tables:
                 self._gap(f"an action has created the {created.name}")
             elif created.table not in named_tables:
@@ -58,7 +58,7 @@ class Schema:
                     self._gap(f"an action has created the empty {created.name}")
 
         current = set(self._known)
-        for old in before:
+        for old in old_definitions:
             if old not in current:
                 self._gap(f"the {old.name} was altered or dropped")
 

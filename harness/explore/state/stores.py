@@ -22,8 +22,9 @@ from crosswind.harness.errors import PlanError
 from crosswind.harness.explore.state import mongodb, mysql, postgres, rabbitmq, redis, s3
 from crosswind.harness.explore.state.exchanges import Exchanges
 from crosswind.harness.explore.state.file_store import Files
-from crosswind.harness.explore.state.files import Calls, Folder
+from crosswind.harness.explore.state.files import Folder, StubCalls
 from crosswind.harness.explore.state.tracker import (
+    Change,
     Delta,
     Incremental,
     Ordered,
@@ -52,13 +53,13 @@ from crosswind.system.servers import (
 )
 
 _SESSION_ID = re.compile(r"[\w-]{16,}")
-# {a kind of store: its role, its driver, and how to get that}
+# {a kind of store: (its role, its driver, how to install the driver)}
 _DRIVERS = {
     "mysql": (MySQL, "pymysql", mysql.NO_DRIVER),
     "mongodb": (MongoDB, "pymongo", "MongoDB needs the driver of the extra `mongodb`: pip install pymongo"),
 }
-# Without its driver, such a store is a gap.
-_OPTIONAL = {"s3": "boto3", "rabbitmq": "pika"}
+# {a kind of store: its driver}. If the driver is missing, the store is reported as a gap.
+_OPTIONAL_DRIVERS = {"s3": "boto3", "rabbitmq": "pika"}
 
 
 @dataclass(frozen=True)
@@ -72,26 +73,30 @@ class Snapshot:
     state: State = ()
 
     def without(self, before: Snapshot, after: Snapshot) -> Snapshot:
-        """Return these contents without the changes between two snapshots, whose rows have not changed since."""
-        parts = zip(self.deltas, before.deltas, after.deltas, strict=True)
-        return Snapshot(tuple(minus(now, minus(new, old)) for now, old, new in parts))
+        """Return these contents without the changes made between two snapshots.
+
+        The rows that changed between `before` and `after` must not have changed since.
+        """
+        deltas_by_store = zip(self.deltas, before.deltas, after.deltas, strict=True)
+        return Snapshot(tuple(minus(now, minus(new, old)) for now, old, new in deltas_by_store))
 
 
 def expect_drivers(system: object) -> None:
     """Raise PlanError if a store of this system needs a driver that is not installed."""
-    described = Description.of(system).instantiated()
+    description = Description.of(system).instantiated()
     for kind, (role, driver, remedy) in _DRIVERS.items():
-        if lacks(driver):
-            services = holders.stack_of(described).services.values() if described.way == "compose" else ()
-            names = [
-                service.name
-                for service in services
-                if service.count and service.login and service.login.protocol == kind
-            ]
-            for name in names or [
-                name for name, it in described.parts.items() if isinstance(it.source, role)
-            ]:
-                raise PlanError(f"{name}: {remedy}")
+        if not lacks(driver):
+            continue
+        services = holders.stack_of(description).services.values() if description.way == "compose" else ()
+        names = [
+            service.name
+            for service in services
+            if service.count and service.login and service.login.protocol == kind
+        ]
+        if not names:
+            names = [name for name, part in description.parts.items() if isinstance(part.source, role)]
+        if names:
+            raise PlanError(f"{names[0]}: {remedy}")
 
 
 def stores_of(app: App, skip: Collection[str] = ()) -> list[Store]:
@@ -118,19 +123,23 @@ def stores_of(app: App, skip: Collection[str] = ()) -> list[Store]:
             unread[name] = f"{name}: its data is neither read nor reset"
         elif isinstance(role, (Postgres, MySQL, Redis, MongoDB, Minio)):
             stores.append(_server(name, role, app.address(name, direct=True)))
-    for store in [it for it in stores if it.kind in _OPTIONAL and lacks(_OPTIONAL[it.kind])]:
-        stores.remove(store)
-        unread[holders.role_of(store.name)] = (
-            f"{store.name}: to read and reset its data, pip install {_OPTIONAL[store.kind]}"
-        )
+
+    for store in list(stores):
+        driver = _OPTIONAL_DRIVERS.get(store.kind)
+        if driver and lacks(driver):
+            stores.remove(store)
+            unread[holders.role_of(store.name)] = (
+                f"{store.name}: to read and reset its data, pip install {driver}"
+            )
+
+    # The exchanges show mails, and calls to stores that cannot be read.
     # Any server beside the application's own may accept mail.
-    known = {it.name for it in stores if it.kind != "smtp"}
-    servers = [
-        it for it, role in app.roles.items() if role not in {*known, *app.external} and app.node(it).address
-    ]
-    unknown = _unknown_images(app, skip)
-    if unread or unknown or len(servers) > 1 or any(it.kind == "smtp" for it in stores):
-        tracker = partial(Exchanges, app, unread, unknown=unknown)
+    other_roles = {store.name for store in stores if store.kind != "smtp"} | set(app.external)
+    servers = [node for node, role in app.roles.items() if role not in other_roles and app.node(node).address]
+    may_receive_mail = len(servers) > 1 or any(store.kind == "smtp" for store in stores)
+    unknown_images = _unknown_images(app, skip)
+    if unread or unknown_images or may_receive_mail:
+        tracker = partial(Exchanges, app, unread, unknown=unknown_images)
         stores.append(Store("the exchanges", "exchanges", tracker=tracker))
     return stores
 
@@ -148,21 +157,27 @@ def _unknown_images(app: App, skip: Collection[str]) -> dict[str, str]:
 
 def _of_compose(app: App, skip: Collection[str]) -> tuple[list[Store], dict[str, str]]:
     """Return the stores of a Compose file, and {role: why it is not read} for the others."""
-    stores = []
-    unread = {}
+    stores: list[Store] = []
+    unread: dict[str, str] = {}
     stack = _stack(app)
-    for name, service in stack.services.items() if stack else ():
+    if not stack:
+        return stores, unread
+    for name, service in stack.services.items():
         if service.gap and name not in skip:
             unread[holders.role_of(name)] = service.gap
+        login = service.login
         if service.kind == "stub":
             stores.append(Store(name, "stub", file=app.node(name).directory / Stub.CALLS))
-        elif (login := service.login) and service.count and name not in skip:
+        elif login and service.count and name not in skip:
             address = app.address(name, str(login.port), direct=True)
-            at = address.host, address.port
+            endpoint = address.host, address.port
+            census_port = str(rabbitmq_census.PORT)
             if login.protocol != "rabbitmq":
-                stores.append(Store(name, login.protocol, at, login.user, login.password, login.database))
-            elif (port := str(rabbitmq_census.PORT)) in app.node(name).address:
-                stores.append(_broker(app, name, address, app.address(name, port, direct=True)))
+                stores.append(
+                    Store(name, login.protocol, endpoint, login.user, login.password, login.database)
+                )
+            elif census_port in app.node(name).address:
+                stores.append(_broker(app, name, address, app.address(name, census_port, direct=True)))
             else:
                 unread[holders.role_of(name)] = (
                     f"{name} is not read, since it ignores ${rabbitmq_census.ARGUMENTS}"
@@ -177,27 +192,28 @@ def _broker(app: App, name: str, amqp: Address, census: Address) -> Store:
 
 
 def _server(name: str, role: Postgres | MySQL | Redis | MongoDB | Minio, address: Address) -> Store:
-    at = address.host, address.port
+    endpoint = address.host, address.port
     if isinstance(role, Postgres):
-        return Store(name, "postgres", at, role.user)
+        return Store(name, "postgres", endpoint, role.user)
     if isinstance(role, MySQL):
-        return Store(name, "mysql", at, "root")
+        return Store(name, "mysql", endpoint, "root")
     if isinstance(role, MongoDB):
-        return Store(name, "mongodb", at)
+        return Store(name, "mongodb", endpoint)
     if isinstance(role, Minio):
-        return Store(name, "s3", at, role.user, role.password)
-    words = [*map(str, role.arguments), "--requirepass", ""]
-    return Store(name, "redis", at, password=words[words.index("--requirepass") + 1])
+        return Store(name, "s3", endpoint, role.user, role.password)
+    arguments = [str(argument) for argument in role.arguments]
+    # The appended option gives an empty password if the role's own arguments have none.
+    arguments += ["--requirepass", ""]
+    return Store(name, "redis", endpoint, password=arguments[arguments.index("--requirepass") + 1])
 
 
 def gaps_of(app: App, skip: Collection[str] = ()) -> list[str]:
     """Return the gaps of a Compose file, except for stores that cannot be read. These are gaps once they are called."""
     stack = _stack(app)
-    return (
-        [gap for gap in stack.gaps if all(gap != service.gap for service in stack.services.values())]
-        if stack
-        else []
-    )
+    if not stack:
+        return []
+    gaps_of_services = [service.gap for service in stack.services.values()]
+    return [gap for gap in stack.gaps if gap not in gaps_of_services]
 
 
 def _stack(app: App) -> Stack | None:
@@ -230,17 +246,21 @@ class Stores:
         self._folders = list(folders)
         self._remarks = Remarks()
         self._trackers: list[tuple[str, Tracker]] = []
-        self._ids: dict[str, set[str]] = defaultdict(set)
+        # {table: the texts in its changed rows that could be session ids}
+        self._session_ids: dict[str, set[str]] = defaultdict(set)
         self.gaps = self._remarks.gaps
         self.notes = self._remarks.notes
-        self.start = self._origin = Snapshot(())
-        self._last_read: tuple[object, State] = None, ()
+        self.start = Snapshot(())
+        self._origin = self.start  # the snapshot that the last reset restored
+        # The deltas from which the last state was computed, and that state.
+        self._last_deltas: object = None
+        self._last_state: State = ()
 
     def __enter__(self) -> Self:
         try:
             for store in self._stores:
-                with _named(store.name):
-                    self._trackers += [(store.name, it) for it in self._open(store)]
+                with _using_store(store.name):
+                    self._trackers += [(store.name, tracker) for tracker in self._open(store)]
             self._trackers += [(folder.name, Folder(folder)) for folder in self._folders]
             if self._open_files:
                 self.files = self._open_files(self._remarks)
@@ -253,32 +273,35 @@ class Stores:
 
     def __exit__(self, *error: object) -> None:
         while self._trackers:
-            self._trackers.pop()[1].close()
+            _, tracker = self._trackers.pop()
+            tracker.close()
 
     def _open(self, store: Store) -> Sequence[Tracker]:
-        has_twin = sum(it.kind in ("postgres", "mysql") for it in self._stores) > 1
-        prefix = f"{store.name}." if has_twin else ""
+        """Return the trackers of a store. Where tables of several stores could clash, they get the store's name."""
+        sql_store_count = sum(other.kind in ("postgres", "mysql") for other in self._stores)
+        prefix = f"{store.name}." if sql_store_count > 1 else ""
         if store.kind == "postgres":
             return postgres.databases(store, prefix, self._remarks)
         if store.kind == "mysql":
-            return [mysql.Server(store, prefix, self._remarks)]
+            return [mysql.MysqlServer(store, prefix, self._remarks)]
         if store.kind in ("redis", "s3"):
-            tracker = redis.Keys if store.kind == "redis" else s3.Objects
+            tracker = redis.RedisKeys if store.kind == "redis" else s3.Objects
             return [tracker(store, self._remarks)]
         if store.kind == "mongodb":
-            is_alone = sum(it.kind in ("postgres", "mysql", "mongodb") for it in self._stores) == 1
+            is_alone = sum(other.kind in ("postgres", "mysql", "mongodb") for other in self._stores) == 1
             return [mongodb.Documents(store, "" if is_alone else f"{store.name}.", self._remarks)]
         if store.tracker:
             return [store.tracker(self._remarks)]
-        return [Calls(store)] if store.kind == "stub" else []  # mails are among the exchanges
+        return [StubCalls(store)] if store.kind == "stub" else []  # mails are among the exchanges
 
     def read(self, since: Snapshot | None = None) -> State:
         """Return the changes committed after the snapshot `since`, or by default after the last reset."""
         deltas = self._deltas()
         since = since or self._origin
-        if self._last_read[0] != (deltas, since.deltas):
-            self._last_read = (deltas, since.deltas), self._state(deltas, since)
-        return self._last_read[1]
+        if self._last_deltas != (deltas, since.deltas):
+            self._last_state = self._state(deltas, since)
+            self._last_deltas = deltas, since.deltas
+        return self._last_state
 
     def snapshot(self) -> Snapshot:
         deltas = self._deltas()
@@ -288,9 +311,9 @@ class Stores:
         """Restore a snapshot, by default the initial contents. Connections stay open, and sequences are not reset."""
         log.info("resetting the stores")
         self._origin = snapshot or self.start
-        for (name, tracker), wanted in zip(self._trackers, self._origin.deltas, strict=True):
-            with _named(name), waiting_for(f"the reset of {name}"):
-                tracker.restore(wanted)
+        for (name, tracker), target in zip(self._trackers, self._origin.deltas, strict=True):
+            with _using_store(name), waiting_for(f"the reset of {name}"):
+                tracker.restore(target)
 
     def verify(self, *, will_repeat: bool = False) -> list[str]:
         """Check the reads and resets so far against the servers, and return the tables that have changed unseen.
@@ -302,7 +325,7 @@ class Stores:
         tables = []
         for name, tracker in self._trackers:
             if isinstance(tracker, Incremental):
-                with _named(name):
+                with _using_store(name):
                     tables += tracker.verify()
         for table in tables:
             self._remarks.slower(table, "has changes that its server does not report")
@@ -312,61 +335,70 @@ class Stores:
 
     def keep_order(self, tables: Collection[str]) -> bool:
         """Restore the order of these tables' rows in later resets, at any cost. Return whether it had been lost."""
-        lost = [
-            table for _, it in self._trackers if isinstance(it, Ordered) for table in it.keep_order(tables)
-        ]
-        for table in lost:
+        reordered_tables = []
+        for _, tracker in self._trackers:
+            if isinstance(tracker, Ordered):
+                reordered_tables += tracker.keep_order(tables)
+        for table in reordered_tables:
             self._remarks.slower(table, "must keep the order of its rows")
-        return bool(lost)
+        return bool(reordered_tables)
 
     def expire(self, tables: Collection[str]) -> None:
         """Simulate expiry in `tables`: delete the keys that have a time to live and were added since the last reset."""
-        for (name, tracker), now, then in zip(
+        for (name, tracker), delta, delta_at_reset in zip(
             self._trackers, self._deltas(), self._origin.deltas, strict=True
         ):
-            due = {
-                row: count
-                for row, count in minus(now, then).items()
-                if count > 0
-                and any(it.expires and it.table in tables for it in tracker.changes({row: count}))
-            }
-            if due:
-                with _named(name):
-                    tracker.restore(minus(now, due))
+            expired_rows = {}
+            for row, count in minus(delta, delta_at_reset).items():
+                if count <= 0:
+                    continue
+                if any(change.expires and change.table in tables for change in tracker.changes({row: count})):
+                    expired_rows[row] = count
+            if expired_rows:
+                with _using_store(name):
+                    tracker.restore(minus(delta, expired_rows))
 
     def tables_named_by(self, cookies: Iterable[str]) -> set[str]:
         """Return the tables that hold the sessions of these cookies.
 
         A table counts if the key of one of its changed rows contains a part of a cookie, or the SHA-256 of that part.
         """
-        parts = {part for it in cookies for part in _SESSION_ID.findall(unquote(it))}
-        parts |= {hashlib.sha256(it.encode()).hexdigest() for it in parts}
-        return {table for table, ids in self._ids.items() if any(part in it for it in ids for part in parts)}
+        parts = {part for cookie in cookies for part in _SESSION_ID.findall(unquote(cookie))}
+        parts |= {hashlib.sha256(part.encode()).hexdigest() for part in parts}
+        return {
+            table
+            for table, session_ids in self._session_ids.items()
+            if any(part in session_id for session_id in session_ids for part in parts)
+        }
 
     def _deltas(self) -> tuple[Delta, ...]:
         deltas = []
         for name, tracker in self._trackers:
-            with _named(name):
+            with _using_store(name):
                 deltas.append(tracker.delta())
         return tuple(deltas)
 
     def _state(self, deltas: Sequence[Delta], since: Snapshot) -> State:
-        parts = zip(self._trackers, deltas, since.deltas, strict=True)
-        changes = [it for (_, tracker), now, then in parts for it in tracker.changes(minus(now, then))]
+        """Convert the deltas to the sorted changes since a snapshot, and remember the session ids in them."""
+        changes: list[Change] = []
+        for (_, tracker), delta, earlier_delta in zip(self._trackers, deltas, since.deltas, strict=True):
+            changes += tracker.changes(minus(delta, earlier_delta))
         for change in changes:
             # Elsewhere a cookie may equal a column of a row that matters, such as a user's token.
             row = str(change.new or change.old) if "session" in change.table.lower() else ""
-            self._ids[change.table].update(_SESSION_ID.findall(f"{change.key} {row}"))
-        return tuple(sorted(changes, key=lambda it: (it.table, it.key, str(it.old), str(it.new))))
+            self._session_ids[change.table].update(_SESSION_ID.findall(f"{change.key} {row}"))
+        return tuple(
+            sorted(changes, key=lambda change: (change.table, change.key, str(change.old), str(change.new)))
+        )
 
 
 @contextmanager
-def _named(name: str) -> Iterator[None]:
+def _using_store(name: str) -> Iterator[None]:
     """Name the store in errors, and delay the signal of the time limit, which would cut a query in half."""
-    blocked = signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGUSR1})
+    previous_mask = signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGUSR1})
     try:
         yield
     except (OSError, StoreError) as error:
         raise StoreError(f"cannot read or reset {name}: {' '.join(str(error).split())}") from None
     finally:
-        signal.pthread_sigmask(signal.SIG_SETMASK, blocked)
+        signal.pthread_sigmask(signal.SIG_SETMASK, previous_mask)

@@ -21,9 +21,9 @@ Row = Mapping[str, Any]
 # {(table, a row in the tracker's own exact spelling): the copies gained, or lost if negative}
 Delta = dict[tuple[str, Any], int]
 
-ANSWER_S = 120.0
+REPLY_TIMEOUT_S = 120.0
 # How long a reset waits for an open transaction before it ends that transaction's connection.
-PATIENCE_S = 2.0
+LOCK_TIMEOUT_S = 2.0
 # A query without ORDER BY sees the order in which rows are stored. To restore that order, a reset rewrites the table.
 # Up to this many rows, that is cheap enough to be done in any case.
 SMALL_TABLE = 1000
@@ -90,8 +90,8 @@ class Remarks:
         self.gap(text)
         return text
 
-    def created(self, what: str) -> None:
-        self.note(f"an action has created {what}, which no reset removes, so later runs find it there")
+    def created(self, description: str) -> None:
+        self.note(f"an action has created {description}, which no reset removes, so later runs find it there")
 
     def slower(self, table: str, reason: str) -> None:
         self.note(f"`{table}` {reason}, so it is reset from a snapshot, which is slower")
@@ -104,8 +104,8 @@ class Tracker(Protocol):
     def delta(self) -> Delta:
         """Return what has been committed since the start."""
 
-    def restore(self, wanted: Delta) -> None:
-        """Change the store until it differs from its initial contents by exactly `wanted`."""
+    def restore(self, target: Delta) -> None:
+        """Change the store until it differs from its initial contents by exactly `target`."""
 
     def changes(self, delta: Delta) -> Iterable[Change]:
         """Convert a delta into changes of rows."""
@@ -158,9 +158,17 @@ def paired(table: str, key: Sequence[str], rows: Iterable[tuple[Row, int]], stor
 
     A lost row and a gained row with the same primary key become one update. A table without a key has no updates.
     """
-    sides: dict[str, tuple[list[Row], list[Row]]] = defaultdict(lambda: ([], []))
+    rows_by_key: dict[str, tuple[list[Row], list[Row]]] = defaultdict(lambda: ([], []))
     for row, count in rows:
-        sides[",".join(str(row[column]) for column in key or row)][count > 0].extend([row] * abs(count))
-    for at, (lost, gained) in sides.items():
+        key_text = ",".join(str(row[column]) for column in key or row)
+        lost, gained = rows_by_key[key_text]
+        if count > 0:
+            gained.extend([row] * count)
+        else:
+            lost.extend([row] * -count)
+
+    for key_text, (lost, gained) in rows_by_key.items():
         while lost or gained:
-            yield Change(table, at, lost.pop() if lost else None, gained.pop() if gained else None, store)
+            old = lost.pop() if lost else None
+            new = gained.pop() if gained else None
+            yield Change(table, key_text, old, new, store)
