@@ -52,7 +52,7 @@ from crosswind.reports.secrets import Secrets, learn
 from crosswind.system.description import Description
 
 # A search fills in the result. Its options are checked before, so that a wrong one starts nothing.
-_Search = Callable[[Exploration, Progress, Selection], None]
+_SearchFunction = Callable[[Exploration, Progress, Selection], None]
 _Scenario = Callable[[App, str], object]
 _Disks = AbstractContextManager[NewSubject]
 
@@ -159,7 +159,7 @@ def explore(
     assumed:    which of the trials that seem to repeat others to try, in the last round: a "sample", "all" or "none"
     """
     __tracebackhide__ = True
-    is_drawn = seed is None
+    is_seed_random = seed is None
     seed = seed_of_test() if seed is None else seed
     try:
         options = Options(
@@ -172,81 +172,105 @@ def explore(
     except PlanError as error:
         raise error.with_traceback(None) from None
     if judge is not False:
-        rules = _rules_of(judge, check, crash_states)
-        cases = cases_of(scenario, faults)
-        line = _command(str, None)
-        judged = search_cases(
-            system, cases, rules, faults, options, title=cases[0].name, command=lambda _: line
-        )
-        return _announce(judged, judgement.summary(judged))
+        judged_result = _search_by_stores(system, scenario, faults, _rules_of(judge, check, crash_states), options)
+        return _announce(judged_result, judgement.summary(judged_result))
     if isinstance(scenario, tuple):
         raise PlanError(
             "a race between two scenarios requires judge=True; pass that option,"
             " or write one scenario that calls app.together"
         )
+
     on_disk = check is not None
-    trial = options.trial
-    names = fault_names((list(AT_DISK) if on_disk else "lose-reply,crash") if faults is None else faults)
-    others = [it for it in names if it != RACE]
-    is_race = RACE in names
+    if faults is None:
+        faults = list(AT_DISK) if on_disk else "lose-reply,crash"
+    selected_faults = fault_names(faults)
     watch_s, timeout_s, late_s, recover_s = map(float, (watch_s, timeout_s, late_s, recover_s))
     limits = limits_of(fail_fast, time_limit_s)
+    is_race = RACE in selected_faults
     try:
-        _check_combination(options, on_disk=on_disk, is_race=is_race, has_faults=bool(others))
-        order = "" if others and Point.parse(trial) else trial
-        in_orders = is_race and order == trial
-        chosen = Selection(others, only, skip, repeats, trial, on_disk=on_disk, in_orders=in_orders)
+        selection, order = _select(selected_faults, options, on_disk=on_disk)
         run = OrderedScenario(scenario, timeout_s, order) if is_race else Scenario(scenario, timeout_s, check)
-        described, allowed_links = local_system(system), links_of(allow_gaps)
-        job_count, why_one = count_jobs(jobs), _why_one_job(described, on_disk or is_race)
-        if on_disk and not Description.of(described).is_local:
+        system_object = local_system(system)
+        allowed_links = links_of(allow_gaps)
+        job_count = count_jobs(jobs)
+        why_one_job = _why_one_job(system_object, on_disk or is_race)
+        if on_disk and not Description.of(system_object).is_local:
             raise PlanError(
                 "disk calls are explored only in local roles; for a Compose file, leave `check` out"
             )
-        decrypted = [" -> ".join(link) for link in links_to_decrypt(decrypt, described)]
-        hide = Secrets(described).hide
+        decrypted = [" -> ".join(link) for link in links_to_decrypt(decrypt, system_object)]
+        hide = Secrets(system_object).hide
         late_s = min(late_s, timeout_s / 2)
-        new_app = partial(start, system, seed=seed, network=network_of(described, network), decrypt=decrypted)
+        new_app = partial(start, system, seed=seed, network=network_of(system_object, network), decrypt=decrypted)
         runner = Runner(new_app, run, watch_s, late_s, recover_s)
         if isinstance(run, OrderedScenario):
-            search: _Search = partial(search_races, runner, run, options)
+            search: _SearchFunction = partial(search_races, runner, run, options)
         elif on_disk:
             search = _at_disk_calls(
                 subjects(system, seed, network, timeout_s), run, crash_states, watch_s, hide
             )
         else:
-            search = partial(search_faults, runner, options, 1 if why_one else job_count)
+            search = partial(search_faults, runner, options, 1 if why_one_job else job_count)
     except PlanError as error:
         raise error.with_traceback(None) from None
-    learn(described)
-    print_services(described)
-    spelled = spell(sys._getframe(2), system=system, scenario=scenario)  # the frame above checks_keywords
+
+    learn(system_object)
+    print_services(system_object)
+    source_texts = spell(
+        sys._getframe(2), system=system, scenario=scenario
+    )  # the frame above checks_keywords
     result = Exploration(
-        system=hide(spelled["system"]),
-        scenario=hide(spelled["scenario"]),
+        system=hide(source_texts["system"]),
+        scenario=hide(source_texts["scenario"]),
         is_async=inspect.iscoroutinefunction(scenario),
-        command=_command(hide, seed if on_disk and is_drawn else None),
+        command=_command(hide, seed if on_disk and is_seed_random else None),
         seed=seed,
         allow_gaps=bool(allow_gaps) and not allowed_links,
         on_disk=on_disk,
-        warnings=misspelled(described),
+        warnings=misspelled(system_object),
         allowed_links=allowed_links,
         decrypted=decrypted,
-        network=network_of(described, None),
+        network=network_of(system_object, None),
         late_s=late_s,
         switches=switches if is_race else None,
     )
-    if why_one and job_count > 1:
-        print(f"jobs={jobs!r} has no effect: {why_one}")
+    if why_one_job and job_count > 1:
+        print(f"jobs={jobs!r} has no effect: {why_one_job}")
     with (
         reporting(result, lambda: hide(summary(result))),
         closing(Progress(result, limits)) as progress,
         closing(run),
         closing(runner),
     ):
-        search_within(limits, partial(search, result, progress, chosen), result, runner.close)
+        search_within(limits, partial(search, result, progress, selection), result, runner.close)
         find_lines(runner, run, result)
     return _announce(result, hide(summary(result)))
+
+
+def _search_by_stores(
+    system: Any, scenario: Any, faults: str | Sequence[str] | None, rules: Rules, options: Options
+) -> judgement.Judgement:
+    """Explore a scenario that has no assertions, and judge each trial by the stores."""
+    __tracebackhide__ = True
+    cases = cases_of(scenario, faults)
+    command_line = _command(str, None)
+    return search_cases(system, cases, rules, faults, options, title=cases[0].name, command=lambda _: command_line)
+
+
+def _select(faults: Sequence[str], options: Options, *, on_disk: bool) -> tuple[Selection, str]:
+    """Return the selection of the faults other than "race", and the one order to try, or "". Raises PlanError."""
+    other_faults = [fault for fault in faults if fault != RACE]
+    is_race = RACE in faults
+    _check_combination(options, on_disk=on_disk, is_race=is_race, has_faults=bool(other_faults))
+
+    # The one trial that the user asks for is either a fault at a point, or an order.
+    trial = options.trial
+    order = "" if other_faults and Point.parse(trial) else trial
+    in_orders = is_race and order == trial
+    selection = Selection(
+        other_faults, options.only, options.skip, options.repeats, trial, on_disk=on_disk, in_orders=in_orders
+    )
+    return selection, order
 
 
 def _rules_of(judge: object, check: object, crash_states: object) -> Rules:
@@ -298,33 +322,36 @@ def _check_combination(options: Options, *, on_disk: bool, is_race: bool, has_fa
 
 def _at_disk_calls(
     disks: _Disks, run: Scenario, states: int | None, watch_s: float, hide: Callable[[str], str]
-) -> _Search:
+) -> _SearchFunction:
     """Return the search that tries each fault at each disk call. Raises PlanError."""
     if states is not None and (type(states) is not int or states < 1):
         raise PlanError(f"crash_states={states!r}: expected a whole number above 0")
 
-    def search(result: Exploration, progress: Progress, chosen: Selection) -> None:
+    def search(result: Exploration, progress: Progress, selection: Selection) -> None:
         with disks as new_subject:
-            DiskExplorer(new_subject, run, result, progress, watch_s, hide, states).explore(chosen)
+            DiskExplorer(new_subject, run, result, progress, watch_s, hide, states).explore(selection)
 
     return search
 
 
-def _announce(result: Exploration, said: str) -> Exploration:
+def _announce(result: Exploration, summary_text: str) -> Exploration:
     """Raise ExplorationFailed, or print the summary and return the result."""
     __tracebackhide__ = True
     if result.validity is not Validity.YES:
-        failure = ExplorationFailed(said)
+        failure = ExplorationFailed(summary_text)
         failure.result = result
         raise failure
-    print(said)
+    print(summary_text)
     if not result.complete:
-        warnings.warn(said, IncompleteExploration, stacklevel=4)
+        warnings.warn(summary_text, IncompleteExploration, stacklevel=4)
     return result
 
 
 def _command(hide: Callable[[str], str], seed: int | None) -> str:
-    """Return the shell command that repeats the exploration. seed: None if the trials do not depend on the seed"""
+    """Return the shell command that repeats the exploration.
+
+    seed: None if the trials do not depend on the seed
+    """
     if "test" not in SESSION:
         return hide(shlex.join(sys.orig_argv))
     options = {"network": SESSION.get("network") or None, "seed": seed}

@@ -24,7 +24,7 @@ from crosswind.harness.scripted import App
 from crosswind.reports.exploration.grouping import grouped_failures
 from crosswind.reports.exploration.result import Exploration
 
-_MOST_LOCATED = 3
+_MAX_LOCATED_FAILURES = 3
 _LINES_WITHIN_S = 15.0
 
 
@@ -60,21 +60,23 @@ def search_races(
 
     Then try the faults as a search without races does, which also knows first runs, later runs and timers.
     """
-    ordered = OrderRunner(runner, scenario)
+    order_runner = OrderRunner(runner, scenario)
     faults = selection if selection.has_faults else None
-    with _finishing(runner, result), ExitStack() as ending:
-        (first, trace) = ordered.warm_up(result, progress)
+    with _finishing(runner, result), ExitStack() as cleanup:
+        (first_trial, trace) = order_runner.warm_up(result, progress)
         sources = list[Source]()
         result.is_replay = selection.is_single
         if not selection.is_single:
-            races = RaceSource(ordered, result, progress, options, faults, ends_at_failure=True)
-            sources.append(ending.enter_context(closing(races)))
-            races.begin_with(first, trace)
+            races = RaceSource(order_runner, result, progress, options, faults, ends_at_failure=True)
+            sources.append(cleanup.enter_context(closing(races)))
+            races.begin_with(first_trial, trace)
             Search(sources, options.seed, progress).run(before=Round.ASSUMED)
         if faults and not (scenario.single or result.failures):
-            planner = ending.enter_context(closing(ScenarioPlanner(runner, result, progress, 1)))
-            alone = FaultSource(runner, planner, faults, result, progress, options, Costs(runner.cluster))
-            sources.append(ending.enter_context(closing(alone)))
+            planner = cleanup.enter_context(closing(ScenarioPlanner(runner, result, progress, 1)))
+            single_faults = FaultSource(
+                runner, planner, faults, result, progress, options, Costs(runner.cluster)
+            )
+            sources.append(cleanup.enter_context(closing(single_faults)))
         Search(sources, options.seed, progress).run()
 
 
@@ -83,19 +85,28 @@ def find_lines(runner: Runner, scenario: Scenario, result: Exploration) -> None:
     if result.on_disk:
         return
 
-    def running() -> App:
+    def running_app() -> App:
         if isinstance(scenario, OrderedScenario):  # warm up as the search did
             scenario.order = "" if result.baseline.order else None
         runner.ensure_cluster()
         return runner.cluster.app
 
-    repeating = OrderRunner(runner, scenario) if isinstance(scenario, OrderedScenario) else runner
-    trials = [it for it, *_ in grouped_failures(result) if it in result.failures and not it.vanished]
-    locate(trials[:_MOST_LOCATED], running, lambda _: repeating, of_test=True, within_s=_LINES_WITHIN_S)
+    trial_runner = OrderRunner(runner, scenario) if isinstance(scenario, OrderedScenario) else runner
+    trials = [
+        trial for trial, *_ in grouped_failures(result) if trial in result.failures and not trial.vanished
+    ]
+    locate(
+        trials[:_MAX_LOCATED_FAILURES],
+        running_app,
+        lambda _: trial_runner,
+        of_test=True,
+        within_s=_LINES_WITHIN_S,
+    )
 
 
 @contextmanager
 def _finishing(runner: Runner, result: Exploration) -> Iterator[None]:
+    """Record how a search has ended: finished, or by a failure without any fault."""
     try:
         yield
         runner.close()

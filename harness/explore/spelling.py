@@ -14,23 +14,24 @@ from types import FrameType
 
 def spell(caller: FrameType, **arguments: object) -> dict[str, str]:
     """Return {argument name: source text}, showing how the code in frame `caller` wrote the given arguments."""
-    written: dict[str | None, ast.expr] = {}
+    nodes_by_name: dict[str | None, ast.expr] = {}
     if call := _call(caller):
-        plain = takewhile(lambda it: not isinstance(it, ast.Starred), call.args)
-        written = dict(zip(arguments, plain, strict=False))
-        written |= {keyword.arg: keyword.value for keyword in call.keywords}
-    spelled = {}
+        positional_nodes = takewhile(lambda node: not isinstance(node, ast.Starred), call.args)
+        nodes_by_name = dict(zip(arguments, positional_nodes, strict=False))
+        nodes_by_name |= {keyword.arg: keyword.value for keyword in call.keywords}
+    source_texts = {}
     for name, value in arguments.items():
-        node = written.get(name)
+        node = nodes_by_name.get(name)
         if node is None:
-            spelled[name] = _global_name(caller, value) or name
+            source_texts[name] = _global_name(caller, value) or name
         else:
             text = ast.unparse(_WithoutLocals(caller).visit(node))
-            spelled[name] = f"({text})" if isinstance(node, (ast.Lambda, ast.IfExp)) else text
-    return spelled
+            source_texts[name] = f"({text})" if isinstance(node, (ast.Lambda, ast.IfExp)) else text
+    return source_texts
 
 
 def _call(caller: FrameType) -> ast.Call | None:
+    """Return the syntax node of the call that a frame is executing, or None."""
     position = tuple(inspect.getframeinfo(caller, 0).positions or ())
     try:
         tree = ast.parse("".join(linecache.getlines(caller.f_code.co_filename)))

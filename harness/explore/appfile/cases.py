@@ -1,4 +1,4 @@
-"""Turns a recording into cases, and enters the requests that get none in the coverage account.
+"""Turns a recording into cases, and reports the requests that get none in the coverage.
 
 Nothing is replayed until a case is due.
 """
@@ -34,9 +34,10 @@ REQUESTS = "requests"
 PAIRS = "pairs of requests"
 # How many requests with one name and the same statements are explored. A test may send hundreds.
 MOST_EXAMPLES = 4
-# How many of the first and of the last requests of a kind may be partners, and how far a lookup may lie back.
-_ENDS = 9
-_LOOK_BACK = 4
+# Of each kind, only this many of the first and of the last requests may be partners in a race.
+_PARTNERS_PER_END = 9
+# A lookup may lie this many requests before its write.
+_MAX_LOOKUP_DISTANCE = 4
 # How many pairs race beside the best partners. Their number grows with the square of the kinds, and these take hours.
 MOST_RACES = 1000
 
@@ -50,38 +51,49 @@ class Chooser:
         self._account = account
         self._routes = routes_of(recording.requests)
         self._keyring = Keyring(recording, rules.timeout_s)
-        self._examples = sorted(self._name(), key=lambda it: it.place)
+        self._examples = sorted(self._make_examples(), key=lambda example: example.index)
         # The tables with recorded work that a restart has not brought back.
-        self._lost: set[str] = set()
+        self._lost_tables: set[str] = set()
 
-    def cases(self, wanted: Sequence[str] = ()) -> list[Case]:
-        """Return all cases, or those with the `wanted` names or titles. Raises PlanError."""
-        self._enter_unexplored()
+    def cases(self, selected_names: Sequence[str] = ()) -> list[Case]:
+        """Return all cases, or those with the selected names or titles. Raises PlanError."""
+        self._report_unexplored()
         groups: dict[object, list[Example]] = defaultdict(list)
         for example in self._examples:
-            groups[example.action.name, example.recorded.statements, bool(example.recorded.changes)].append(
-                example
-            )
+            recorded = example.recorded
+            groups[example.action.name, recorded.statements, bool(recorded.changes)].append(example)
         kinds = list(groups.values())
-        cases = [it for kind in kinds if kind[0].recorded.changes for it in self._of_kind(kind)]
-        cases += [*self._races(kinds, is_named=bool(wanted)), *self._lookups()]
-        examples = {it.action: it for it in self._examples}
-        cases.sort(key=lambda case: partners.turn([examples[it] for it in case.actions if it in examples]))
-        if not wanted:
+
+        cases: list[Case] = []
+        for kind in filter(_writes, kinds):
+            cases += self._cases_of_kind(kind)
+        cases += self._races(kinds, is_named=bool(selected_names))
+        cases += self._lookups()
+
+        examples = {example.action: example for example in self._examples}
+        cases.sort(
+            key=lambda case: partners.turn(
+                [examples[action] for action in case.actions if action in examples]
+            )
+        )
+        if not selected_names:
             return cases
-        chosen: dict[str, Case] = {}
-        for name in wanted:
-            found = named(cases, [name]) or named(cases, _spellings(name, cases))
-            if not found:
+
+        selected_cases: dict[str, Case] = {}
+        for name in selected_names:
+            matches = named(cases, [name]) or named(cases, _spellings(name, cases))
+            if not matches:
                 names = ", ".join(dict.fromkeys(case.name for case in cases if len(case.actions) == 1))
                 raise PlanError(f"{name}: no such request was recorded; there are: {names or 'none'}")
-            chosen |= {it.title: replace(it, is_named=it.is_likely) for it in found}
-        return list(chosen.values())
+            selected_cases |= {case.title: replace(case, is_named=case.is_likely) for case in matches}
+        return list(selected_cases.values())
 
-    def _enter_unexplored(self) -> None:
+    def _report_unexplored(self) -> None:
         for name, reason in self._recording.passed.items():
             self._account.leave_out(REQUESTS, f"{name}, not recorded", reason)
-        unchanged = Counter(f"{self._routes[it]} -> {it.status}" for it in self._recording.unchanged)
+        unchanged = Counter(
+            f"{self._routes[request]} -> {request.status}" for request in self._recording.unchanged
+        )
         for name, count in unchanged.items():
             self._account.leave_out(REQUESTS, name, "it changed nothing", Effect.NONE, count)
         if tables := ", ".join(sorted(filter(self._is_main, self._recording.unclaimed))):
@@ -91,39 +103,47 @@ class Chooser:
             )
             self._account.leave_out(BLIND_SPOTS, tables, reason)
 
-    def _name(self) -> Iterator[Example]:
+    def _make_examples(self) -> Iterator[Example]:
         """Yield the requests that wrote, and those that may write from another state, such as a refused booking."""
         requests = list(filter(self._is_explored, self._recording.writes))
-        requests += [it for it in self._recording.unchanged if it.statements and it.status < "500"]
-        names = names_of({it: self._routes[it] for it in requests})
-        facts = {it: self._facts(it) for it in requests}
-        places = {it: place for place, it in enumerate(self._recording.requests)}
-        numbers = Counter[str]()
+        requests += [
+            request for request in self._recording.unchanged if request.statements and request.status < "500"
+        ]
+        names = names_of({request: self._routes[request] for request in requests})
+        facts = {request: self._main_facts(request) for request in requests}
+        indices = {request: index for index, request in enumerate(self._recording.requests)}
+        name_counts = Counter[str]()
         forms = _Forms()
         former_forms = _Forms()
-        heirs = dict[str, str]()
-        for request in sorted(requests, key=lambda it: not facts[it]):
+        successors = dict[
+            str, str
+        ]()  # {a name in earlier releases: the first of today's names that stands for it}
+
+        # The requests that do real work come first, and so get the lowest numbers.
+        for request in sorted(requests, key=lambda request: not facts[request]):
             name = names[request]
-            former = list[str]()
+            former_names: tuple[str, ...] = ()
             if request.changes and request.status >= "400":
                 name += f" -> {request.status}"
             elif facts[request]:
                 name = forms.name(name, [fact for fact in facts[request] if fact.kind != "touch"])
                 # Earlier releases knew only routes, and explored only the first request of each form.
-                old = former_forms.name(self._routes[request], facts[request])
-                former = [old] if heirs.setdefault(old, name) == name != old else []
-            action = Action(name, partial(self._keyring.replay, request), tuple(former))
-            numbers[name] += 1
+                former_name = former_forms.name(self._routes[request], facts[request])
+                successors.setdefault(former_name, name)
+                if successors[former_name] == name and former_name != name:
+                    former_names = (former_name,)
+            name_counts[name] += 1
             yield Example(
-                request,
-                action,
-                places[request],
-                numbers[name],
-                shape_of(request.changes, self._rules),
-                facts[request],
+                recorded=request,
+                action=Action(name, partial(self._keyring.replay, request), former_names),
+                index=indices[request],
+                number=name_counts[name],
+                shape=shape_of(request.changes, self._rules),
+                facts=facts[request],
             )
 
     def _is_explored(self, write: Recorded) -> bool:
+        """Tell whether a request that wrote gets cases. If not, report why."""
         name = f"{self._routes[write]} -> {write.status}, skipped"
         if all(
             any(re.search(pattern, change.table) for pattern in self._rules.ignore)
@@ -135,61 +155,68 @@ class Chooser:
             self._account.leave_out(REQUESTS, name, "it wrote and then failed, without any fault")
         return write.status < "500"
 
-    def _facts(self, recorded: Recorded) -> list[Fact]:
+    def _main_facts(self, recorded: Recorded) -> list[Fact]:
         # A POST may do nothing but renew a time, as a ping does, or set a key that expires.
         facts = work(recorded.changes) if recorded.request.method in READS else Masks().view(recorded.changes)
-        return [it for it in facts if self._is_main(it.table)]
+        return [fact for fact in facts if self._is_main(fact.table)]
 
     def _is_main(self, table: str) -> bool:
+        """Tell whether a table holds the application's work, and is not ignored, a cache or a store of sessions."""
         patterns = (*self._rules.ignore, *self._rules.cache)
-        return table not in self._recording.sessions and not any(re.search(it, table) for it in patterns)
+        return table not in self._recording.sessions and not any(
+            re.search(pattern, table) for pattern in patterns
+        )
 
     def _case(self, *examples: Example, is_likely: bool = False, others: Iterable[Example] = ()) -> Case:
-        numbers = [str(it.number) for it in dict.fromkeys(examples)]
-        variant = f"{'examples' if numbers[1:] else 'example'} {' and '.join(numbers)}"
+        numbers = [str(example.number) for example in dict.fromkeys(examples)]
+        variant = f"{'examples' if len(numbers) > 1 else 'example'} {' and '.join(numbers)}"
         return Case(
             tuple(example.action for example in examples),
             examples[0].recorded.before,
             frozenset(self._recording.sessions),
             is_likely=is_likely,
             variant="" if set(numbers) == {"1"} else variant,
-            credentials=CaseCredentials(self._keyring, [it.recorded for it in (*examples, *others)]),
+            credentials=CaseCredentials(
+                self._keyring, [example.recorded for example in (*examples, *others)]
+            ),
         )
 
-    def _of_kind(self, kind: list[Example]) -> Iterator[Case]:
+    def _cases_of_kind(self, kind: list[Example]) -> Iterator[Case]:
         """Yield the single cases of a kind, and the races of its requests with their own copies."""
         examples = _distinct(kind)
-        if merged := len(kind) - len(examples):
+        if repeat_count := len(kind) - len(examples):
             reason = "it makes the same statements and kinds of changes as an explored request of this name"
             self._account.leave_out(
-                REQUESTS, f"{self._case(kind[0]).title}, its repeats", reason, Effect.NONE, merged
+                REQUESTS, f"{self._case(kind[0]).title}, its repeats", reason, Effect.NONE, repeat_count
             )
         for example in examples:
-            is_likely = example is kind[0] and bool(example.facts)
-            for case in (
-                self._case(example, is_likely=is_likely),
-                self._case(example, example, is_likely=is_likely),
-            ):
+            is_first = example is kind[0]
+            is_likely = is_first and bool(example.facts)
+            single_case = self._case(example, is_likely=is_likely)
+            race = self._case(example, example, is_likely=is_likely)
+            for case in (single_case, race):
                 yield replace(case, locate=partial(self._replayable, case, example))
-            for later in (
-                Repeats(example.action, example.recorded.before).variants(case) if example is kind[0] else ()
-            ):
-                assert later.locate
-                yield replace(later, locate=partial(_controlled, later.locate, [example]))
+            if is_first:
+                for variant in Repeats(example.action, example.recorded.before).variants(race):
+                    assert variant.locate
+                    yield replace(variant, locate=partial(_controlled, variant.locate, [example]))
 
     def _replayable(self, case: Case, example: Example, bench: Bench) -> Case:
         """Return a case if its request still works. The recording may have filled a cache that saves it a write."""
-        lacking = _expect_work(example, bench)
-        if lacking and bench.watch_idle(None):
-            lacking = _expect_work(example, bench)
-        updated = {it.table for it in lacking if it.key} - self._lost
-        if updated and not bench.restarted:
+        missing_work = _expect_work(example, bench)
+        if missing_work and bench.watch_idle(None):
+            missing_work = _expect_work(example, bench)
+
+        # The service may remember the request in its memory. Then a restart brings the work back.
+        tables_missing_updates = {fact.table for fact in missing_work if fact.key} - self._lost_tables
+        if tables_missing_updates and not bench.restarted:
             bench.recovery.take(case, Step.RESTART)
-            lacking = _expect_work(example, bench)
-            self._lost |= {it.table for it in lacking}
-            if updated - self._lost:
+            missing_work = _expect_work(example, bench)
+            self._lost_tables |= {fact.table for fact in missing_work}
+            if tables_missing_updates - self._lost_tables:
                 bench.recovery.forgetful.add(example.action.name)
-        for table in sorted({it.table for it in lacking}):
+
+        for table in sorted({fact.table for fact in missing_work}):
             reason = "it was recorded, but a replay lacks it; if the service remembers it, name that role in `restart`"
             self._account.leave_out(BLIND_SPOTS, f"the work of {example.action.name} in `{table}`", reason)
         return case
@@ -199,75 +226,69 @@ class Chooser:
 
         No pair is skipped for its tables, since views and triggers hide which tables a request uses.
         """
-        races: dict[Pair, list[Pair]] = {}
-        for kind in (it for it in kinds if it[0].recorded.changes):
-            races |= {
-                it: [it] for it in (*_best_pairs(kind, kind)[:1], *itertools.combinations(_distinct(kind), 2))
-            }
-        others = [
-            (a, b)
-            for a, b in itertools.combinations(kinds, 2)
-            if a[0].recorded.changes or b[0].recorded.changes
+        races = _candidate_pairs(kinds)
+        ranked_pairs = sorted(races, key=lambda pair: rank(races[pair][0]), reverse=True)
+
+        # Each kind's best race is likely. The better pairs come later in this loop, and replace the others.
+        first_of_kind = {example: kind[0] for kind in kinds for example in kind}
+        best_pair_by_kind = dict[Example, Pair]()
+        for pair in reversed(ranked_pairs):
+            if all(example.facts or example.recorded.status >= "400" for example in pair):
+                best_pair_by_kind |= {first_of_kind[example]: pair for example in pair if example.facts}
+        likely_pairs = set(best_pair_by_kind.values())
+
+        kept_pairs = [
+            pair
+            for index, pair in enumerate(ranked_pairs)
+            if is_named or index < MOST_RACES or pair in likely_pairs
         ]
-        # Of very many pairs, only the likeliest by their first requests get a search for better examples.
-        for place, (a, b) in enumerate(
-            sorted(others, key=lambda it: rank((it[0][0], it[1][0])), reverse=True)
-        ):
-            races[a[0], b[0]] = _best_pairs(a, b) if place < MOST_RACES else [(a[0], b[0])]
-        ranked = sorted(races, key=lambda it: rank(races[it][0]), reverse=True)
-        firsts = {it: kind[0] for kind in kinds for it in kind}
-        best = dict[Example, Pair]()
-        for key in reversed(ranked):
-            if all(it.facts or it.recorded.status >= "400" for it in key):
-                best |= {firsts[it]: key for it in key if it.facts}
-        likely = set(best.values())
-        kept = [it for place, it in enumerate(ranked) if is_named or place < MOST_RACES or it in likely]
-        if rest := len(ranked) - len(kept):
+        if dropped_count := len(ranked_pairs) - len(kept_pairs):
             reason = (
                 f"only the best partners and the {MOST_RACES:,} likeliest pairs race; name others as in a+b"
             )
-            self._account.leave_out(PAIRS, "the least likely pairs", reason, size=rest)
-        for key in kept:
-            case = self._case(*key, is_likely=key in likely, others=itertools.chain(*races[key]))
-            yield from self._starts(case, races[key])
+            self._account.leave_out(PAIRS, "the least likely pairs", reason, size=dropped_count)
+        for pair in kept_pairs:
+            case = self._case(*pair, is_likely=pair in likely_pairs, others=itertools.chain(*races[pair]))
+            yield from self._starts(case, races[pair])
 
     def _starts(self, race: Case, pairs: list[Pair]) -> Iterator[Case]:
         """Yield a race from each of its starts. The search for a limit takes many runs, so few pairs get it."""
-        (a, b) = pairs[0]
+        first, second = pairs[0]
         finder = partners.Partners(pairs, self._examples)
         starts = {"": finder.earliest, "from a later state": finder.fullest}
-        if race.is_likely or (a.action.name != b.action.name and a.tables & b.uses and b.tables & a.uses):
+        use_each_others_tables = first.tables & second.uses and second.tables & first.uses
+        if race.is_likely or (first.action.name != second.action.name and use_each_others_tables):
             starts["at the limit"] = finder.at_limit
-        for when, locate in starts.items():
+        for suffix, locate in starts.items():
             case = replace(
-                race, variant=f"{race.variant} {when}".strip(), is_likely=race.is_likely and not when
+                race, variant=f"{race.variant} {suffix}".strip(), is_likely=race.is_likely and not suffix
             )
             yield replace(case, locate=partial(_controlled, partial(locate, case), pairs[0]))
 
     def _lookups(self) -> Iterator[Case]:
         """Yield a race of two clients for each get-or-create."""
-        seen = set[str]()
-        earlier = {
-            example: self._recording.requests[max(0, example.place - _LOOK_BACK) : example.place]
-            for example in self._examples
-            if example.facts
-        }
-        for it, read in (
-            (it, read)
-            for it, some in earlier.items()
-            for read in itertools.takewhile(lambda it: not work(it.changes), reversed(some))
-        ):
-            name = f"{self._routes[read]} then {it.action.name}"
-            if name not in seen and lookups.is_lookup(read, it.recorded):
-                seen.add(name)
-                action = Action(name, partial(lookups.get_or_create, read, it.recorded, self._keyring))
-                credentials = CaseCredentials(self._keyring, [read, it.recorded])
+        seen_names = set[str]()
+        for example in self._examples:
+            if not example.facts:
+                continue
+            write = example.recorded
+            earlier_requests = self._recording.requests[
+                max(0, example.index - _MAX_LOOKUP_DISTANCE) : example.index
+            ]
+            for read in reversed(earlier_requests):
+                if work(read.changes):
+                    break
+                name = f"{self._routes[read]} then {example.action.name}"
+                if name in seen_names or not lookups.is_lookup(read, write):
+                    continue
+                seen_names.add(name)
+                action = Action(name, partial(lookups.get_or_create, read, write, self._keyring))
+                credentials = CaseCredentials(self._keyring, [read, write])
                 case = Case(
                     (action, action), None, frozenset(self._recording.sessions), credentials=credentials
                 )
-                yield replace(
-                    case, locate=partial(_controlled, partial(lookups.locate, case, it.recorded), [it])
-                )
+                locate = partial(lookups.locate, case, write)
+                yield replace(case, locate=partial(_controlled, locate, [example]))
 
 
 class _Forms:
@@ -277,37 +298,66 @@ class _Forms:
         self._names: dict[str, dict[object, str]] = defaultdict(dict)
 
     def name(self, route: str, facts: Sequence[Fact]) -> str:
-        form = frozenset(
-            (
-                it.table,
-                it.kind,
-                it.kind == "update" and frozenset(path.split(".")[0] for path, _ in it.values),
-            )
-            for it in facts
-        )
+        """Return the route for its first form, and then "route #2" and so on."""
+        form = frozenset((fact.table, fact.kind, _updated_columns(fact)) for fact in facts)
         names = self._names[route]
-        return names.setdefault(form, f"{route} #{len(names) + 1}" if names else route)
+        if form not in names:
+            names[form] = f"{route} #{len(names) + 1}" if names else route
+        return names[form]
+
+
+def _updated_columns(fact: Fact) -> frozenset[str]:
+    return frozenset(path.split(".")[0] for path, _ in fact.values if fact.kind == "update")
+
+
+def _writes(kind: list[Example]) -> bool:
+    return bool(kind[0].recorded.changes)
 
 
 def _distinct(kind: list[Example]) -> list[Example]:
     """Return the first few different requests. Those with other words go before those with only other numbers."""
-    different = list({it.content: it for it in reversed(kind)}.values())
-    by_words = {frozenset(filter(str.isalpha, it.words)): it for it in reversed(kind)}
-    firsts = set(by_words.values())
-    chosen = heapq.nsmallest(MOST_EXAMPLES, different, key=lambda it: (it not in firsts, it.place))
-    return sorted(chosen, key=lambda it: it.place)
-
-
-def _best_pairs(some: list[Example], others: list[Example]) -> list[Pair]:
-    """Return the likeliest pairs of different requests, from the first and the last requests of two kinds."""
-    ends = ([*it[:_ENDS], *it[_ENDS:][-_ENDS:]] for it in (some, others))
-    pairs = dict.fromkeys((a, b) if a.place < b.place else (b, a) for a, b in itertools.product(*ends))
-    # A copy is a partner only if it did something else, as when it was refused at a limit.
-    return heapq.nlargest(
-        partners.MOST_PAIRS + 1,
-        (pair for pair in pairs if some is not others or pair[0].content != pair[1].content),
-        key=rank,
+    # In reverse order, the earliest request with each key is the one that stays.
+    first_by_content = {example.content: example for example in reversed(kind)}
+    first_by_words = {frozenset(filter(str.isalpha, example.words)): example for example in reversed(kind)}
+    preferred_examples = set(first_by_words.values())
+    examples = heapq.nsmallest(
+        MOST_EXAMPLES,
+        first_by_content.values(),
+        key=lambda example: (example not in preferred_examples, example.index),
     )
+    return sorted(examples, key=lambda example: example.index)
+
+
+def _candidate_pairs(kinds: list[list[Example]]) -> dict[Pair, list[Pair]]:
+    """Return {the pair that names a race: the pairs of examples that may run it, the likeliest first}."""
+    races: dict[Pair, list[Pair]] = {}
+    for kind in filter(_writes, kinds):
+        for pair in (*_best_pairs(kind, kind)[:1], *itertools.combinations(_distinct(kind), 2)):
+            races[pair] = [pair]
+
+    # Of very many pairs of kinds, only the likeliest by their first requests get a search for better examples.
+    kinds_by_first_pair = {
+        (kind[0], other_kind[0]): (kind, other_kind)
+        for kind, other_kind in itertools.combinations(kinds, 2)
+        if _writes(kind) or _writes(other_kind)
+    }
+    for index, pair in enumerate(sorted(kinds_by_first_pair, key=rank, reverse=True)):
+        races[pair] = _best_pairs(*kinds_by_first_pair[pair]) if index < MOST_RACES else [pair]
+    return races
+
+
+def _best_pairs(kind: list[Example], other_kind: list[Example]) -> list[Pair]:
+    """Return the likeliest pairs of different requests, from the first and the last requests of two kinds."""
+    combinations = itertools.product(_first_and_last(kind), _first_and_last(other_kind))
+    pairs = list(dict.fromkeys((a, b) if a.index < b.index else (b, a) for a, b in combinations))
+    if kind is other_kind:
+        # A copy is a partner only if it did something else, as when it was refused at a limit.
+        pairs = [(a, b) for a, b in pairs if a.content != b.content]
+    return heapq.nlargest(partners.MOST_PAIRS + 1, pairs, key=rank)
+
+
+def _first_and_last(kind: list[Example]) -> list[Example]:
+    return kind[:_PARTNERS_PER_END] + kind[_PARTNERS_PER_END:][-_PARTNERS_PER_END:]
 
 
 def _controlled(locate: Callable[[Bench], Case], examples: Sequence[Example], bench: Bench) -> Case:
@@ -315,8 +365,9 @@ def _controlled(locate: Callable[[Bench], Case], examples: Sequence[Example], be
     try:
         return locate(bench)
     except LeftOut:
-        for it in (example for example in examples if example.recorded.changes):
-            _expect_work(it, bench)
+        for example in examples:
+            if example.recorded.changes:
+                _expect_work(example, bench)
         raise
 
 
@@ -328,13 +379,13 @@ def _expect_work(example: Example, bench: Bench) -> list[Fact]:
         raise LeftOut(f"it cannot be replayed: it got no answer within timeout_s={bench.rules.timeout_s:g}")
     if run.reply.status != recorded.status:
         raise LeftOut(f"it cannot be replayed: it {answered(run.reply)} in place of {recorded.status}")
-    tables = {change.table for change in run.changes}
-    if tables.isdisjoint(it.table for it in example.facts or recorded.changes):
+    changed_tables = {change.table for change in run.changes}
+    if changed_tables.isdisjoint(fact.table for fact in example.facts or recorded.changes):
         raise LeftOut("it cannot be replayed: it no longer changes the stores")
     facts = without(View(example.facts), bench.noise)
-    lacking = [it for it in facts if it.table not in tables and it.kind != "touch"]
+    missing_work = [fact for fact in facts if fact.table not in changed_tables and fact.kind != "touch"]
     files = bench.stores.files
-    return [it for it in lacking if not (files and files.is_muted(it.change))]
+    return [fact for fact in missing_work if not (files and files.is_muted(fact.change))]
 
 
 def _spellings(name: str, cases: Sequence[Case]) -> list[str]:

@@ -19,7 +19,7 @@ from crosswind.reports.secrets import learn_settings
 from crosswind.system.interface import Address
 
 # Of several published services, one with such a name is the application, and not a tool such as a mail catcher.
-_FRONTS = ("nginx", "proxy", "caddy", "gateway", "api", "web", "app", "backend", "server")
+_FRONT_NAMES = ("nginx", "proxy", "caddy", "gateway", "api", "web", "app", "backend", "server")
 _TOOLS = re.compile(
     r"mail(pit|hog|dev|catcher)|smtp|adminer|(pg|phpmy)admin|flower|grafana|prometheus|mongo-express"
 )
@@ -36,22 +36,36 @@ def with_roles(file: AppFile, *, is_dry: bool = False) -> AppFile:
     stack = holders.stack_of(file.compose, is_dry=is_dry)
     learn_settings({"env": stack.settings})
     print(
-        f"{' and '.join(it.name for it in file.compose.compose)} (correct this under `services` in an app.toml):"
+        f"{' and '.join(path.name for path in file.compose.compose)} (correct this under `services` in an app.toml):"
     )
     print(*(f"  {line}" for line in stack.lines()), sep="\n", flush=True)
     if stack.refusals:
         raise PlanError(f"{file.path} would be refused; change those settings in a second Compose file")
-    running = {holders.role_of(name): it for name, it in stack.services.items() if not it.once and it.count}
-    programs = [name for name, it in running.items() if not it.login]
+
+    running = {
+        holders.role_of(name): service
+        for name, service in stack.services.items()
+        if not service.once and service.count
+    }
+    programs = [name for name, service in running.items() if not service.login]
     expect_roles("restart", file.rules.restart, programs, "a program")
     expect_roles("entry", file.entries, programs, "a program")
-    served = [name for name in programs if not running[name].is_store and running[name].kind != "worker"]
-    served.sort(key=lambda name: _rank(running[name], stack))
-    published = [name for name in served if set(running[name].published) - (NOT_HTTP - {_ALSO_HTTP})]
-    entries = {**file.entries, **{name: 0 for name in published or served[:1] if name not in file.entries}}
-    kept = {port for it in running.values() for port in it.published.values() if file.compose.keep_ports}
-    roles = {name: _role(it) for name, it in running.items()}
-    return replace(file, roles=roles, entries=entries, kept_ports=kept)
+
+    # The servers that publish an HTTP port are recorded. If none does, the likeliest server is.
+    servers = [name for name in programs if not running[name].is_store and running[name].kind != "worker"]
+    servers.sort(key=lambda name: _rank(running[name], stack))
+    non_http_ports = NOT_HTTP - {_ALSO_HTTP}
+    published_servers = [name for name in servers if set(running[name].published) - non_http_ports]
+    entries = dict(file.entries)
+    for name in published_servers or servers[:1]:
+        entries.setdefault(name, 0)
+
+    kept_ports: set[int] = set()
+    if file.compose.keep_ports:
+        for service in running.values():
+            kept_ports.update(service.published.values())
+    roles = {name: _role(service) for name, service in running.items()}
+    return replace(file, roles=roles, entries=entries, kept_ports=kept_ports)
 
 
 def published(file: AppFile, app: App) -> dict[str, Address]:
@@ -59,13 +73,16 @@ def published(file: AppFile, app: App) -> dict[str, Address]:
 
     Commands must use this address, since cookies and the application's trusted origins depend on the host name.
     """
-    found = {}
-    for role in file.entries if file.kept_ports else ():
-        services = {holders.role_of(name): it for name, it in _cluster(app).stack.services.items()}
+    if not file.kept_ports:
+        return {}
+    addresses = {}
+    for role in file.entries:
+        services = {holders.role_of(name): service for name, service in _cluster(app).stack.services.items()}
         ports = list(app.node(role).address) if role in app.roles.values() else []
-        if ports and (port := services[role].published.get(int(ports[0]))):
-            found[role] = Address(f"localhost:{port}")
-    return found
+        published_port = services[role].published.get(int(ports[0])) if ports else None
+        if published_port:
+            addresses[role] = Address(f"localhost:{published_port}")
+    return addresses
 
 
 def hand_over(app: App, port: int) -> list[socket.socket]:
@@ -92,6 +109,9 @@ def _role(service: Service) -> StoreRole | ServiceRole:
 
 def _rank(service: Service, stack: Stack) -> tuple[int, bool]:
     """Return a sort key that puts first the service that users are most likely to call."""
-    place = _FRONTS.index(service.name) if service.name in _FRONTS else len(_FRONTS)
-    place += bool(_TOOLS.search(service.name))
-    return place, not {"build", "depends_on"} & stack.file["services"][service.name].keys()
+    name_rank = _FRONT_NAMES.index(service.name) if service.name in _FRONT_NAMES else len(_FRONT_NAMES)
+    if _TOOLS.search(service.name):
+        name_rank += 1
+    settings = stack.file["services"][service.name]
+    looks_like_application = "build" in settings or "depends_on" in settings
+    return name_rank, not looks_like_application

@@ -1,4 +1,4 @@
-"""Confines all that an app.toml starts. It says what each program may reach, and reports what it has tried."""
+"""Confines all that an app.toml starts. It decides what each program may reach, and reports what it has tried."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ RECORDED = "the recorded command"
 SETUP = "`setup` of "
 _START = "the start of "
 # {a kind of store: its usual port, and the usual names of its socket}
-_USUAL = {
+_USUAL_ADDRESSES = {
     "postgres": (5432, (".s.PGSQL.5432",)),
     "mysql": (3306, ("mysqld.sock", "mysql.sock", "mariadb.sock")),
     "mongodb": (27017, ("mongodb-27017.sock",)),
@@ -45,7 +45,11 @@ _USUAL = {
     "redis": (6379, ("redis.sock", "redis-server.sock", "valkey.sock", "valkey-server.sock")),
 }
 _SOCKET_FOLDERS = ("/tmp", "/run/postgresql", "/run/mysqld", "/var/lib/mysql", "/run/redis", "/run/valkey")
-_ENGINES = ("/var/run/docker.sock", "~/.docker/desktop/docker.sock", f"/run/user/{os.getuid()}/docker.sock")
+_DOCKER_SOCKETS = (
+    "/var/run/docker.sock",
+    "~/.docker/desktop/docker.sock",
+    f"/run/user/{os.getuid()}/docker.sock",
+)
 _INDEX_FILES = (".npmrc", "~/.npmrc", "~/.config/pip/pip.conf", "~/.pip/pip.conf", "/etc/pip.conf")
 
 
@@ -60,17 +64,24 @@ class Confinement:
         self._file = file
         self._links = links
         self._here = real(file.here)
+
+        # The projects are the file's folder, and the folders beside it that its commands name, such as "../api".
         texts = " ".join([*file.scripts().values(), *dict(file.settings()).values()])
-        beside = re.findall(r"(?<![\w.])\.\.(?:/\.\.)*(?:/[\w.-]+)?(?![\w.])", texts)
-        self._projects = [self._here, *(it for name in beside if (it := real(self._here / name)).is_dir())]
-        self._around = [it for it in self._here.parents if os.path.lexists(it / ".git")][:1]
+        self._projects = [self._here]
+        for relative_path in re.findall(r"(?<![\w.])\.\.(?:/\.\.)*(?:/[\w.-]+)?(?![\w.])", texts):
+            folder = real(self._here / relative_path)
+            if folder.is_dir():
+                self._projects.append(folder)
+        repositories = [folder for folder in self._here.parents if os.path.lexists(folder / ".git")]
+        self._outer_folders = repositories[:1]
         if is_recorded:
-            self._around.append(Path.cwd())
-        self._may_write = [self._writable(it) for it in file.may_write]
-        self._strangers = list(process_tree.descendants(os.getpid()))
+            self._outer_folders.append(Path.cwd())
+
+        self._may_write = [self._writable(text) for text in file.may_write]
+        self._earlier_pids = list(process_tree.descendants(os.getpid()))
         self._scratch = scratch.temporary()
         self._log = Path(self._scratch.name, "log")
-        self._read = dict[str, None]()
+        self._seen_log_lines = dict[str, None]()
         self._log.touch()
         self._write_log = self._log.with_name("writes")
         self._write_log.touch()
@@ -106,13 +117,13 @@ class Confinement:
             self._sandbox = None
         if not self._sandbox or self._cluster != cluster:
             self._end_sandbox()
-            others = [*self._around, real("~")]
+            other_folders = [*self._outer_folders, real("~")]
             self._sandbox = Sandbox(
                 self._projects,
-                others,
+                other_folders,
                 self._may_write,
                 self._log,
-                self._strangers,
+                self._earlier_pids,
                 sockets=self._sockets(),
                 write_log=self._write_log,
             )
@@ -122,12 +133,16 @@ class Confinement:
 
     def _sockets(self) -> list[Path]:
         """Return the Unix sockets that some program may call. Their servers may be in containers."""
-        servers = [*self._file.may_reach, *(server for _, server in self._links), *_ENGINES]
-        return [self._path(it) for it in servers if "/" in it]
+        servers = [*self._file.may_reach, *(server for _, server in self._links), *_DOCKER_SOCKETS]
+        return [self._path(server) for server in servers if "/" in server]
 
     def _warn(self, phrases: list[str], *, connects: bool) -> None:
-        """Say what is unprotected. Raises PlanError if programs could then reach a server that looks like a store."""
-        for address in self._stores_at_risk() if connects else ():
+        """Print, once for all jobs, what is unprotected.
+
+        connects: whether connections are unprotected. If so, raise PlanError if a server looks like a store
+        """
+        address = next(self._stores_at_risk(), None) if connects else None
+        if address:
             raise PlanError(
                 f"a server listens at {address}, and on this machine {phrases[0]}; stop that server, or accept"
                 f" that trials may write to it with --may-reach={address}"
@@ -136,100 +151,131 @@ class Confinement:
             self._log.with_name("warned").touch(exist_ok=False)
             for phrase in phrases:
                 print(f"Not confined: {phrase}", flush=True)
-            for sentence in self._sandbox.limits() if self._sandbox else ():
-                print(sentence, flush=True)
+            if self._sandbox:
+                for sentence in self._sandbox.limits():
+                    print(sentence, flush=True)
 
     def _stores_at_risk(self) -> Iterator[str]:
+        """Yield the usual addresses of stores at which a server listens, unless the user has allowed them."""
         allowed = [*self._file.may_reach, *(server for _, server in self._links)]
-        # Mail to the developer's own catcher harms nothing.
-        for port, names in (it for kind, it in _USUAL.items() if kind != "smtp"):
-            if port not in self._file.kept_ports and not Consent().covers(allowed, "127.0.0.1", port):
-                if _is_taken(port):
-                    yield f"localhost:{port}"
-                paths = (f"{folder}/{name}" for folder in _SOCKET_FOLDERS for name in names)
-                yield from (it for it in paths if os.path.lexists(it) and it not in allowed)
+        for kind, (port, socket_names) in _USUAL_ADDRESSES.items():
+            if kind == "smtp":  # mail to the developer's own catcher harms nothing
+                continue
+            if port in self._file.kept_ports or Consent().covers(allowed, "127.0.0.1", port):
+                continue
+            if _is_taken(port):
+                yield f"localhost:{port}"
+            paths = (f"{folder}/{name}" for folder in _SOCKET_FOLDERS for name in socket_names)
+            yield from (path for path in paths if os.path.lexists(path) and path not in allowed)
 
     def policy(self, program: str, addresses: Mapping[str, Address]) -> Policy:
-        """Return what a program may reach. addresses: where the roles' usual addresses lead"""
+        """Return what a program may reach.
+
+        addresses: where the roles' usual addresses lead
+        """
         file = self._file
         role = program.removeprefix(SETUP)
-        leads = dict[object, Address]()
-        # A service may have a helper on its own port, and knows the recorder by `front`.
-        kept = set(file.kept_ports)
-        if role in file.services:
-            kept |= {file.services[role].port or 0, *file.entries.values()}
-        for name in (*file.services, *file.entries):
-            if name in addresses and (port := file.services[name].port):
-                leads[port] = addresses[name]
-        for name, store in reversed(file.stores.items()):
-            if name in addresses and store.store in _USUAL:
-                (port, names) = _USUAL[store.store]
-                address = addresses[name]
-                # A client that is given only a host takes its port from PGPORT or MYSQL_TCP_PORT.
-                leads |= dict.fromkeys((port, *names, address.port, f".s.PGSQL.{address.port}"), address)
+        is_setup = role != program
         caller = role if role in file.roles else CLIENT
+        redirects = self._redirects(role, addresses)
+
         allowed = self.may_reach(caller)
         if file.compose:
-            allowed += [*_ENGINES, *os.environ.get("DOCKER_HOST", "").split("://")[1:]]
-        if role != program:
+            allowed += [*_DOCKER_SOCKETS, *os.environ.get("DOCKER_HOST", "").split("://")[1:]]
+        if is_setup:
             allowed += self._indexes()
+        # The path of a socket is made absolute. A name that starts with @ is an abstract socket, and has no path.
+        allowed = [
+            str(self._path(server)) if "/" in server and not server.startswith("@") else server
+            for server in allowed
+        ]
         return Policy(
             program,
-            {str(usual): str(address) for usual, address in leads.items() if usual not in kept},
-            [str(self._path(it)) if "/" in it and not it.startswith("@") else it for it in allowed],
-            downloads=role != program,
+            redirects,
+            allowed,
+            downloads=is_setup,
             is_recorded=program == RECORDED,
             has_view=role not in file.stores,
             # Without services, the commands are the application, and their files are its work.
             notes_writes=bool(file.services) and caller == CLIENT and program != PREPARE,
         )
 
+    def _redirects(self, role: str, addresses: Mapping[str, Address]) -> dict[str, str]:
+        """Return {a usual port or socket name: the address of the role to which a program's connections go}."""
+        file = self._file
+        redirects = dict[object, Address]()
+        for name in (*file.services, *file.entries):
+            if name in addresses and (port := file.services[name].port):
+                redirects[port] = addresses[name]
+        # In reverse order, the first store of each kind wins.
+        for name, store in reversed(file.stores.items()):
+            if name in addresses and store.store in _USUAL_ADDRESSES:
+                port, socket_names = _USUAL_ADDRESSES[store.store]
+                address = addresses[name]
+                # A client that is given only a host takes its port from PGPORT or MYSQL_TCP_PORT.
+                redirects |= dict.fromkeys(
+                    (port, *socket_names, address.port, f".s.PGSQL.{address.port}"), address
+                )
+
+        # A service may have a helper on its own port, and knows the recorder by `front`.
+        kept_ports = set(file.kept_ports)
+        if role in file.services:
+            kept_ports |= {file.services[role].port or 0, *file.entries.values()}
+        return {str(usual): str(address) for usual, address in redirects.items() if usual not in kept_ports}
+
     def may_reach(self, role: str) -> list[str]:
         return [*self._file.may_reach, *(server for caller, server in self._links if caller == role)]
 
     def _indexes(self) -> Iterator[str]:
+        """Yield the package indexes that the user's settings of npm and pip name."""
         for name in _INDEX_FILES:
             with contextlib.suppress(OSError):
                 lines = self._path(name).read_text("utf-8", "replace").splitlines()
-                yield from indexes([f"pip_{it}" for it in lines if not it.startswith(("#", ";"))])
+                yield from indexes([f"pip_{line}" for line in lines if not line.startswith(("#", ";"))])
 
     def files(self, app: App) -> InView:
         return InView(self.sandbox(app.directory), self._here)
 
     def end_recording(self) -> None:
         """Give the user the new files of the recorded command."""
-        if sandbox := self._sandbox:
-            changes = sandbox.view.changes()
-            written = sandbox.written()
-            own = {
-                change for change in changes if change in written or not written.isdisjoint(change.parents)
-            }
-            places = [*self._projects, *self._around]
-            if dropped := keep_outputs(sandbox.view, {it: changes[it] for it in own}, places):
-                names = ", ".join(map(self._name, dropped[:3])) + (", …" if dropped[3:] else "")
-                print(f"{RECORDED} has changed only a private copy of {names}; see `may_write`", flush=True)
+        sandbox = self._sandbox
+        if not sandbox:
+            return
+        changes = sandbox.view.changes()
+        written_paths = sandbox.written()
+        outputs = {
+            path: is_new
+            for path, is_new in changes.items()
+            if path in written_paths or not written_paths.isdisjoint(path.parents)
+        }
+        dropped_files = keep_outputs(sandbox.view, outputs, [*self._projects, *self._outer_folders])
+        if dropped_files:
+            names = ", ".join(map(self._name, dropped_files[:3]))
+            if len(dropped_files) > 3:
+                names += ", …"
+            print(f"{RECORDED} has changed only a private copy of {names}; see `may_write`", flush=True)
 
     def note_refusal(self, role: str, address: str, *, is_starting: bool) -> None:
         line = json.dumps(
             {"program": _START + role if is_starting else role, "address": address, "is_allowed": False}
         )
-        if line not in self._read:
+        if line not in self._seen_log_lines:
             with self._log.open("a") as log:
                 log.write(f"{line}\n")
 
     def watch(self) -> SideEffects:
-        """Return what is new since the last call."""
-        lines = dict.fromkeys(it for it in self._log.read_text().split("\n")[:-1] if it not in self._read)
-        self._read |= lines
-        calls = [(it["program"], it["address"], it["is_allowed"]) for it in map(json.loads, lines)]
-        return SideEffects(
-            [self._refusal(program, address) for program, address, is_allowed in calls if not is_allowed],
-            [
-                (role, address)
-                for role, address, is_allowed in calls
-                if is_allowed and role in self._file.roles
-            ],
-        )
+        """Return the connections that were refused or allowed since the last call."""
+        complete_lines = self._log.read_text().split("\n")[:-1]
+        new_lines = dict.fromkeys(line for line in complete_lines if line not in self._seen_log_lines)
+        self._seen_log_lines |= new_lines
+        refusals = []
+        allowed_calls = []
+        for call in map(json.loads, new_lines):
+            if not call["is_allowed"]:
+                refusals.append(self._refusal(call["program"], call["address"]))
+            elif call["program"] in self._file.roles:
+                allowed_calls.append((call["program"], call["address"]))
+        return SideEffects(refusals, allowed_calls)
 
     def _name(self, path: Path) -> str:
         name = path.relative_to(self._here) if path.is_relative_to(self._here) else path
@@ -237,19 +283,21 @@ class Confinement:
 
     def _refusal(self, program: str, address: str) -> tuple[str, Effect]:
         address = visible(os.fsencode(address).decode(errors="replace"))
-        stand_in = (
-            "a service, or name its host in `stubs`"
-            if self._file.compose
-            else 'a role, such as a store or a "stub"'
-        )
-        sentence = (
-            f"{program} was refused a connection to {address}, which is no role and may hold your data; give it"
-            f' the address of {stand_in}, or let it write there with may_reach = ["{address}"]'
-            if address
-            else f"{program} was refused a connection, since it hides its memory and so the address; run it as"
-            " the same user as Crosswind, without setuid and file capabilities"
-        )
-        # These have succeeded all the same, or else there is no verdict.
+        if self._file.compose:
+            stand_in = "a service, or name its host in `stubs`"
+        else:
+            stand_in = 'a role, such as a store or a "stub"'
+        if address:
+            sentence = (
+                f"{program} was refused a connection to {address}, which is no role and may hold your data; give it"
+                f' the address of {stand_in}, or let it write there with may_reach = ["{address}"]'
+            )
+        else:
+            sentence = (
+                f"{program} was refused a connection, since it hides its memory and so the address; run it as"
+                " the same user as Crosswind, without setuid and file capabilities"
+            )
+        # A preparation, a setup or a start has succeeded despite the refusal, or else there would be no verdict.
         return sentence, Effect.INCOMPLETE if program.startswith((PREPARE, SETUP, _START)) else Effect.UNKNOWN
 
     @contextlib.contextmanager
@@ -266,10 +314,10 @@ class Confinement:
 
     def _write_advice(self, output: str) -> str | None:
         """Return advice on the writes that the warden has noted, or else on those that a program's output names."""
-        refused = [json.loads(line) for line in self._write_log.read_text().split("\n")[:-1]]
-        if refused:
-            program = refused[0][0]
-            paths = [Path(path) for _, path in refused]
+        refused_writes = [json.loads(line) for line in self._write_log.read_text().split("\n")[:-1]]
+        if refused_writes:
+            program, _ = refused_writes[0]
+            paths = [Path(path) for _, path in refused_writes]
         else:
             program = "a program"
             paths = [] if self._file.compose else read_only_paths(output)
@@ -291,12 +339,14 @@ class Confinement:
 
 def _is_taken(port: int) -> bool:
     """Tell whether a server has this port of localhost, without calling it."""
+    hosts = ["127.0.0.1", "::1"]
     # Only Linux lets an address collide with a listener on all addresses.
-    for host in ("127.0.0.1", "::1", *(() if sys.platform == "linux" else ("0.0.0.0", "::"))):
+    if sys.platform != "linux":
+        hosts += ["0.0.0.0", "::"]
+    for host in hosts:
+        family = socket.AF_INET6 if ":" in host else socket.AF_INET
         try:
-            socket.create_server(
-                (host, port), family=socket.AF_INET6 if ":" in host else socket.AF_INET
-            ).close()
+            socket.create_server((host, port), family=family).close()
         except OSError as error:
             if error.errno == errno.EADDRINUSE:
                 return True

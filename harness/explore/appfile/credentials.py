@@ -28,12 +28,16 @@ from crosswind.reports.secrets import is_secret_field
 
 _PLAIN_HEADER = re.compile(r"host|origin|referer|user-agent|(if-|content-|accept|sec-).*", re.IGNORECASE)
 # Credentials that fail sooner than this have not expired: the service has forgotten them, or they are not the cause.
-_LEAST_LIFETIME_S = 2.0
+_MIN_LIFETIME_S = 2.0
 
 
 @dataclass(frozen=True, slots=True, repr=False)
 class _Login:
-    """New credentials. values: {recorded: new}. end: the state with the new session, made from `start`"""
+    """New credentials.
+
+    values: {a recorded value: the new one}
+    end:    the state with the new session, made from `start`, or None if the login has stored nothing
+    """
 
     values: Mapping[str, str]
     at_s: float
@@ -54,86 +58,107 @@ class Keyring:
         self._needs = cache(self._find_needs)
 
     def replay(self, recorded: Recorded, app: App) -> Reply:
-        return replay(_with(self._current.values, recorded.request), recorded.status, self._timeout_s, app)
+        return replay(
+            _with_credentials(self._current.values, recorded.request), recorded.status, self._timeout_s, app
+        )
 
     def expire(self) -> None:
         age_s = time.monotonic() - self._current.at_s
-        if age_s > _LEAST_LIFETIME_S:
+        if age_s > _MIN_LIFETIME_S:
             self._lifetime_s = min(self._lifetime_s, age_s)
         self._has_expired = True
         self._logins.clear()
 
     def refresh(self, requests: Sequence[Recorded], bench: Bench, start: Snapshot | None) -> Snapshot | None:
         """Log in again after half of the known lifetime. Return `start` with what that has stored."""
-        if not self._has_expired or not (supplied := self.supplied(requests)):
+        if not self._has_expired:
             return start
-        key = frozenset(supplied)
-        login = self._logins.get((key, id(start))) or self._logins.get(key)
+        credentials = self.supplied(requests)
+        if not credentials:
+            return start
+
+        # A login that stores a session is valid only for its start. One that stores nothing holds in all states.
+        key_for_all_states = frozenset(credentials)
+        key_for_start = key_for_all_states, id(start)
+        login = self._logins.get(key_for_start) or self._logins.get(key_for_all_states)
         if not login or time.monotonic() > login.at_s + self._lifetime_s / 2:
-            login = self._log_in(supplied, bench, start)
-            self._logins.pop((key, id(start)), None)
-            # A login that stores nothing holds in all states.
-            self._logins[(key, id(start)) if login.end else key] = login
+            login = self._log_in(credentials, bench, start)
+            self._logins.pop(key_for_start, None)
+            self._logins[key_for_start if login.end else key_for_all_states] = login
         self._current = login
         return login.end or start
 
     def supplied(self, requests: Sequence[Recorded]) -> set[tuple[Recorded, str]]:
-        """Return the supplier and the place of each credential that these requests or their suppliers need."""
-        found = set[tuple[Recorded, str]]()
-        waiting = list(requests)
-        while waiting:
-            found |= (new := self._needs(waiting.pop()) - found)
-            waiting += [supplier for supplier, _ in new]
-        return found
+        """Return the supplier and the location of each credential that these requests or their suppliers need."""
+        credentials = set[tuple[Recorded, str]]()
+        pending_requests = list(requests)
+        while pending_requests:
+            new_credentials = self._needs(pending_requests.pop()) - credentials
+            credentials |= new_credentials
+            pending_requests += [supplier for supplier, _ in new_credentials]
+        return credentials
 
     def _find_needs(self, recorded: Recorded) -> set[tuple[Recorded, str]]:
+        """Return the first supplier and the location of each credential that a request sends."""
         request = recorded.request
-        found = dict[str, tuple[Recorded, str]]()
         headers = " ".join(value for name, value in request.headers if not _PLAIN_HEADER.fullmatch(name))
         content = _text(request)
-        rows = str([it.new for it in recorded.before.state])
-        for supplier in self._recording.requests[: self._recording.requests.index(recorded)]:
-            for place, value in supplier.tokens.items():
-                is_sent = value in content and (value not in rows or is_secret_field(place, value))
-                if (value in headers or is_sent) and value not in _text(supplier.request):
-                    found.setdefault(value, (supplier, place))
-        return set(found.values())
+        stored_rows = str([change.new for change in recorded.before.state])
+        earlier_requests = self._recording.requests[: self._recording.requests.index(recorded)]
+
+        sources = dict[str, tuple[Recorded, str]]()
+        for supplier in earlier_requests:
+            for location, value in supplier.tokens.items():
+                # A value that a row holds is probably an id, unless its name says that it is secret.
+                is_in_content = value in content and (
+                    value not in stored_rows or is_secret_field(location, value)
+                )
+                if (value in headers or is_in_content) and value not in _text(supplier.request):
+                    sources.setdefault(value, (supplier, location))
+        return set(sources.values())
 
     def _log_in(self, supplied: set[tuple[Recorded, str]], bench: Bench, start: Snapshot | None) -> _Login:
+        """Replay the suppliers of these credentials in their recorded order, and collect the new values."""
         bench.stores.reset(start)
-        values = dict[str, str]()
-        cookies = dict[tuple[Recorded, str], str]()
-        at_s = time.monotonic()
-        for request in self._recording.requests:
-            places = [place for place in request.tokens if (request, place) in supplied]
-            if not places:
+        new_by_old = dict[str, str]()
+        new_by_source = dict[tuple[Recorded, str], str]()
+        started_s = time.monotonic()
+        for recorded in self._recording.requests:
+            locations = [location for location in recorded.tokens if (recorded, location) in supplied]
+            if not locations:
                 continue
-            if self._only_passes_on(request, places):
-                tokens = {need[1]: cookies[need] for need in self._needs(request) if need in cookies}
+            if self._only_passes_on(recorded, locations):
+                tokens = {
+                    location: new_by_source[supplier, location]
+                    for supplier, location in self._needs(recorded)
+                    if (supplier, location) in new_by_source
+                }
             else:
-                tokens = self._ask(_with(values, request.request), bench.app)
-            for place in tokens.keys() & places:
-                values[request.tokens[place]] = cookies[request, place] = tokens[place]
+                tokens = self._fetch_tokens(_with_credentials(new_by_old, recorded.request), bench.app)
+            for location in tokens.keys() & locations:
+                new_by_old[recorded.tokens[location]] = tokens[location]
+                new_by_source[recorded, location] = tokens[location]
+
         quiet_s = bench.pause_s if bench.stores.read() else 0
         has_stored = settled(bench.stores, start or bench.stores.start, quiet_s)
-        return _Login(values, at_s, start, bench.stores.snapshot() if has_stored else None)
+        return _Login(new_by_old, started_s, start, bench.stores.snapshot() if has_stored else None)
 
-    def _only_passes_on(self, it: Recorded, places: Sequence[str]) -> bool:
+    def _only_passes_on(self, recorded: Recorded, locations: Sequence[str]) -> bool:
         """Tell whether a request does ordinary work, which must not be repeated, and only sets cookies again."""
         return (
-            it.request.method not in READS
-            and all(place.startswith(COOKIE) for place in places)
-            and any(fact.table not in self._recording.sessions for fact in work(it.changes))
-            and bool(self._needs(it))
-            and not it.may_log_in
+            recorded.request.method not in READS
+            and all(location.startswith(COOKIE) for location in locations)
+            and any(fact.table not in self._recording.sessions for fact in work(recorded.changes))
+            and bool(self._needs(recorded))
+            and not recorded.may_log_in
         )
 
-    def _ask(self, request: Request, app: App) -> dict[str, str]:
+    def _fetch_tokens(self, request: Request, app: App) -> dict[str, str]:
         address = app.address(request.role)
         with (
             suppress(*BROKEN),
-            socket.create_connection((address.host, address.port), self._timeout_s) as link,
-            request.send(link) as response,
+            socket.create_connection((address.host, address.port), self._timeout_s) as connection,
+            request.send(connection) as response,
         ):
             return tokens_of(response, response.read())
         return {}
@@ -147,9 +172,10 @@ class CaseCredentials:
     requests: Sequence[Recorded]
 
     def expire(self) -> bool:
-        if has_any := bool(self.keyring.supplied(self.requests)):
-            self.keyring.expire()
-        return has_any
+        if not self.keyring.supplied(self.requests):
+            return False
+        self.keyring.expire()
+        return True
 
     def refresh(self, bench: Bench, start: Snapshot | None) -> Snapshot | None:
         return self.keyring.refresh(self.requests, bench, start)
@@ -161,13 +187,14 @@ def _text(request: Request) -> str:
     )
 
 
-def _with(values: Mapping[str, str], request: Request) -> Request:
+def _with_credentials(values: Mapping[str, str], request: Request) -> Request:
     """Return a request with new values in place of the recorded ones, in the same encoding."""
 
     def renewed(text: str, *, is_form: bool = False) -> str:
         for old, new in values.items():
             # The old value may have needed no escapes, while the new one does.
-            text = text.replace(quote_plus(old), quote_plus(new)) if is_form else text
+            if is_form:
+                text = text.replace(quote_plus(old), quote_plus(new))
             for before, after in zip(_spellings(old), _spellings(new), strict=True):
                 text = text.replace(before, after)
         return text

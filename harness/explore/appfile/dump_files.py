@@ -20,12 +20,12 @@ _COPY = re.compile(rb"COPY .* FROM stdin;\s*$", re.IGNORECASE)
 # In a row of `pg_dump --inserts`, a text may span lines.
 _INSERT = re.compile(rb'INSERT INTO (?:\w+|".*?")\.|\t\(')
 _CONNECT = re.compile(rb"\\c(?:onnect)? |USE ", re.IGNORECASE)
-# A whole dump has one of the last lines for each of the first.
-_FIRST = re.compile(
+# A complete dump has a closing line for each opening line.
+_OPENING_LINE = re.compile(
     rb"-- (?:PostgreSQL database (?:cluster )?dump\s*$|(?:MySQL|MariaDB) dump \d)"
     rb"|LOCK TABLES `.*` WRITE;\s*$|/\*!40101 SET @OLD_SQL_MODE"
 )
-_LAST = re.compile(
+_CLOSING_LINE = re.compile(
     rb"-- (?:PostgreSQL database (?:cluster )?dump complete|Dump completed)"
     rb"|UNLOCK TABLES|/\*!40101 SET SQL_MODE ?=.*@OLD_SQL_MODE"
 )
@@ -40,8 +40,8 @@ class BadDump(Exception):
 def opened(path: Path) -> io.BufferedIOBase:
     """Open a dump, and unpack it if it is gzipped."""
     with path.open("rb") as file:
-        is_packed = file.read(2) == b"\x1f\x8b"
-    return gzip.open(path) if is_packed else path.open("rb")
+        is_gzipped = file.read(2) == b"\x1f\x8b"
+    return gzip.open(path) if is_gzipped else path.open("rb")
 
 
 def database_of(path: Path) -> str:
@@ -56,7 +56,10 @@ def database_of(path: Path) -> str:
 
 @dataclass
 class Script:
-    """Tracks a dump's SQL while it is read. notes: how the loaded database differs from the dumped one"""
+    """Tracks a dump's SQL while it is read.
+
+    notes: how the loaded database differs from the dumped one
+    """
 
     databases: list[str] = field(default_factory=list)
     is_connected: bool = False  # whether it has entered its first database
@@ -66,72 +69,92 @@ class Script:
     def postgres(self, lines: Iterable[bytes]) -> Iterator[bytes]:
         """Yield the lines for psql."""
         for line, is_row in self._lines(lines):
-            if not is_row and line.startswith(b"GRANT "):  # this privilege came with version 17
-                yield line.replace(b",MAINTAIN", b"")
-                continue
-            yield line
-            if not is_row and (found := _OWNER.match(line)):
-                self.owners.add(_unquoted(found[1]))
-            elif not is_row and (found := _DATABASE.match(line)) and line.rstrip().endswith(b";"):
-                yield b"\n" + found[0] + b";\n"  # this machine may lack the locale of the first attempt
+            if is_row:
+                yield line
+            elif line.startswith(b"GRANT "):
+                yield line.replace(b",MAINTAIN", b"")  # this privilege came with version 17
+            else:
+                yield line
+                owner = _OWNER.match(line)
+                creation = _DATABASE.match(line)
+                if owner:
+                    self.owners.add(_unquoted(owner[1]))
+                elif creation and line.rstrip().endswith(b";"):
+                    # Try again without options, since this machine may lack the locale of the first attempt.
+                    yield b"\n" + creation[0] + b";\n"
 
     def mysql(
         self, lines: Iterable[bytes], collations: Collection[bytes], names: tuple[str, str]
     ) -> Iterator[bytes]:
-        """Yield the lines for a server with these collations. names: of the dump's database, and of ours"""
+        """Yield the lines for a server with these collations.
 
-        def nearest(found: re.Match[bytes]) -> bytes:
-            if found[0] in collations:
-                return found[0]
-            other = found[1] + (b"_unicode_520_ci" if found[0].endswith(b"_ci") else b"_bin")
-            self.notes.add(f"this server lacks the collation {found[0].decode()}, and uses {other.decode()}")
-            return other
+        names: the name of the database that the dump creates, or "", and the name of ours
+        """
 
-        old, new = (f"`{it}`".encode() for it in names)
-        is_skipped = False
+        def nearest_collation(match: re.Match[bytes]) -> bytes:
+            collation = match[0]
+            if collation in collations:
+                return collation
+            character_set = match[1]
+            substitute = character_set + (b"_unicode_520_ci" if collation.endswith(b"_ci") else b"_bin")
+            self.notes.add(
+                f"this server lacks the collation {collation.decode()}, and uses {substitute.decode()}"
+            )
+            return substitute
+
+        dumped_database, our_database = names
+        is_in_skipped_statement = False
         for line, _ in self._lines(lines):
-            # The first only matters to replicas, and the second to MariaDB's client.
-            if is_skipped or re.match(rb"SET @@GLOBAL.GTID_PURGED|/\*M?!999999", line):
-                is_skipped = not line.rstrip().endswith((b";", b"*/"))
+            # The first of these statements only matters to replicas, and the second to MariaDB's client.
+            if is_in_skipped_statement or re.match(rb"SET @@GLOBAL.GTID_PURGED|/\*M?!999999", line):
+                is_in_skipped_statement = not line.rstrip().endswith((b";", b"*/"))
                 yield b"\n"
             elif re.match(rb"/\*!|CREATE |ALTER |USE |\) |\s", line):  # a definition, and no row
-                sql, definers = _DEFINER.subn(b"DEFINER=CURRENT_USER", _COLLATION.sub(nearest, line))
-                if definers:
+                sql = _COLLATION.sub(nearest_collation, line)
+                sql, definer_count = _DEFINER.subn(b"DEFINER=CURRENT_USER", sql)
+                if definer_count:
                     self.notes.add("its triggers, views and routines run as root, not as their DEFINER")
-                if names[0] and re.match(rb"USE |(?:/\*!\d+ )?\w+ DATABASE ", sql):
-                    sql = sql.replace(old, new)
-                yield sql.replace(
-                    b",NO_AUTO_CREATE_USER", b""
-                )  # MySQL 8 always acts so, and refuses the name
+                if dumped_database and re.match(rb"USE |(?:/\*!\d+ )?\w+ DATABASE ", sql):
+                    sql = sql.replace(f"`{dumped_database}`".encode(), f"`{our_database}`".encode())
+                # MySQL 8 always behaves as in this mode, and refuses its name.
+                yield sql.replace(b",NO_AUTO_CREATE_USER", b"")
             else:
                 yield line
 
     def _lines(self, lines: Iterable[bytes]) -> Iterator[tuple[bytes, bool]]:
         """Yield each line, and whether it is within a row. Raises BadDump if the dump is cut off."""
-        unfinished = 0
-        is_row = False
-        is_text = False
+        open_sections = 0
+        is_in_copy = False  # among the rows of a COPY statement
+        is_in_string = False  # within a string of an INSERT statement
         line = b""
-        for number, raw in enumerate(lines):
-            line = raw if number else raw.removeprefix(BOM_UTF8)
-            yield line, is_row or is_text
-            if is_row:
-                is_row = line.rstrip() != b"\\."
+        for index, raw_line in enumerate(lines):
+            line = raw_line.removeprefix(BOM_UTF8) if index == 0 else raw_line
+            yield line, is_in_copy or is_in_string
+            if is_in_copy:
+                is_in_copy = line.rstrip() != b"\\."
                 continue
-            if is_text or _INSERT.match(line):
-                is_text ^= line.count(b"'") % 2 == 1
+            if is_in_string or _INSERT.match(line):
+                if line.count(b"'") % 2 == 1:
+                    is_in_string = not is_in_string
                 continue
-            is_row = bool(_COPY.match(line))
-            unfinished += bool(_FIRST.match(line)) - bool(_LAST.match(line))
-            if found := _DATABASE.match(line):
-                self.databases.append(_unquoted(found[1]))
+
+            is_in_copy = bool(_COPY.match(line))
+            if _OPENING_LINE.match(line):
+                open_sections += 1
+            if _CLOSING_LINE.match(line):
+                open_sections -= 1
+            if creation := _DATABASE.match(line):
+                self.databases.append(_unquoted(creation[1]))
             elif self.databases and _CONNECT.match(line):
                 self.is_connected |= self.databases[0].encode() in line
+
         if not line:
             raise BadDump("it is empty; write it again")
-        if is_row or unfinished > 0:
+        if is_in_copy or open_sections > 0:
             where = (
-                "within the rows of a table" if is_row else 'without its last lines, such as "dump complete"'
+                "within the rows of a table"
+                if is_in_copy
+                else 'without its last lines, such as "dump complete"'
             )
             raise BadDump(f"it is cut off, since it ends {where}; write it again")
 

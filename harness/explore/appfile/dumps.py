@@ -7,7 +7,7 @@ import re
 import shutil
 import subprocess
 import sys
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from functools import cache
 from pathlib import Path
@@ -41,17 +41,17 @@ _DROP_DATABASES = r"""select format('drop database %I', datname) from pg_databas
 
 def store(name: str, role: StoreRole, here: Path) -> object:
     """Return the server for one store of an app.toml."""
-    if role.store == "postgres":
-        return _Postgres(name, role)
-    if role.store == "mysql":
-        return _MySQL(name, role)
-    if role.store == "redis":
-        return Redis(port=_REDIS_PORT)
-    if role.store in ("mongodb", "rabbitmq"):
-        return MongoDB(port=_MONGODB_PORT) if role.store == "mongodb" else RabbitMQ(port=_RABBITMQ_PORT)
-    if role.store in ("s3", "smtp"):
-        return Minio() if role.store == "s3" else Smtp()
-    return Stub(files=here, port=_STUB_PORT, idempotency_key=role.idempotency_key)
+    factories: dict[str, Callable[[], object]] = {
+        "postgres": lambda: _Postgres(name, role),
+        "mysql": lambda: _MySQL(name, role),
+        "redis": lambda: Redis(port=_REDIS_PORT),
+        "mongodb": lambda: MongoDB(port=_MONGODB_PORT),
+        "rabbitmq": lambda: RabbitMQ(port=_RABBITMQ_PORT),
+        "s3": Minio,
+        "smtp": Smtp,
+        "stub": lambda: Stub(files=here, port=_STUB_PORT, idempotency_key=role.idempotency_key),
+    }
+    return factories[role.store]()
 
 
 class _Postgres(Postgres):
@@ -62,37 +62,52 @@ class _Postgres(Postgres):
 
     def prepare(self, nodes: Sequence[Node]) -> None:
         """Create the database, and load the dump."""
-        at = next(node for node in nodes if node.role == self._name).listen["sql"]
+        address = next(node for node in nodes if node.role == self._name).listen["sql"]
         database = self._role.database or "postgres"
         with _loading(self._name) as (script, sql):
-            own = self._read(self._role.dump, script, sql) if self._role.dump else ""
-            first = "postgres" if own else database
-            # An owner may have been a superuser, on whose rights its functions and views rely.
-            roles = dict.fromkeys(sorted(script.owners - {"postgres"}), "superuser")
-            before = ""
-            while self._role.dump or first != "postgres":
-                before += "".join(f"create role {_quoted(it)} login {kind};" for it, kind in roles.items())
-                self._psql(at, "template1", f"{before} create database {_quoted(first)};")
-                errors = self._psql(at, first, sql)
-                missing = {name for it in errors for name in re.findall(r'^role "(.*)" does not exist', it)}
-                if missing <= roles.keys():
-                    self._check(errors, script)
-                    break
-                roles = dict.fromkeys(sorted(missing), "") | roles
-                before = _DROP_DATABASES
-            if own and own != database:
-                old = _quoted(own)
+            dumped_database = self._read(self._role.dump, script, sql) if self._role.dump else ""
+            # A dump that creates its own database is run from "postgres", and its database is renamed afterwards.
+            first_database = "postgres" if dumped_database else database
+            roles: dict[str, str] = {}
+            if self._role.dump or first_database != "postgres":
+                roles = self._load(address, first_database, script, sql)
+
+            if dumped_database and dumped_database != database:
+                old = _quoted(dumped_database)
                 new = _quoted(database)
                 renaming = f"drop database if exists {new}; alter database {old} rename to {new};"
-                self._check(self._psql(at, "template1", f"{renaming} create database postgres"), script)
+                self._check(self._psql(address, "template1", f"{renaming} create database postgres"), script)
             if self._role.user:  # the server asks for no password
-                self._check(
-                    self._psql(at, database, f"create role {_quoted(self._role.user)} login superuser"),
-                    script,
+                errors = self._psql(
+                    address, database, f"create role {_quoted(self._role.user)} login superuser"
                 )
+                self._check(errors, script)
             if roles:
-                names = ", ".join(f"{it} ({kind})" if kind else it for it, kind in roles.items())
+                names = ", ".join(f"{role} ({rights})" if rights else role for role, rights in roles.items())
                 script.notes.add(f"the roles that it names were created: {names}")
+
+    def _load(self, address: Address, database: str, script: Script, sql: IO[bytes]) -> dict[str, str]:
+        """Create a database, and run the dump's SQL in it. Return {a role that was created for it: its rights}.
+
+        If the errors name roles that are missing, start again with those roles.
+        """
+        # An owner may have been a superuser, on whose rights its functions and views rely.
+        roles = dict.fromkeys(sorted(script.owners - {"postgres"}), "superuser")
+        cleanup = ""
+        while True:
+            create_roles = "".join(
+                f"create role {_quoted(role)} login {rights};" for role, rights in roles.items()
+            )
+            self._psql(address, "template1", f"{cleanup}{create_roles} create database {_quoted(database)};")
+            errors = self._psql(address, database, sql)
+            missing_roles = {
+                name for error in errors for name in re.findall(r'^role "(.*)" does not exist', error)
+            }
+            if missing_roles <= roles.keys():
+                self._check(errors, script)
+                return roles
+            roles = dict.fromkeys(sorted(missing_roles), "") | roles
+            cleanup = _DROP_DATABASES
 
     def _read(self, dump: Path, script: Script, sql: IO[bytes]) -> str:
         """Write a dump's SQL into a file, and return the database that it creates for itself, if any."""
@@ -107,21 +122,21 @@ class _Postgres(Postgres):
             sql.writelines(script.postgres(text if is_archive else file))
         return database_of(dump)
 
-    def _psql(self, at: Address, database: str, sql: str | IO[bytes]) -> list[str]:
+    def _psql(self, address: Address, database: str, sql: str | IO[bytes]) -> list[str]:
         """Run SQL to its end, and return its errors, each with its statement."""
         command = [
             self._initdb.with_name("psql"),
             "-Xqb",
             "-f-",
-            f"-h{at.host}",
-            f"-p{at.port}",
+            f"-h{address.host}",
+            f"-p{address.port}",
             "-Upostgres",
             "-d",
             database,
         ]
         output = _run(command, sql, "write it with pg_dump").stderr.decode(errors="replace")
         errors = re.split(r"(?m)^psql:\S+ (?:ERROR|error): +", output)[1:]
-        return [it for it in errors if not _HARMLESS.match(it)]
+        return [error for error in errors if not _HARMLESS.match(error)]
 
     def _check(self, errors: Sequence[str], script: Script) -> None:
         for error in errors:
@@ -144,13 +159,13 @@ class _MySQL(MySQL):
         """Create the user, and load the dump."""
         if not (self._dump or self._role.user):
             return
-        at = next(node for node in nodes if node.role == self._name).listen["sql"]
+        address = next(node for node in nodes if node.role == self._name).listen["sql"]
         client = [
             find_program("mysql", "mariadb"),
             "--no-defaults",
             "--protocol=tcp",
-            f"-h{at.host}",
-            f"-P{at.port}",
+            f"-h{address.host}",
+            f"-P{address.port}",
         ]
         client += ["-uroot", "--password=", "--default-character-set=utf8mb4", self.database]
         remedy = "write it with mysqldump, and put a server of its kind and version on PATH"
@@ -162,13 +177,14 @@ class _MySQL(MySQL):
         if not self._dump:
             return
         with _loading(self._name) as (script, sql), opened(self._dump) as file:
-            listing = "select * from information_schema.collation_character_set_applicability"
-            collations = set(_run(client, listing, remedy).stdout.split())
-            own = database_of(self._dump)
-            if own:  # so that the dump's own statement chooses the character set
+            collation_query = "select * from information_schema.collation_character_set_applicability"
+            collations = set(_run(client, collation_query, remedy).stdout.split())
+            dumped_database = database_of(self._dump)
+            if dumped_database:  # so that the dump's own statement chooses the character set
                 sql.write(f"DROP DATABASE `{self.database}`;".encode())
-            sql.writelines(script.mysql(file, collations, (own, self.database)))
-            sql.write(f"\n;CREATE DATABASE IF NOT EXISTS `{self.database}`;".encode() if own else b"")
+            sql.writelines(script.mysql(file, collations, (dumped_database, self.database)))
+            if dumped_database:
+                sql.write(f"\n;CREATE DATABASE IF NOT EXISTS `{self.database}`;".encode())
             _run(client, sql, remedy)
 
 
@@ -201,19 +217,23 @@ def _run(
     if not isinstance(source, str):
         source.flush()
         os.lseek(source.fileno(), 0, os.SEEK_SET)
-    done = subprocess.run(
+    process = subprocess.run(
         list(map(str, command)),
         input=source.encode() if isinstance(source, str) else None,
         stdin=None if isinstance(source, str) else source,
         stdout=output or subprocess.PIPE,
         stderr=subprocess.PIPE,
-        env={name: it for name, it in os.environ.items() if not name.startswith("PG")} | {"LC_ALL": "C"},
+        env={name: value for name, value in os.environ.items() if not name.startswith("PG")}
+        | {"LC_ALL": "C"},
         check=False,
     )
-    if done.returncode:
-        lines = done.stderr.decode(errors="replace").strip().splitlines() or [f"exit code {done.returncode}"]
-        raise BadDump(f"{next((it for it in lines if it.startswith('ERROR')), lines[-1]):.300}; {remedy}")
-    return done
+    if process.returncode:
+        lines = process.stderr.decode(errors="replace").strip().splitlines() or [
+            f"exit code {process.returncode}"
+        ]
+        reason = next((line for line in lines if line.startswith("ERROR")), lines[-1])
+        raise BadDump(f"{reason:.300}; {remedy}")
+    return process
 
 
 def _quoted(name: str) -> str:

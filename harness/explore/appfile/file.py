@@ -23,7 +23,20 @@ LOAD_A_DUMP = (
     ' load a dump: roles.db = { store = "postgres", dump = "dump.sql" }'
 )
 # A role's name becomes a variable, so these would replace one that the commands need.
-_TAKEN = (*RESERVED, "host", "port", "url", "path", "home", "user", "shell", "pwd", "ifs", "lang", "env")
+_RESERVED_NAMES = (
+    *RESERVED,
+    "host",
+    "port",
+    "url",
+    "path",
+    "home",
+    "user",
+    "shell",
+    "pwd",
+    "ifs",
+    "lang",
+    "env",
+)
 _NAME = re.compile(r"[A-Za-z][\w-]{0,40}", re.ASCII)
 
 
@@ -91,27 +104,31 @@ class AppFile:
 
     @property
     def services(self) -> dict[str, ServiceRole]:
-        return {name: it for name, it in self.roles.items() if isinstance(it, ServiceRole)}
+        return {name: role for name, role in self.roles.items() if isinstance(role, ServiceRole)}
 
     @property
     def stores(self) -> dict[str, StoreRole]:
-        return {name: it for name, it in self.roles.items() if isinstance(it, StoreRole)}
+        return {name: role for name, role in self.roles.items() if isinstance(role, StoreRole)}
 
     def scripts(self) -> dict[str, str]:
         """Return {TOML key: script} for `prepare` and for each entry of `commands`."""
-        return {"prepare": self.prepare} | {f"commands.{name}": it for name, it in self.commands.items()}
+        return {"prepare": self.prepare} | {
+            f"commands.{name}": script for name, script in self.commands.items()
+        }
 
     def settings(self) -> Iterator[tuple[str, str]]:
         """Yield (TOML key, text) for each service's `run` and `setup` commands and environment variables."""
-        for name, it in self.services.items():
-            texts = {"run": it.run, "setup": it.setup} | {f"env.{key}": text for key, text in it.env.items()}
-            yield from ((f"roles.{name}.{key}", text) for key, text in texts.items())
+        for name, service in self.services.items():
+            yield f"roles.{name}.run", service.run
+            yield f"roles.{name}.setup", service.setup
+            for key, text in service.env.items():
+                yield f"roles.{name}.env.{key}", text
 
 
 def variable(role: str) -> str:
     """Return the name of the variable that holds a role's address."""
     name = re.sub("[-.]", "_", role.upper())
-    return f"{name}_SERVICE" if role.lower() in _TAKEN else name  # a Compose file may have any name
+    return f"{name}_SERVICE" if role.lower() in _RESERVED_NAMES else name  # a Compose file may have any name
 
 
 def _is_text(value: object) -> bool:
@@ -119,17 +136,17 @@ def _is_text(value: object) -> bool:
 
 
 def _is_texts(value: object) -> bool:
-    return all(map(_is_text, _listed(value)))
+    return all(map(_is_text, _as_list(value)))
 
 
 def _is_servers(value: object) -> bool:
-    return _is_texts(value) and not any("://" in it or "*" in it for it in _listed(value))
+    return _is_texts(value) and not any("://" in server or "*" in server for server in _as_list(value))
 
 
 def _is_hosts(value: object) -> bool:
     return all(
-        re.fullmatch(r"(?i)[a-z][a-z\d-]*(\.[a-z\d][a-z\d-]*)*(:[1-9]\d{0,4})?", str(it))
-        for it in _listed(value)
+        re.fullmatch(r"(?i)[a-z][a-z\d-]*(\.[a-z\d][a-z\d-]*)*(:[1-9]\d{0,4})?", str(host))
+        for host in _as_list(value)
     ) and _is_texts(value)
 
 
@@ -150,18 +167,21 @@ _Keys = Mapping[str, tuple[Callable[[Any], object], str]]
 _SECONDS = (_is_seconds, "a number of seconds above 0, such as 0.5")
 _PORT = (_is_port, "a number from 1 to 65535 without quotes, such as 8000")
 _SHELL = (_is_text, "a shell command in quotes")
-_OF_COMPOSE: _Keys = {
+_COMPOSE_KEYS: _Keys = {
     "services": (_is_table, 'lines such as services.jobs = "worker"'),
     "stubs": (_is_hosts, 'a list of host names, such as ["api.stripe.com"]'),
-    "keep_ports": (lambda it: type(it) is bool, "true or false"),
+    "keep_ports": (lambda value: type(value) is bool, "true or false"),
 }
 KEYS: _Keys = {
     "roles": (_is_table, 'lines such as roles.db = "postgres"'),
     "commands": (_is_table, 'lines such as commands.pay = "curl -X POST $URL/pay"'),
-    "prepare": (lambda it: it == "" or _is_text(it), _SHELL[1]),
+    "prepare": (lambda value: value == "" or _is_text(value), _SHELL[1]),
     "known": (_is_texts, "a list of the names of findings"),
     "baseline": (_is_text, 'the path of a file, such as "crosswind-baseline.toml"'),
-    "allow_gaps": (lambda it: type(it) is bool or _is_texts(it), 'true, or a list such as ["api -> db"]'),
+    "allow_gaps": (
+        lambda value: type(value) is bool or _is_texts(value),
+        'true, or a list such as ["api -> db"]',
+    ),
     "may_reach": (_is_servers, 'a list of hosts or sockets, such as ["mail.example.com", "localhost:9200"]'),
     "may_write": (_is_texts, 'a list of files or folders, such as ["test-results", "~/.m2"]'),
     "ignore": (_is_texts, 'a regular expression or a list of them, such as "^audit_log$"'),
@@ -170,15 +190,18 @@ KEYS: _Keys = {
     "quiet_s": _SECONDS,
     "within_s": _SECONDS,
     "late_watch_s": (
-        lambda it: _is_seconds(it) or (type(it) is int and it == 0),
+        lambda value: _is_seconds(value) or (type(value) is int and value == 0),
         "a number of seconds, or 0",
     ),
     "timeout_s": _SECONDS,
     "start_s": _SECONDS,
     "entry": (_is_text, 'the name of a role, such as "api"'),
     "front": _PORT,
-    "compose": (lambda it: it and _is_texts(it), 'a Compose file or a list of them, such as "compose.yml"'),
-    **_OF_COMPOSE,
+    "compose": (
+        lambda value: value and _is_texts(value),
+        'a Compose file or a list of them, such as "compose.yml"',
+    ),
+    **_COMPOSE_KEYS,
 }
 SERVICE_KEYS: _Keys = {
     "run": _SHELL,
@@ -188,10 +211,13 @@ SERVICE_KEYS: _Keys = {
     "env": (_is_table, 'a table, such as { DATABASE_URL = "$DB_URL" }'),
 }
 STORE_KEYS: _Keys = {
-    "store": (lambda it: it in STORES, "one of " + ", ".join(f'"{it}"' for it in STORES)),
+    "store": (lambda value: value in STORES, "one of " + ", ".join(f'"{store}"' for store in STORES)),
     "dump": (_is_text, 'the path of a file, such as "dump.sql"'),
-    "database": (lambda it: _is_text(it) and _NAME.fullmatch(it), 'a name, such as "shop"'),
-    "user": (lambda it: _is_text(it) and _NAME.fullmatch(it) and it != "root", 'a name other than "root"'),
+    "database": (lambda value: _is_text(value) and _NAME.fullmatch(value), 'a name, such as "shop"'),
+    "user": (
+        lambda value: _is_text(value) and _NAME.fullmatch(value) and value != "root",
+        'a name other than "root"',
+    ),
     "password": (_is_text, "a text"),
     "idempotency_key": (
         _is_text,
@@ -226,34 +252,20 @@ def _app_file(path: Path, table: dict[str, Any]) -> AppFile:
     compose = _composed(path, table)
     if not (compose or table.get("roles")):
         raise PlanError(f'roles: missing; expected {KEYS["roles"][1]}, or compose = "compose.yml"')
-    roles = {name: _role(name, it, path.parent) for name, it in table.get("roles", {}).items()}
+    roles = {name: _role(name, value, path.parent) for name, value in table.get("roles", {}).items()}
     if len(set(map(variable, roles))) < len(roles):
         raise PlanError("roles: two names differ only in case, or in - and _; rename one")
-    for name, command in table.get("commands", {}).items():
-        # A key below [commands] belongs to that table, so this slip would otherwise run as a command.
-        if name in KEYS and (name != "baseline" or str(command).endswith(".toml")):
-            raise PlanError(f"commands.{name}: {_misplaced(name)}, or rename the command")
-        if not re.fullmatch(r"\w[\w-]{0,60}", name):
-            raise PlanError(f"commands.{name!r}: expected a name of letters, digits, - and _")
-        _check("commands.", {name: command}, {name: _SHELL})
-    services = {name: it for name, it in roles.items() if isinstance(it, ServiceRole)}
-    served = [name for name, it in services.items() if it.port]
+    _check_commands(table.get("commands", {}))
+
+    services = {name: role for name, role in roles.items() if isinstance(role, ServiceRole)}
+    servers = [name for name, service in services.items() if service.port]
     if not compose:
-        expect_roles("restart", _listed(table.get("restart", [])), services, "`run`")
-        expect_roles("entry", _listed(table.get("entry", [])), served, "`port`")
-    entry = table.get("entry") or ("api" if "api" in served else next(reversed(served), None))
-    lists = {key: _listed(table.get(key, [])) for key in ("ignore", "cache", "restart", "known")}
-    for key, pattern in [(name, it) for name in ("ignore", "cache") for it in lists[name]]:
-        try:
-            re.compile(pattern)
-        except (re.error, OverflowError) as error:
-            raise PlanError(
-                f"{key}: {pattern!r:.60} has an error ({error}); expected {KEYS[key][1]}"
-            ) from None
-    times = {key: table[key] for key in ("quiet_s", "within_s", "timeout_s", "late_watch_s") if key in table}
-    options: dict[str, Any] = lists | times
-    if "baseline" in table:
-        options["baseline"] = path.parent / table["baseline"]
+        expect_roles("restart", _as_list(table.get("restart", [])), services, "`run`")
+        expect_roles("entry", _as_list(table.get("entry", [])), servers, "`port`")
+    entry = table.get("entry")
+    if not entry and servers:
+        entry = "api" if "api" in servers else servers[-1]
+
     return AppFile(
         path=path,
         roles=roles,
@@ -261,67 +273,105 @@ def _app_file(path: Path, table: dict[str, Any]) -> AppFile:
         start_s=table.get("start_s", 300),
         prepare=table.get("prepare", ""),
         commands=table.get("commands", {}),
-        rules=Rules(**options),
+        rules=_rules(path, table),
         allow_gaps=table.get("allow_gaps", False),
         compose=compose,
-        may_reach=_listed(table.get("may_reach", [])),
-        may_write=_listed(table.get("may_write", [])),
+        may_reach=_as_list(table.get("may_reach", [])),
+        may_write=_as_list(table.get("may_write", [])),
     )
 
 
+def _check_commands(commands: Mapping[str, object]) -> None:
+    for name, command in commands.items():
+        # A key below [commands] belongs to that table, so this slip would otherwise run as a command.
+        if name in KEYS and (name != "baseline" or str(command).endswith(".toml")):
+            raise PlanError(f"commands.{name}: {_misplaced(name)}, or rename the command")
+        if not re.fullmatch(r"\w[\w-]{0,60}", name):
+            raise PlanError(f"commands.{name!r}: expected a name of letters, digits, - and _")
+        _check("commands.", {name: command}, {name: _SHELL})
+
+
+def _rules(path: Path, table: Mapping[str, Any]) -> Rules:
+    options: dict[str, Any] = {
+        key: _as_list(table.get(key, [])) for key in ("ignore", "cache", "restart", "known")
+    }
+    for key in ("ignore", "cache"):
+        for pattern in options[key]:
+            try:
+                re.compile(pattern)
+            except (re.error, OverflowError) as error:
+                _, expected = KEYS[key]
+                raise PlanError(
+                    f"{key}: {pattern!r:.60} has an error ({error}); expected {expected}"
+                ) from None
+    options |= {
+        key: table[key] for key in ("quiet_s", "within_s", "timeout_s", "late_watch_s") if key in table
+    }
+    if "baseline" in table:
+        options["baseline"] = path.parent / table["baseline"]
+    return Rules(**options)
+
+
 def _composed(path: Path, table: Mapping[str, Any]) -> Composed | None:
+    """Return the system that the key `compose` describes, or None if the file has no such key."""
     if "compose" not in table:
-        for key in table.keys() & _OF_COMPOSE.keys():
+        if useless_keys := table.keys() & _COMPOSE_KEYS.keys():
             raise PlanError(
-                f"{key}: this key works only with a Compose file; remove the key,"
+                f"{useless_keys.pop()}: this key works only with a Compose file; remove the key,"
                 ' or replace the roles with compose = "compose.yml"'
             )
         return None
-    for key in table.keys() & {"roles", "front"}:
+    if conflicting_keys := table.keys() & {"roles", "front"}:
         raise PlanError(
-            f"{key}: this key cannot be combined with `compose`, since the Compose file has the services and"
-            " their ports; remove one of the two keys"
+            f"{conflicting_keys.pop()}: this key cannot be combined with `compose`, since the Compose file has the"
+            " services and their ports; remove one of the two keys"
         )
-    files = [path.absolute().parent / name for name in _listed(table["compose"])]
+
+    folder = path.absolute().parent
+    files = [folder / name for name in _as_list(table["compose"])]
     for file in files:
         if not file.is_file():
             raise PlanError(f"there is no file {file}")
     # `docker compose up` adds this file by itself, and it often has the ports and mounts for development.
     if isinstance(table["compose"], str) and files[0].stem in ("compose", "docker-compose"):
         files += sorted(files[0].parent.glob(f"{files[0].stem}.override.y*ml"))[-1:]
-    may_reach = _listed(table.get("may_reach", []))
-    stubs = {
-        it: path.absolute().parent / "stubs" / it.partition(":")[0] for it in _listed(table.get("stubs", []))
-    }
+
+    stubs = {host: folder / "stubs" / host.partition(":")[0] for host in _as_list(table.get("stubs", []))}
     return Composed(
-        files,
-        table.get("services", {}),
-        may_reach,
-        table.get("keep_ports", True),
-        table.get("start_s", 300),
-        stubs,
+        compose=files,
+        services=table.get("services", {}),
+        may_reach=_as_list(table.get("may_reach", [])),
+        keep_ports=table.get("keep_ports", True),
+        start_s=table.get("start_s", 300),
+        stubs=stubs,
     )
 
 
-def _role(name: str, said: object, folder: Path) -> StoreRole | ServiceRole:
+def _role(name: str, definition: object, folder: Path) -> StoreRole | ServiceRole:
+    """Parse one entry of `roles`, which is the name of a kind of store or a table."""
     key = f"roles.{name}"
-    if name in KEYS and not _is_table(said) and said not in STORES:
+    if name in KEYS and not _is_table(definition) and definition not in STORES:
         raise PlanError(f"{key}: {_misplaced(name)}")
-    if not _NAME.fullmatch(name) or name.lower() in _TAKEN:
+    if not _NAME.fullmatch(name) or name.lower() in _RESERVED_NAMES:
         raise PlanError(
-            f"roles.{name!r}: choose a name of letters, digits, - and _, but not {', '.join(_TAKEN)}"
+            f"roles.{name!r}: choose a name of letters, digits, - and _, but not {', '.join(_RESERVED_NAMES)}"
         )
-    table: dict[str, Any] = said if isinstance(said, dict) else {"store": said}
+    table: dict[str, Any] = definition if isinstance(definition, dict) else {"store": definition}
     is_address = re.search(r"://|:\d|^external$", str(table.get("store")), re.IGNORECASE)
-    if is_address or (table.keys() & {"external", "url", "host", "address"} and "run" not in table):
+    has_address_key = table.keys() & {"external", "url", "host", "address"}
+    if is_address or (has_address_key and "run" not in table):
         raise PlanError(f"{key}: this role names a server that is already running. {LOAD_A_DUMP}")
-    if not isinstance(said, dict) and said not in STORES:
+    if not isinstance(definition, dict) and definition not in STORES:
         raise PlanError(
             f"{key}: expected {STORE_KEYS['store'][1]}, or a service such as"
-            f' {{ port = 8000, run = "node server.js" }}{_meant(str(said).lower(), STORES)}'
+            f' {{ port = 8000, run = "node server.js" }}{_suggestion(str(definition).lower(), STORES)}'
         )
     if table.keys() & STORE_KEYS.keys() and "run" not in table:
         return _store(key, table, folder)
+    return _service(key, table)
+
+
+def _service(key: str, table: dict[str, Any]) -> ServiceRole:
     _check(f"{key}.", table, SERVICE_KEYS)
     if "run" not in table:
         raise PlanError(
@@ -367,7 +417,9 @@ def _check(prefix: str, table: Mapping[str, object], keys: _Keys) -> None:
             where = prefix + (key if key.isprintable() else repr(key))
             if key in KEYS:
                 raise PlanError(f"{where}: {_misplaced(key)}")
-            raise PlanError(f"{where}: no such key; there are: {', '.join(keys)}{_meant(key.lower(), keys)}")
+            raise PlanError(
+                f"{where}: no such key; there are: {', '.join(keys)}{_suggestion(key.lower(), keys)}"
+            )
         fits, expected = keys[key]
         if not fits(value):
             raise PlanError(f"{prefix}{key}: expected {expected}")
@@ -385,9 +437,10 @@ def _misplaced(key: str) -> str:
     return f"`{key}` is a key of the whole file; move it above the first [heading]"
 
 
-def _meant(word: str, words: Collection[str]) -> str:
-    return "".join(f"; did you mean {it}?" for it in get_close_matches(word, words, n=1))
+def _suggestion(word: str, words: Collection[str]) -> str:
+    matches = get_close_matches(word, words, n=1)
+    return f"; did you mean {matches[0]}?" if matches else ""
 
 
-def _listed(value: Any) -> list[Any]:
+def _as_list(value: Any) -> list[Any]:
     return value if isinstance(value, list) else [value]

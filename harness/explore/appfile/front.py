@@ -21,15 +21,20 @@ from crosswind.harness.explore.appfile.replay import BROKEN, Request
 from crosswind.harness.scripted import App
 
 MOST_BODY_BYTES = 64 * 2**20
-_MOST_LINE_BYTES = 2**16
+_MAX_LINE_BYTES = 2**16
 WEBSOCKET = "it opens a WebSocket, whose messages were passed on and cannot be replayed"
 NO_ANSWER = "the application did not answer it during the recording"
-_OF_ONE_HOP = "connection|keep-alive|proxy-connection|te|transfer-encoding|upgrade|trailer"
-_NOT_SENT = re.compile(f"{_OF_ONE_HOP}|content-length|expect|accept-encoding", re.IGNORECASE)
+_HOP_BY_HOP_HEADERS = "connection|keep-alive|proxy-connection|te|transfer-encoding|upgrade|trailer"
+_NOT_SENT = re.compile(f"{_HOP_BY_HOP_HEADERS}|content-length|expect|accept-encoding", re.IGNORECASE)
 
 
 class _Refusal(Exception):
-    """A request that is not passed on. The arguments are the status and the reason."""
+    """A request that is not passed on."""
+
+    def __init__(self, status: int, reason: str) -> None:
+        super().__init__(status, reason)
+        self.status = status
+        self.reason = reason
 
 
 class Front:
@@ -41,13 +46,14 @@ class Front:
     def __init__(self) -> None:
         self.recorder: Recorder | None = None
         self._listeners: list[socket.socket] = []
-        self._links: set[socket.socket] = set()
+        self._connections: set[socket.socket] = set()
 
     def serve(self, app: App, role: str, listener: socket.socket) -> None:
         def accept() -> None:
             with suppress(OSError):
                 while True:
-                    _start(partial(self._handle, app, role, listener.accept()[0]))
+                    client, _ = listener.accept()
+                    _start(partial(self._handle, app, role, client))
 
         if listener not in self._listeners:
             self._listeners.append(listener)
@@ -57,41 +63,45 @@ class Front:
     def hang_up(self) -> None:
         """End the recording's streams and long polls."""
         self.recorder = None
-        _shut(*self._links)
+        _shut(*self._connections)
 
     def close(self) -> None:
-        _shut(*self._listeners, *self._links)
+        _shut(*self._listeners, *self._connections)
         for listener in self._listeners:
             listener.close()
 
     def _handle(self, app: App, role: str, client: socket.socket) -> None:
         with suppress(*BROKEN), client, client.makefile("rb") as reader, socket.socket() as server:
-            self._links.update((client, server))
+            self._connections.update((client, server))
             try:
                 self._pass_on(app, role, client, reader, server)
             except _Refusal as refusal:
-                client.sendall("HTTP/1.1 {} \r\nConnection: close\r\n\r\n{}\n".format(*refusal.args).encode())
+                client.sendall(
+                    f"HTTP/1.1 {refusal.status} \r\nConnection: close\r\n\r\n{refusal.reason}\n".encode()
+                )
                 client.shutdown(socket.SHUT_WR)
                 while reader.read1():  # unread bytes would reset the connection
                     pass
             finally:
-                self._links.difference_update((client, server))
+                self._connections.difference_update((client, server))
 
     def _pass_on(
         self, app: App, role: str, client: socket.socket, reader: BufferedReader, server: socket.socket
     ) -> None:
+        """Read one request from a client, send it to the application, and send the response back."""
         # A service's own call is a part of the request that it serves, so it must not wait for that request's end.
-        is_own = _is_of_service(app, client, if_closed=not self.recorder)
+        is_from_service = _is_of_service(app, client, if_closed=not self.recorder)
         request = _read_head(role, reader)
-        recorder = None if is_own else self.recorder
-        if not (is_own or recorder):
+        recorder = None if is_from_service else self.recorder
+        if not (is_from_service or recorder):
             raise _Refusal(503, "the recording is over")
-        address = app.address(role, direct=is_own)
-        gaps = recorder.recording.passed if recorder else {}
+        address = app.address(role, direct=is_from_service)
+        unrecorded_requests = recorder.recording.passed if recorder else {}
         if recorder:
             recorder.recording.seen += 1
+
         if request.header("upgrade").lower() == "websocket":
-            gaps[request.name()] = WEBSOCKET
+            unrecorded_requests[request.name()] = WEBSOCKET
             server.connect((address.host, address.port))
             server.sendall(request.head())
             _start(partial(_pump, reader.read1, server))
@@ -102,29 +112,32 @@ class Front:
             try:
                 server.connect((address.host, address.port))
                 response = request.send(server)
-                kind = response.getheader("Content-Type", "")
-                return response, None if re.search(
-                    "event-stream|ndjson|x-mixed-replace", kind
-                ) else response.read()
+                content_type = response.getheader("Content-Type", "")
+                is_stream = re.search("event-stream|ndjson|x-mixed-replace", content_type)
+                body = None if is_stream else response.read()
+                return response, body
             except BROKEN:
                 raise _Refusal(502, NO_ANSWER) from None
 
         try:
             if request.header("expect").lower() == "100-continue":
                 client.sendall(b"HTTP/1.1 100 Continue\r\n\r\n")
-            headers = [header for header in request.headers if not _NOT_SENT.fullmatch(header[0])]
+            headers = [(name, value) for name, value in request.headers if not _NOT_SENT.fullmatch(name)]
             request = replace(request, headers=headers, body=_read_body(request, reader))
-            fetched = recorder.record(request, fetch) if recorder else fetch()
+            response, body = recorder.record(request, fetch) if recorder else fetch()
         except _Refusal as refusal:
             if self.recorder:
-                gaps.setdefault(request.name(), refusal.args[1])
+                unrecorded_requests.setdefault(request.name(), refusal.reason)
             raise
-        with fetched[0]:
-            _answer(app, request, fetched, client)
+        with response:
+            _send_response(app, request, (response, body), client)
 
 
 def _is_of_service(app: App, client: socket.socket, *, if_closed: bool) -> bool:
-    """Tell whether a process of the application has made a connection."""
+    """Tell whether a process of the application has made a connection.
+
+    if_closed: the answer if the other end is closed already, so that its owner is unknown
+    """
     from crosswind.clusters.proxies.socket_watch import owners, sockets  # only for Linux
 
     pids = [pid for name in app.names if (pid := app.node(name).pid)]
@@ -137,79 +150,102 @@ def _is_of_service(app: App, client: socket.socket, *, if_closed: bool) -> bool:
 
 
 def _line(reader: BufferedReader) -> str:
-    line = reader.readline(_MOST_LINE_BYTES)
+    line = reader.readline(_MAX_LINE_BYTES)
     if not line.endswith(b"\n"):
         raise _Refusal(400, "a line of the request is cut off or too long")
     return line.rstrip(b"\r\n").decode(errors="surrogateescape")
 
 
 def _read_head(role: str, reader: BufferedReader) -> Request:
-    start = reader.peek()[:1].isalpha() and re.fullmatch(r"([A-Za-z-]+) (.+) HTTP/1\.[01]", _line(reader))
-    if not start:
+    # Another protocol may never send the end of a line, so the first byte is checked before a line is read.
+    starts_with_letter = reader.peek()[:1].isalpha()
+    request_line = (
+        re.fullmatch(r"([A-Za-z-]+) (.+) HTTP/1\.[01]", _line(reader)) if starts_with_letter else None
+    )
+    if not request_line:
         raise _Refusal(400, "only plain HTTP/1 is recorded")
-    fields = (it.partition(":") for it in iter(partial(_line, reader), ""))
-    return Request(role, start[1], start[2], [(name, value.strip(" \t")) for name, _, value in fields], b"")
+    method, target = request_line.groups()
+    headers = []
+    while line := _line(reader):
+        name, _, value = line.partition(":")
+        headers.append((name, value.strip(" \t")))
+    return Request(role, method, target, headers, b"")
 
 
 def _read_body(request: Request, reader: BufferedReader) -> bytes:
     body = bytearray()
 
-    def read(length: str, base: int) -> int:
+    def read_part(length: str, base: int) -> int:
+        """Append as many bytes to the body as `length` says, and return their number."""
         if not re.fullmatch("[0-9]{1,20}" if base == 10 else "[0-9a-fA-F]+", length):
             raise _Refusal(400, "the length of its body is no number")
-        if len(body) + (size := int(length, base)) > MOST_BODY_BYTES:
+        size = int(length, base)
+        if len(body) + size > MOST_BODY_BYTES:
             raise _Refusal(
                 413, f"its body has more than {MOST_BODY_BYTES >> 20} MB, so the recorder answered 413"
             )
-        body.extend(data := reader.read(size))
+        data = reader.read(size)
+        body.extend(data)
         if len(data) < size:
             raise _Refusal(400, "its body is cut off")
         return size
 
     if "chunked" in request.header("transfer-encoding").lower():
-        while read(_line(reader).partition(";")[0].strip(), 16):
-            _line(reader)
+        while read_part(_line(reader).partition(";")[0].strip(), 16):
+            _line(reader)  # the line break after the chunk
         while _line(reader):  # the trailers
             pass
     else:
-        read(request.header("content-length") or "0", 10)
+        read_part(request.header("content-length") or "0", 10)
     return bytes(body)
 
 
-def _answer(app: App, request: Request, fetched: Fetched, client: socket.socket) -> None:
-    (response, body) = fetched
-    real = app.address(request.role, direct=True)
+def _send_response(app: App, request: Request, fetched: Fetched, client: socket.socket) -> None:
+    """Send a response to the client, with the application's own address replaced by the recorder's."""
+    response, body = fetched
+    direct = app.address(request.role, direct=True)
     # An application that was not given $URL puts one of these into its links, which lead past the recorder.
-    names = (app.address(request.role), real, f"localhost:{real.port}", f"127.0.0.1:{real.port}")
-    own = re.compile(rf"http://(?:{'|'.join(map(re.escape, map(str, names)))})\b".encode())
-    url = f"http://{request.header('host')}".encode(errors="surrogateescape")
-    headers = [it for it in response.getheaders() if not re.fullmatch(_OF_ONE_HOP, it[0].lower())]
+    addresses = (app.address(request.role), direct, f"localhost:{direct.port}", f"127.0.0.1:{direct.port}")
+    alternatives = "|".join(re.escape(str(address)) for address in addresses)
+    application_url = re.compile(rf"http://(?:{alternatives})\b".encode())
+    recorder_url = f"http://{request.header('host')}".encode(errors="surrogateescape")
+
+    def with_recorder_url(data: bytes) -> bytes:
+        return application_url.sub(lambda _: recorder_url, data)
+
+    headers = [
+        (name, value)
+        for name, value in response.getheaders()
+        if not re.fullmatch(_HOP_BY_HOP_HEADERS, name.lower())
+    ]
     if body:
-        body = own.sub(lambda _: url, body) if "html" in response.getheader("Content-Type", "") else body
-        headers = [header for header in headers if header[0].lower() != "content-length"]
+        if "html" in response.getheader("Content-Type", ""):
+            body = with_recorder_url(body)
+        headers = [(name, value) for name, value in headers if name.lower() != "content-length"]
         headers.append(("Content-Length", str(len(body))))
     lines = [
         f"HTTP/1.1 {response.status} {response.reason}",
         *map(": ".join, headers),
         "Connection: close\r\n\r\n",
     ]
-    client.sendall(own.sub(lambda _: url, "\r\n".join(lines).encode("latin-1")) + (body or b""))
+    head = with_recorder_url("\r\n".join(lines).encode("latin-1"))
+    client.sendall(head + (body or b""))
     if body is None:
         _pump(response.read1, client)
 
 
 def _pump(read: Callable[[int], bytes], target: socket.socket) -> None:
     with suppress(*BROKEN, ValueError):  # the other direction may have closed the reader
-        while data := read(_MOST_LINE_BYTES):
+        while data := read(_MAX_LINE_BYTES):
             target.sendall(data)
     _shut(target)
 
 
-def _shut(*links: socket.socket) -> None:
+def _shut(*connections: socket.socket) -> None:
     """Wake the threads that wait on these sockets."""
-    for link in links:
+    for connection in connections:
         with suppress(OSError):
-            link.shutdown(socket.SHUT_RDWR)
+            connection.shutdown(socket.SHUT_RDWR)
 
 
 def _start(function: Callable[[], None]) -> None:

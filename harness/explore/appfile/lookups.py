@@ -23,28 +23,30 @@ _KEY = re.compile(r"[^\W\d]|.{5}")
 
 
 def is_lookup(read: Recorded, write: Recorded) -> bool:
+    """Tell whether a read has looked in vain for what a write then creates."""
     if work(read.changes) or write.status >= "400":
         return False
-    asked, sent = (
-        {value for value in (*it.query.values(), *it.fields.values()) if _KEY.search(value)}
-        for it in (read.request, write.request)
-    )
-    keys = {*asked, read.request.parts[-1]} & sent
+    last_segment = read.request.parts[-1]
+    keys = (_possible_keys(read) | {last_segment}) & _possible_keys(write)
     if read.status == "404":
         return True
     if read.text is None or not keys or read.status >= "300":
         return False
     # A reply may repeat the question beside its empty result. A row that was found lies deeper in it.
-    nested = {leaf for path, leaf in leaves(read.text) if "." in path}
-    return not keys <= nested
+    nested_values = {leaf for path, leaf in leaves(read.text) if "." in path}
+    return not keys <= nested_values
+
+
+def _possible_keys(recorded: Recorded) -> set[str]:
+    request = recorded.request
+    return {value for value in (*request.query.values(), *request.fields.values()) if _KEY.search(value)}
 
 
 def get_or_create(read: Recorded, write: Recorded, keyring: Keyring, app: App) -> Reply:
     """Repeat the read, and the write if the read still finds nothing. To find and to create are the same success."""
     reply = keyring.replay(read, app)
-    if reply.status == read.status and (
-        read.status == "404" or _plain(reply.text) == _plain(read.text or "")
-    ):
+    has_same_result = read.status == "404" or _plain(reply.text) == _plain(read.text or "")
+    if reply.status == read.status and has_same_result:
         reply = keyring.replay(write, app)
     return Reply(Answer.SUCCESS, write.status) if reply.answer is Answer.SUCCESS else reply
 

@@ -23,44 +23,60 @@ def routes_of(requests: Sequence[Recorded]) -> dict[Recorded, str]:
         # An id may look like a word, as in /users/alice. Rows then hold it before the request is sent.
         ids |= {str(value) for change in request.changes for value in (change.old or {}).values()}
         routes[request] = request.request.name(ids)
-        ids |= {str(value) for change in request.changes for value in (change.new or {}).values()} - set(
-            request.request.parts
-        )
+        new_values = {str(value) for change in request.changes for value in (change.new or {}).values()}
+        ids |= new_values - set(request.request.parts)
     return routes
 
 
 def names_of(routes: dict[Recorded, str]) -> dict[Recorded, str]:
     """Add to each route the words in which its requests differ, as in "POST /index.php?action=pay"."""
     groups: dict[str, dict[Recorded, dict[int | str, str]]] = defaultdict(dict)
-    for it, name in routes.items():
-        groups[name][it] = dict(_words(it, name))
+    for request, name in routes.items():
+        groups[name][request] = dict(_words(request, name))
+
     names = {}
     for name, group in groups.items():
-        common = set.intersection(*(set(it.items()) for it in group.values()))
+        common_words = set.intersection(*(set(words.items()) for words in group.values()))
         method, path, *operation = name.split(" ")
-        for it, words in group.items():
-            own = {place: word for place, word in words.items() if (place, word) not in common}
-            spelled = "/".join(own.get(place, part) for place, part in enumerate(path.split("/")))
-            query = "&".join(word for place, word in own.items() if isinstance(place, str))
-            names[it] = " ".join([method, f"{spelled}?{query}" if query else spelled, *operation])
+        for request, words in group.items():
+            # A word's location is an index into the path, or the name of a parameter.
+            distinct_words = {
+                location: word for location, word in words.items() if (location, word) not in common_words
+            }
+            target = "/".join(distinct_words.get(index, part) for index, part in enumerate(path.split("/")))
+            query = "&".join(word for location, word in distinct_words.items() if isinstance(location, str))
+            if query:
+                target += f"?{query}"
+            names[request] = " ".join([method, target, *operation])
     return names
 
 
 def _words(recorded: Recorded, name: str) -> Iterator[tuple[int | str, str]]:
-    """Yield the words that a request's route lacks, with their place in the path or their parameter."""
+    """Yield the words that a request's route lacks, each with its index in the path or the name of its parameter."""
     request = recorded.request
-    masked = name.split(" ")[1].split("/")
-    for place, part in enumerate(request.name().split(" ")[1].split("/")):
+    masked_segments = _path_segments(name)
+    for index, segment in enumerate(_path_segments(request.name())):
         # What follows an id is seldom another id, even if some row holds that word.
-        if masked[place - 1] == "*":
-            yield place, part
-    data = {
-        leaf for change in recorded.changes for row in (change.old, change.new) for _, leaf in leaves(row)
-    }
-    for key, value in (request.fields | (query := request.query)).items():
-        if _OPERATION.fullmatch(key) or (
-            key in query and recorded.changes and (not value or value not in data)
-        ):
+        if masked_segments[index - 1] == "*":
+            yield index, segment
+
+    stored_values: set[str | None] = set()
+    for change in recorded.changes:
+        for row in (change.old, change.new):
+            stored_values.update(leaf for _, leaf in leaves(row))
+    query = request.query
+    for key, value in (request.fields | query).items():
+        # A parameter whose value the request does not store is no data, so it may choose an operation.
+        is_unstored_parameter = (
+            key in query and recorded.changes and (not value or value not in stored_values)
+        )
+        if _OPERATION.fullmatch(key) or is_unstored_parameter:
             word = route(f"{key}/{value}").replace("/", "=", 1).removesuffix("=")
-            if "*" not in word.split("=") and hide(word) == word:
+            has_id = "*" in word.split("=")
+            if not has_id and hide(word) == word:
                 yield key, word
+
+
+def _path_segments(name: str) -> list[str]:
+    """Return the segments of the path in a name such as "POST /orders/*/pay"."""
+    return name.split(" ")[1].split("/")

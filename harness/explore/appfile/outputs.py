@@ -14,8 +14,8 @@ from crosswind.clusters.confinement.view import View, real_path
 # A database would apply such a file to its data: those of SQLite and DuckDB.
 _JOURNAL = re.compile(r"(.+)[-.](wal2?|shm|journal|mj[0-9A-F]+)")
 # The folders of LevelDB and RocksDB, PostgreSQL, MySQL and MongoDB, where any new file may be a journal.
-_OF_A_DATABASE = ("CURRENT", "PG_VERSION", "ibdata1", "WiredTiger")
-_OF_PACKAGES = {"node_modules", "site-packages", "vendor"}
+_DATABASE_MARKERS = ("CURRENT", "PG_VERSION", "ibdata1", "WiredTiger")
+_PACKAGE_FOLDERS = {"node_modules", "site-packages", "vendor"}
 
 
 def keep_outputs(view: View, files: Mapping[Path, bool], tops: Collection[Path]) -> list[Path]:
@@ -24,43 +24,44 @@ def keep_outputs(view: View, files: Mapping[Path, bool], tops: Collection[Path])
     files: {a file that the command has written: whether it is new}. tops: the folders that get them
     """
     files = {
-        path: it
-        for path, it in files.items()
+        path: is_new
+        for path, is_new in files.items()
         if is_within(path, tops) and {".git", "__pycache__"}.isdisjoint(path.parts)
     }
     # Half an update breaks what worked: the new version of a package, say, beside the old one that was deleted.
-    updated = {file.parent for file in files if not os.path.lexists(below(view.root, file))}
-    for folder in {above for file in files for above in file.parents}:
-        if folder.name in _OF_PACKAGES or os.path.lexists(below(view.root, folder / "pyvenv.cfg")):
-            updated.add(folder)
-    updated -= {above for top in tops for above in (top, *top.parents)}
-    dropped = []
+    updated_folders = {file.parent for file in files if not os.path.lexists(below(view.root, file))}
+    for folder in {parent for file in files for parent in file.parents}:
+        if folder.name in _PACKAGE_FOLDERS or os.path.lexists(below(view.root, folder / "pyvenv.cfg")):
+            updated_folders.add(folder)
+    updated_folders -= {parent for top in tops for parent in (top, *top.parents)}
+
+    dropped_files = []
     for path, is_new in sorted(files.items()):
-        is_output = is_new and updated.isdisjoint(path.parents) and not _is_journal(view, path, files)
+        is_output = is_new and updated_folders.isdisjoint(path.parents) and not _is_journal(view, path, files)
         if not (is_output and _copy(below(view.tree, path), path)):
-            dropped.append(path)
-    return dropped
+            dropped_files.append(path)
+    return dropped_files
 
 
 def _is_journal(view: View, path: Path, files: Mapping[Path, bool]) -> bool:
     """Tell whether a file belongs to a database that is older than the command."""
-    databases = [folder / name for folder in path.parents[:3] for name in _OF_A_DATABASE]
-    if found := _JOURNAL.fullmatch(path.name):
-        databases.append(path.parent / found[1])
+    databases = [folder / name for folder in path.parents[:3] for name in _DATABASE_MARKERS]
+    if match := _JOURNAL.fullmatch(path.name):
+        databases.append(path.parent / match[1])
     return any(
-        not files.get(it) and (os.path.lexists(it) or os.path.lexists(below(view.tree, it)))
-        for it in databases
+        not files.get(database) and (os.path.lexists(database) or os.path.lexists(below(view.tree, database)))
+        for database in databases
     )
 
 
-def _copy(private: Path, path: Path) -> bool:
+def _copy(private_copy: Path, path: Path) -> bool:
     try:
         path.parent.mkdir(parents=True, exist_ok=True)
-        if private.is_symlink():
-            path.symlink_to(real_path(str(private.readlink())))
-        elif private.is_file():
+        if private_copy.is_symlink():
+            path.symlink_to(real_path(str(private_copy.readlink())))
+        elif private_copy.is_file():
             path.touch(0o600, exist_ok=False)
-            shutil.copy2(private, path)
+            shutil.copy2(private_copy, path)
     except OSError:
         return False
     return True

@@ -25,13 +25,14 @@ _WORD = re.compile(r"[\w-]+")
 class Example:
     """A recorded request that can be replayed.
 
-    place: its position in the recording. number: its position among the requests of its name, from 1
-    facts: its changes, without those that look like bookkeeping. They only decide what is tried first
+    index:  its position in the recording
+    number: its position among the requests of its name, from 1
+    facts:  its changes, without those that look like bookkeeping. They only decide what is tried first
     """
 
     recorded: Recorded
     action: Action
-    place: int
+    index: int
     number: int
     shape: Shape
     facts: Sequence[Fact]
@@ -49,7 +50,7 @@ class Example:
 
     @cached_property
     def tables(self) -> set[str]:
-        return {it.table.rpartition(".")[2] for it in self.facts}
+        return {fact.table.rpartition(".")[2] for fact in self.facts}
 
     @cached_property
     def uses(self) -> set[str]:
@@ -60,7 +61,10 @@ class Example:
     def rows(self) -> dict[str, set[tuple[str, str]]]:
         """Return the tables and keys of the changed rows, by the kind of change."""
         kinds = ("insert", "update", "delete")
-        return {kind: {(it.table, it.change.key) for it in self.facts if it.kind == kind} for kind in kinds}
+        return {
+            kind: {(fact.table, fact.change.key) for fact in self.facts if fact.kind == kind}
+            for kind in kinds
+        }
 
     def mentions(self, rows: set[tuple[str, str]]) -> bool:
         return any(key and key in self.words for _, key in rows)
@@ -71,34 +75,42 @@ Pair = tuple[Example, Example]
 
 def rank(pair: Pair) -> tuple[int, ...]:
     """Return a key that is higher if two requests, in their recorded order, are likelier to have a race."""
-    a, b = pair
-    is_parent = a.mentions(b.rows["delete"])
+    first, second = pair
+    second_deletes_parent = first.mentions(second.rows["delete"])
     # An edit cannot run before its row is made, but a parent can be deleted before it has a child.
-    is_dependent = not is_parent and bool(a.rows["insert"] & (b.rows["update"] | b.rows["delete"]))
+    second_edits_new_row = first.rows["insert"] & (second.rows["update"] | second.rows["delete"])
+    second_needs_first = (
+        not second_deletes_parent and second_edits_new_row and second.mentions(first.rows["insert"])
+    )
+    # Such a request is refused as soon as another one has changed its row.
+    second_is_conditional = second.recorded.request.header("if-match")
+    rows_updated_by_both = first.rows["update"] & second.rows["update"]
+    second_uses_first = bool(first.tables & second.uses)
+    first_uses_second = bool(second.tables & first.uses or not second.recorded.changes)
     return (
-        a.content != b.content,
-        not (is_dependent and b.mentions(a.rows["insert"])),
-        # Such a request is refused as soon as another one has changed its row.
-        not b.recorded.request.header("if-match"),
-        bool(a.rows["update"] & b.rows["update"]),
-        bool(a.rows["update"] & b.rows["delete"]) or is_parent,
-        a.action.name == b.action.name,
-        bool(a.tables & b.uses) + bool(b.tables & a.uses or not b.recorded.changes),
-        len(a.rows["update"] & b.rows["update"]),
-        len(a.words & b.words),
-        a.place - b.place,
+        first.content != second.content,
+        not second_needs_first,
+        not second_is_conditional,
+        bool(rows_updated_by_both),
+        bool(first.rows["update"] & second.rows["delete"]) or second_deletes_parent,
+        first.action.name == second.action.name,
+        sum([second_uses_first, first_uses_second]),
+        len(rows_updated_by_both),
+        len(first.words & second.words),
+        first.index - second.index,  # the nearer, the higher
     )
 
 
 def turn(examples: Sequence[Example]) -> tuple[bool, bool]:
     """Return a key that puts two edits of one row first, and logins and GETs last."""
-    is_aside = any(
+    has_read_or_login = any(
         example.recorded.request.method in READS or example.recorded.may_log_in for example in examples
     )
-    return is_aside, not any(
+    edits_one_row_twice = any(
         a is not b and a.action.name == b.action.name and a.rows["update"] & b.rows["update"]
         for a, b in pairwise(examples)
     )
+    return has_read_or_login, not edits_one_row_twice
 
 
 @dataclass(frozen=True, slots=True, repr=False)
@@ -113,76 +125,97 @@ class Partners:
 
     def earliest(self, race: Case, bench: Bench) -> Case:
         """Start where neither request is done, even if the second then does less than it did after the first."""
-        return next(self._working(race, bench))[1]
+        _, case = next(self._working(race, bench))
+        return case
 
     def fullest(self, race: Case, bench: Bench) -> Case:
         """Start where the two do more of their recorded work than in the earliest state."""
         starts = self._working(race, bench)
-        most_missing = next(starts)[0]
-        for missing, case in starts if most_missing else ():
-            if missing < most_missing:
-                return case
+        missing_at_earliest, _ = next(starts)
+        if missing_at_earliest:
+            for missing_count, case in starts:
+                if missing_count < missing_at_earliest:
+                    return case
         raise LeftOut("the two do no more work from a later state", Effect.NONE)
 
     def at_limit(self, race: Case, bench: Bench) -> Case:
         """Repeat one request, and start before the run after which either is refused."""
         case = self.earliest(race, bench)
-        for one, other in (case.actions, case.actions[::-1]):
+        for repeated_action, other_action in (case.actions, case.actions[::-1]):
             start = case.start
-            run = probe(bench, one, case.start)
+            run = probe(bench, repeated_action, case.start)
             for _ in range(MOST_RUNS):
-                again = probe(bench, one, run.end)
-                if not (again.works and probe(bench, other, run.end).works):
+                next_run = probe(bench, repeated_action, run.end)
+                if not (next_run.works and probe(bench, other_action, run.end).works):
                     if start is not case.start:
                         return replace(case, start=start)
                     break
                 start = run.end
-                run = again
+                run = next_run
         raise LeftOut(f"{MOST_RUNS} runs reach no limit", Effect.NONE)
 
     def _working(self, race: Case, bench: Bench) -> Iterator[tuple[int, Case]]:
         """Yield the race from states in which both requests work, with the number of changes that they lack."""
-        in_series = None
-        has_any = False
-        for a, b in self.pairs[:MOST_PAIRS]:
-            actions = (a.action, b.action) if a.action.name == race.actions[0].name else (b.action, a.action)
-            for start, guests in _starts(a, b, self.examples):
-                runs = [(guest, probe(bench, guest.action, start)) for guest in guests]
+        sequential_case = (
+            None  # the fallback: a start from which the second request works only after the first
+        )
+        has_yielded = False
+        for first, second in self.pairs[:MOST_PAIRS]:
+            actions = first.action, second.action
+            if first.action.name != race.actions[0].name:
+                actions = second.action, first.action
+
+            for start, unproven_examples in _starts(first, second, self.examples):
+                runs = [(example, probe(bench, example.action, start)) for example in unproven_examples]
                 case = replace(race, actions=actions, start=start)
-                if all(
-                    run.works or (run.changes and not it.shape and run.reply.status == it.recorded.status)
-                    for it, run in runs
-                ):
-                    has_any = True
-                    yield sum(len(it.shape - run.shape) for it, run in runs), case
-                elif start is a.recorded.before and b.shape and not in_series:
+                # A request whose recording has no shape works if it changes something and gets its recorded status.
+                all_work = all(
+                    run.works
+                    or (run.changes and not example.shape and run.reply.status == example.recorded.status)
+                    for example, run in runs
+                )
+                if all_work:
+                    has_yielded = True
+                    yield sum(len(example.shape - run.shape) for example, run in runs), case
+                elif start is first.recorded.before and second.shape and not sequential_case:
                     # A request that works only after the other one may still see half of its work.
-                    run = probe(bench, b.action, probe(bench, a.action, start).end)
-                    in_series = case if run.works and run.shape & b.shape else None
-            if has_any:
+                    after_first = probe(bench, first.action, start).end
+                    second_run = probe(bench, second.action, after_first)
+                    if second_run.works and second_run.shape & second.shape:
+                        sequential_case = case
+            if has_yielded:
                 return
-        if in_series:
-            yield 0, in_series
+
+        if sequential_case:
+            yield 0, sequential_case
         elif len(self.pairs) > MOST_PAIRS:
             raise LeftOut(f"of their examples, {MOST_PAIRS} pairs were tried, and none works from one state")
         else:
             raise LeftOut("the recording has no state in which both work", Effect.NONE)
 
 
-def _starts(a: Example, b: Example, examples: Sequence[Example]) -> Iterator[tuple[Snapshot, list[Example]]]:
-    """Yield states, each with the requests that were not recorded in it."""
-    if a.recorded.changes:
-        yield a.recorded.before, [b]
+def _starts(
+    first: Example, second: Example, examples: Sequence[Example]
+) -> Iterator[tuple[Snapshot, list[Example]]]:
+    """Yield states from which a pair may race, each with the requests that were not recorded in it."""
+    if first.recorded.changes:
+        yield first.recorded.before, [second]
+
     # The second request may need what came between the two, such as a login, while the first works only once.
-    between = [
-        example for example in examples if a.place < example.place < b.place and example.recorded.changes
+    # So the state before the second is tried without the first's changes, unless a write between them builds on those.
+    writes_between = [
+        example
+        for example in examples
+        if first.index < example.index < second.index and example.recorded.changes
     ]
-    rows = {(change.table, change.key) for change in a.recorded.changes}
-    is_needed = any(
-        a.tables & it.uses or any((change.table, change.key) in rows for change in it.recorded.changes)
-        for it in between
+    rows_of_first = {(change.table, change.key) for change in first.recorded.changes}
+    is_first_needed = any(
+        first.tables & write.uses
+        or any((change.table, change.key) in rows_of_first for change in write.recorded.changes)
+        for write in writes_between
     )
-    if rows and between and not is_needed:
-        yield b.recorded.before.without(a.recorded.before, a.recorded.after), [a, b]
-    if b.recorded.changes:
-        yield b.recorded.before, [a]
+    if rows_of_first and writes_between and not is_first_needed:
+        yield second.recorded.before.without(first.recorded.before, first.recorded.after), [first, second]
+
+    if second.recorded.changes:
+        yield second.recorded.before, [first]

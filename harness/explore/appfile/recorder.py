@@ -27,9 +27,9 @@ LONG_POLL_S = 2.0
 MOST_WAIT_S = 60.0
 # How long the stores may go on changing after a request.
 MOST_SETTLING_S = 5.0
-_LOOK_S = 0.05
+_POLL_S = 0.05
 # Replies are kept only to recognise a lookup that found nothing, and such a reply is short.
-_KEPT_BYTES = 4096
+_MAX_KEPT_BYTES = 4096
 STREAM = "its reply is a stream or a long poll, which was passed on and cannot be replayed"
 # A response with its body, which is None for a stream.
 Fetched = tuple[HTTPResponse, bytes | None]
@@ -56,8 +56,8 @@ class Recorded:
     @cached_property
     def may_log_in(self) -> bool:
         """Tell whether the request seems to exchange a password for a cookie."""
-        has_cookie = any(it.startswith(COOKIE) for it in self.tokens)
-        return has_cookie and any(re.search("(?i)pass|pwd", it) for it in self.request.fields)
+        has_cookie = any(location.startswith(COOKIE) for location in self.tokens)
+        return has_cookie and any(re.search("(?i)pass|pwd", field_name) for field_name in self.request.fields)
 
 
 @dataclass(repr=False)
@@ -91,19 +91,21 @@ class Recording:
 
 def work(changes: State) -> list[Fact]:
     """Return the changes except renewed timestamps and expiring keys, which reads and heartbeats cause too."""
-    return [it for it in Masks().view(changes).elements() if it.kind != "touch" and not it.change.expires]
+    return [
+        fact for fact in Masks().view(changes).elements() if fact.kind != "touch" and not fact.change.expires
+    ]
 
 
 def settled(stores: Stores, since: Snapshot, quiet_s: float) -> State:
     """Wait until the stores have not changed for `quiet_s`, and return their changes since a snapshot."""
     until_s = time.monotonic() + quiet_s + MOST_SETTLING_S
-    last = stores.read(since=since)
+    previous_changes = stores.read(since=since)
     while True:
         time.sleep(quiet_s)
-        now = stores.read(since=since)
-        if work(now) == work(last) or time.monotonic() > until_s:
-            return now
-        last = now
+        changes = stores.read(since=since)
+        if work(changes) == work(previous_changes) or time.monotonic() > until_s:
+            return changes
+        previous_changes = changes
 
 
 class Recorder:
@@ -122,24 +124,24 @@ class Recorder:
         self._timeout_s = timeout_s
         self._on_write = on_write
         self.recording = Recording()
-        self._last = stores.snapshot()
+        self._last_snapshot = stores.snapshot()
         self._traffic = Traffic(app, str, {})
-        self._turn = Lock()
+        self._lock = Lock()
         self._is_over = False
         # The overtaken requests that are not recorded, and the paths that need not be waited for again.
         self._overtaken: list[Request] = []
-        self._polls: set[str] = set()
+        self._long_poll_paths: set[str] = set()
         self._error: StoreError | None = None
 
     def finish(self) -> Recording:
         """Wait for the last request, whose client may have left, and return the recording. Raises StoreError."""
-        with self._turn:
+        with self._lock:
             self._is_over = True
         if self._error:
             raise self._error
-        self.recording.passed |= {it.name(): STREAM for it in self._overtaken}
+        self.recording.passed |= {request.name(): STREAM for request in self._overtaken}
         self.recording.unclaimed |= {
-            it.table for it in work(settled(self._stores, self._last, self._quiet_s))
+            fact.table for fact in work(settled(self._stores, self._last_snapshot, self._quiet_s))
         }
         return self.recording
 
@@ -152,82 +154,89 @@ class Recorder:
             raise ConnectionAbortedError from None
 
     def _record(self, request: Request, fetch: Callable[[], Fetched]) -> Fetched:
-        with self._turn:
+        """Let the request run alone. If it seems to be a long poll, let other requests overtake it."""
+        with self._lock:
             if self._is_over:
                 raise ConnectionAbortedError
-            if late := self._stores.read(since=self._last):
-                self.recording.unclaimed |= {it.table for it in work(late)}
-                self._last = self._stores.snapshot()
+            if late_changes := self._stores.read(since=self._last_snapshot):
+                self.recording.unclaimed |= {fact.table for fact in work(late_changes)}
+                self._last_snapshot = self._stores.snapshot()
+
             self._traffic.begin()
             fetching = _in_thread(fetch)
-            if not wait([fetching], self._patience_s(request)).done and work(
-                self._stores.read(since=self._last)
-            ):
+            is_slow = not wait([fetching], self._max_wait_s(request)).done
+            if is_slow and work(
+                self._stores.read(since=self._last_snapshot)
+            ):  # a request that has written is no long poll
                 wait([fetching], self._timeout_s)
             if fetching.done():
-                self._note(request, *fetching.result())
+                self._add_to_recording(request, *fetching.result())
                 return fetching.result()
             self._overtaken.append(request)
+
         fetched = fetching.result()
         # A request that ends during another one was probably woken by it, and their changes cannot be told apart.
-        if not self._turn.acquire(blocking=False):
-            self._polls.add(request.path)
+        if not self._lock.acquire(blocking=False):
+            self._long_poll_paths.add(request.path)
             return fetched
         try:
             if not self._is_over:
                 self._overtaken.remove(request)
-                self._note(request, *fetched)
+                self._add_to_recording(request, *fetched)
         finally:
-            self._turn.release()
+            self._lock.release()
         return fetched
 
-    def _patience_s(self, request: Request) -> float:
+    def _max_wait_s(self, request: Request) -> float:
         """Return how long a request that has changed nothing may hold up the others."""
         # A browser that asks for a page does not poll, however slow the page is.
         if request.method not in READS or request.header("accept").startswith("text/html"):
             return MOST_WAIT_S
-        if request.path in self._polls:
+        if request.path in self._long_poll_paths:
             return 0
         # The first requests of an application are often slow, and are no polls.
-        return LONG_POLL_S if any(it.changes for it in self.recording.requests) else self._timeout_s
+        return (
+            LONG_POLL_S if any(recorded.changes for recorded in self.recording.requests) else self._timeout_s
+        )
 
     def _after_jobs(self, before: Snapshot) -> State:
         """Return the changes of a request once its jobs are done, which would otherwise wait in all later states."""
         replied_s = time.monotonic()
         changes = settled(self._stores, before, self._quiet_s)
-        tables = {it.table for it in work(changes)}
+        tables = {fact.table for fact in work(changes)}
         if not self._traffic.may_find_job(tables, replied_s):
             return changes
         while self._traffic.may_find_job(tables, replied_s):
-            time.sleep(_LOOK_S)
-        return settled(self._stores, before, _LOOK_S)
+            time.sleep(_POLL_S)
+        return settled(self._stores, before, _POLL_S)
 
-    def _note(self, request: Request, response: HTTPResponse, body: bytes | None) -> None:
+    def _add_to_recording(self, request: Request, response: HTTPResponse, body: bytes | None) -> None:
         if body is None:
             self.recording.passed[request.name()] = STREAM
             return
-        before = self._last
-        changes = self._stores.read(since=self._last)
+        before = self._last_snapshot
+        changes = self._stores.read(since=self._last_snapshot)
         if request.method not in READS or work(changes):
             changes = self._after_jobs(before)
         if changes:
-            self._last = self._stores.snapshot()
-            cookies = [
-                it.partition(";")[0].partition("=")[2] for it in response.headers.get_all("Set-Cookie", [])
-            ]
-            self.recording.sessions |= self._stores.tables_named_by(cookies) if cookies else set()
+            self._last_snapshot = self._stores.snapshot()
+            set_cookies = response.headers.get_all("Set-Cookie", [])
+            cookie_values = [header.partition(";")[0].partition("=")[2] for header in set_cookies]
+            if cookie_values:
+                self.recording.sessions |= self._stores.tables_named_by(cookie_values)
+
         self._traffic.read()
         statements = frozenset(
             message.statement or message.label
             for message in self._traffic.messages
             if message.side == "request" and message.source != CLIENT and not message.routine
         )
-        text = body.decode(errors="replace") if len(body) <= _KEPT_BYTES else None
+        text = body.decode(errors="replace") if len(body) <= _MAX_KEPT_BYTES else None
         recorded = Recorded(
             request,
             status_of(response),
             before,
-            self._last,
+            self._last_snapshot,
             changes,
             statements,
             text,

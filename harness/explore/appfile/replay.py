@@ -49,7 +49,7 @@ class Request:
         return {path: leaf or "" for path, leaf in leaves(text)} or dict(parse_qsl(text))
 
     def header(self, name: str) -> str:
-        return next((value for it, value in self.headers if it.lower() == name), "")
+        return next((value for header_name, value in self.headers if header_name.lower() == name), "")
 
     def name(self, values: Collection[str] = ()) -> str:
         """Return a name for the request with ids replaced by *, such as "POST /orders/*/pay".
@@ -57,7 +57,7 @@ class Request:
         values: values from database rows. A path segment that equals one of them also counts as an id
         """
         first, *rest = route(self.target).lstrip("/").split("/")
-        path = "/".join(["", first, *("*" if it and it in values else it for it in rest)])
+        path = "/".join(["", first, *("*" if segment and segment in values else segment for segment in rest)])
         headers = {
             name.lower().encode(errors="replace"): value.encode(errors="surrogateescape")
             for name, value in self.headers
@@ -68,17 +68,21 @@ class Request:
         # A + joins the names of a pair.
         return f"{self.method} {path} {operation}".strip().replace("+", ",")
 
-    def head(self, *more: tuple[str, str]) -> bytes:
-        lines = [f"{self.method} {self.target} HTTP/1.1", *map(": ".join, (*self.headers, *more)), "\r\n"]
+    def head(self, *extra_headers: tuple[str, str]) -> bytes:
+        lines = [
+            f"{self.method} {self.target} HTTP/1.1",
+            *map(": ".join, (*self.headers, *extra_headers)),
+            "\r\n",
+        ]
         return "\r\n".join(lines).encode(errors="surrogateescape")
 
-    def send(self, link: socket.socket) -> http.client.HTTPResponse:
+    def send(self, connection: socket.socket) -> http.client.HTTPResponse:
         """Send the request on a new connection, and return the head of its final response. Raises BROKEN."""
-        more = [("Accept-Encoding", "identity")]  # a compressed body cannot be compared
+        extra_headers = [("Accept-Encoding", "identity")]  # a compressed body cannot be compared
         if self.body or self.method not in READS:
-            more.append(("Content-Length", str(len(self.body))))
-        link.sendall(self.head(*more) + self.body)
-        response = http.client.HTTPResponse(link, method=self.method)
+            extra_headers.append(("Content-Length", str(len(self.body))))
+        connection.sendall(self.head(*extra_headers) + self.body)
+        response = http.client.HTTPResponse(connection, method=self.method)
         response.begin()
         # http.client skips only 100 Continue, and not 103 Early Hints. Without headers, it reads the next head.
         while response.status < 200:
@@ -104,28 +108,36 @@ def replay(request: Request, recorded_status: str, timeout_s: float, app: App) -
     address = app.address(request.role)
     try:
         with (
-            socket.create_connection((address.host, address.port), timeout_s) as link,
-            request.send(link) as response,
+            socket.create_connection((address.host, address.port), timeout_s) as connection,
+            request.send(connection) as response,
         ):
             body = response.read(MOST_REPLY_BYTES)
     except TimeoutError:
         return Reply(Answer.NONE)
     except BROKEN:
         return Reply(Answer.ERROR, "with a broken connection")
-    if response.length and len(body) < MOST_REPLY_BYTES:
+    is_cut_off = response.length and len(body) < MOST_REPLY_BYTES  # `length` counts the bytes still to come
+    if is_cut_off:
         return Reply(Answer.ERROR, "with a broken connection")
+
     status = status_of(response)
-    kind = response.getheader("Content-Type", "")
-    failure = Answer.REFUSAL if 400 <= response.status < 500 else Answer.ERROR
+    are_both_2xx = status.startswith("2") and recorded_status.startswith("2")
     # A request that was refused in the recording may work from another state, with a status that is not known.
-    is_usual = status == recorded_status or status[0] == recorded_status[0] == "2" or recorded_status >= "400"
-    answer = Answer.SUCCESS if is_usual and response.status < 400 else failure
+    is_expected = status == recorded_status or are_both_2xx or recorded_status >= "400"
+    if is_expected and response.status < 400:
+        answer = Answer.SUCCESS
+    elif 400 <= response.status < 500:
+        answer = Answer.REFUSAL
+    else:
+        answer = Answer.ERROR
+
     text = body.decode(errors="replace")
-    if response.getheader("Content-Encoding", "identity") != "identity" or "\0" in text:
+    is_binary = response.getheader("Content-Encoding", "identity") != "identity" or "\0" in text
+    if is_binary:
         return Reply(answer, status)
-    return (
-        Reply(answer, status, visible(text), is_prose=True) if "html" in kind else Reply(answer, status, text)
-    )
+    if "html" in response.getheader("Content-Type", ""):
+        return Reply(answer, status, visible(text), is_prose=True)
+    return Reply(answer, status, text)
 
 
 def visible(html: str) -> str:

@@ -57,9 +57,9 @@ def _start_confined(
     nodes: Sequence[Node],
 ) -> Start:
     """Start an SQL server whose connections are decided. A dump may have links to other servers, as with dblink."""
-    how = start(node, nodes)
+    launch = start(node, nodes)
     policy = confinement.policy(node.role, _addresses(nodes))
-    return replace(how, command=confinement.sandbox(node.directory.parent).command(how.command, policy))
+    return replace(launch, command=confinement.sandbox(node.directory.parent).command(launch.command, policy))
 
 
 def _addresses(nodes: Sequence[Node]) -> dict[str, Address]:
@@ -67,35 +67,41 @@ def _addresses(nodes: Sequence[Node]) -> dict[str, Address]:
 
 
 def variables(file: AppFile, addresses: Mapping[str, Address], url: str = "") -> dict[str, str]:
-    """Return the environment variables for roles and commands. url: the URL of the request recorder, if any"""
+    """Return the environment variables for roles and commands.
+
+    url: the URL of the request recorder, if any
+    """
     env = {"HERE": str(file.here.resolve()), "PYTHON": sys.executable, **_OFFLINE}
     env |= {variable(name): str(address) for name, address in addresses.items()}
-    for entry in [it for it in file.entries if it in addresses][:1]:
+    entry = next((name for name in file.entries if name in addresses), None)
+    if entry:
         env["URL"] = url or f"http://{addresses[entry]}"
+
+    # In reverse order, the first store of each kind gets the variables that all stores of that kind set.
     for name, role in reversed(file.stores.items()):
         host = addresses[name].host
         port = str(addresses[name].port)
         prefix = variable(name)
-        of_store = {f"{prefix}_HOST": host, f"{prefix}_PORT": port}
-        of_store[f"{prefix}_URL"] = expand(store_url(file, name), env)
+        store_env = {f"{prefix}_HOST": host, f"{prefix}_PORT": port}
+        store_env[f"{prefix}_URL"] = expand(store_url(file, name), env)
         # A client that is given no address reads these, and would otherwise call the developer's server.
         if role.store == "postgres":
-            of_store |= {"PGHOST": host, "PGPORT": port, "PGSSLMODE": "disable"}
-            of_store |= {"PGUSER": role.user or "postgres", "PGPASSWORD": role.password}
-            of_store["PGDATABASE"] = role.database or "postgres"
+            store_env |= {"PGHOST": host, "PGPORT": port, "PGSSLMODE": "disable"}
+            store_env |= {"PGUSER": role.user or "postgres", "PGPASSWORD": role.password}
+            store_env["PGDATABASE"] = role.database or "postgres"
         elif role.store == "mysql":
-            of_store |= {"MYSQL_HOST": host, "MYSQL_TCP_PORT": port, "MYSQL_PWD": role.password}
+            store_env |= {"MYSQL_HOST": host, "MYSQL_TCP_PORT": port, "MYSQL_PWD": role.password}
         elif role.store == "s3":
-            of_store |= {"AWS_ENDPOINT_URL_S3": f"http://{host}:{port}", "AWS_SESSION_TOKEN": ""}
-            of_store["AWS_ACCESS_KEY_ID"] = role.user or "minioadmin"
-            of_store["AWS_SECRET_ACCESS_KEY"] = role.password or "minioadmin"
-        env |= of_store
+            store_env |= {"AWS_ENDPOINT_URL_S3": f"http://{host}:{port}", "AWS_SESSION_TOKEN": ""}
+            store_env["AWS_ACCESS_KEY_ID"] = role.user or "minioadmin"
+            store_env["AWS_SECRET_ACCESS_KEY"] = role.password or "minioadmin"
+        env |= store_env
     return {name: expand(text, env) for name, text in inherited_urls(file).items()} | env
 
 
 def expand(text: str, env: Mapping[str, str]) -> str:
     """Fill in $NAME and ${NAME} for these variables. Any other $ stays, since it may be part of a password."""
-    return re.sub(r"\$(\w+)|\$\{(\w+)\}", lambda it: env.get(it[1] or it[2], it[0]), text)
+    return re.sub(r"\$(\w+)|\$\{(\w+)\}", lambda match: env.get(match[1] or match[2], match[0]), text)
 
 
 class _Service(Program):
@@ -133,20 +139,26 @@ class _Service(Program):
         env |= {name: expand(str(text), env) for name, text in start.env.items()}
         if not self._confinement:
             return replace(start, env=env)
+
         sandbox = self._confinement.sandbox(node.directory.parent)
-        policy = self._confinement.policy
+        policy_of = self._confinement.policy
         inherited = inherited_environment()
         setup = []
         if start.setup:
             command = ["sh", "-c", 'eval "$CROSSWIND_PROXIES"; exec "$@"', "setup", *start.setup]
-            setup = sandbox.command(command, policy(SETUP + node.role, addresses))
+            setup = sandbox.command(command, policy_of(SETUP + node.role, addresses))
             env["CROSSWIND_PROXIES"] = _exports_of_proxies(env, addresses)
-        moved = sandbox.view.environment({**inherited, **env})
+        # The view may change inherited variables too. Those that it leaves alone need not be set again.
+        env_in_view = sandbox.view.environment({**inherited, **env})
         return replace(
             start,
-            command=sandbox.command(start.command, policy(node.role, addresses)),
+            command=sandbox.command(start.command, policy_of(node.role, addresses)),
             setup=setup,
-            env={name: it for name, it in moved.items() if name in env or it != inherited.get(name)},
+            env={
+                name: value
+                for name, value in env_in_view.items()
+                if name in env or value != inherited.get(name)
+            },
         )
 
     def _accepts(self, node: Node) -> bool:
@@ -160,9 +172,11 @@ class _Service(Program):
         if any(listener.local[0] == node.host for listener in listeners):
             return True
         # A listener on all addresses may be the same service of another cluster.
-        tree = dict.fromkeys(process_tree.family([node.pid] if node.pid and listeners else []), node.name)
-        own = owners.Owners(lambda: tree).find([listener.inode for listener in listeners])
-        hosts = {listener.local[0] for listener in listeners if listener.inode in own}
+        node_by_pid = dict.fromkeys(
+            process_tree.family([node.pid] if node.pid and listeners else []), node.name
+        )
+        own_inodes = owners.Owners(lambda: node_by_pid).find([listener.inode for listener in listeners])
+        hosts = {listener.local[0] for listener in listeners if listener.inode in own_inodes}
         if hosts and hosts.isdisjoint(bypasses.WILDCARDS):
             raise ClusterError(
                 f"roles.{node.role}.run: the service listens only on {min(hosts)},"
@@ -174,12 +188,14 @@ class _Service(Program):
 
 def _exports_of_proxies(env: Mapping[str, str], addresses: Mapping[str, Address]) -> str:
     """Return a script that gives `setup` the user's web proxies, which no other program inherits."""
-    proxies = {name: it for name, it in os.environ.items() if name.lower() in WEB_PROXIES and name not in env}
-    direct = ["localhost", "127.0.0.1", *(address.host for address in addresses.values())]
-    direct += filter(None, map({**os.environ, **env}.get, ("no_proxy", "NO_PROXY")))
+    proxies = {
+        name: url for name, url in os.environ.items() if name.lower() in WEB_PROXIES and name not in env
+    }
+    direct_hosts = ["localhost", "127.0.0.1", *(address.host for address in addresses.values())]
+    direct_hosts += filter(None, map({**os.environ, **env}.get, ("no_proxy", "NO_PROXY")))
     if proxies:
-        proxies |= dict.fromkeys(("no_proxy", "NO_PROXY"), ",".join(direct))
-    return "".join(f"export {name}={shlex.quote(it)};" for name, it in proxies.items())
+        proxies |= dict.fromkeys(("no_proxy", "NO_PROXY"), ",".join(direct_hosts))
+    return "".join(f"export {name}={shlex.quote(url)};" for name, url in proxies.items())
 
 
 def _expect_free(key: str, port: int) -> None:

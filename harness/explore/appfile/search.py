@@ -20,7 +20,7 @@ from crosswind.harness.explore.appfile.cases import REQUESTS, Chooser
 from crosswind.harness.explore.appfile.confinement import Confinement
 from crosswind.harness.explore.appfile.file import AppFile, variable
 from crosswind.harness.explore.appfile.front import Front
-from crosswind.harness.explore.appfile.recorder import Recorded, Recorder
+from crosswind.harness.explore.appfile.recorder import Recorded, Recorder, Recording
 from crosswind.harness.explore.judgement.actions import Case
 from crosswind.harness.explore.judgement.api import explore_cases
 from crosswind.harness.explore.judgement.pairs import of_commands
@@ -54,12 +54,13 @@ def explore_file(
     learn_settings(file.scripts())
     options = {"allow_gaps": file.allow_gaps, **options}
     links = parse_links("allow_gaps", links_of(options["allow_gaps"]))
-    outside = [(caller, server) for caller, server in links if not set(server).isdisjoint(":/@")]
+    # A server with one of these characters is an address or a socket, and not a role.
+    external_links = [(caller, server) for caller, server in links if not set(server).isdisjoint(":/@")]
     with contextlib.ExitStack() as stack:
         if file.compose:
             stack.enter_context(holders.keeping())
             file = compose.with_roles(file)
-        confinement = Confinement(file, outside, is_recorded=bool(recorded))
+        confinement = Confinement(file, external_links, is_recorded=bool(recorded))
         stack.callback(confinement.close)
         stack.enter_context(confinement.advising())
         commands = shell.Shell(file, confinement if sys.platform == "linux" else None)
@@ -69,18 +70,18 @@ def explore_file(
             cases = _of_commands(file, commands, names)
             url = ""
         else:
-            session = _Session(file, commands, recorded, dict(_listeners(file, stack)), names)
+            session = _RecordingSession(file, commands, recorded, dict(_listeners(file, stack)), names)
             stack.callback(session.front.close)
             cases = session.cases
             url = session.url
             rules = replace(rules, prepare=session.prepare)
-        system = (
-            replace(file.compose, enclosure=confinement)
-            if file.compose
-            else roles.system(file, url, confinement)
-        )
-        for name, value in () if file.compose else urls.inherited_urls(file).items():
-            print(f"${name} would lead past the roles, so its default is {value or 'empty'} here")
+
+        if file.compose:
+            system = replace(file.compose, enclosure=confinement)
+        else:
+            system = roles.system(file, url, confinement)
+            for name, value in urls.inherited_urls(file).items():
+                print(f"${name} would lead past the roles, so its default is {value or 'empty'} here")
         options["watch"] = confinement.watch
         return explore_cases(system, cases, rules, title=str(file.path), command=repeat, **options)
 
@@ -91,13 +92,12 @@ def describe(file: AppFile) -> None:
         file = compose.with_roles(file, is_dry=True)
     else:
         for name in file.roles:
-            kind = (
-                file.stores[name].store
-                if name in file.stores
-                else "server"
-                if file.services[name].port
-                else "worker"
-            )
+            if name in file.stores:
+                kind = file.stores[name].store
+            elif file.services[name].port:
+                kind = "server"
+            else:
+                kind = "worker"
             print(f"  {name}  {kind}")
     print(f"$URL would lead to {next(iter(file.entries), 'no service')}. Nothing was started.")
 
@@ -113,7 +113,9 @@ def _of_commands(file: AppFile, commands: shell.Shell, names: Sequence[str]) -> 
             f'{file.path}: commands: missing; add one, such as commands.pay = "curl -X POST $URL/pay", or record'
             " requests with `-- COMMAND` or --record"
         )
-    return of_commands({commands.action(name): it for name, it in file.commands.items()}, names, file.path)
+    return of_commands(
+        {commands.action(name): script for name, script in file.commands.items()}, names, file.path
+    )
 
 
 def _listeners(file: AppFile, stack: contextlib.ExitStack) -> Iterator[tuple[str, socket.socket]]:
@@ -132,7 +134,7 @@ def _listeners(file: AppFile, stack: contextlib.ExitStack) -> Iterator[tuple[str
             ) from None
 
 
-class _Session:
+class _RecordingSession:
     """One recording session. It runs the user's command, and turns the recorded requests into cases."""
 
     def __init__(
@@ -147,17 +149,17 @@ class _Session:
         self._commands = commands
         self._listeners = listeners
         self._names = names
-        self._addresses = {role: "{}:{}".format(*it.getsockname()) for role, it in listeners.items()}
+        self._addresses = {
+            role: "{}:{}".format(*listener.getsockname()) for role, listener in listeners.items()
+        }
         self.url = f"http://{next(iter(self._addresses.values()))}"
         self._command = command
         self.front = Front()
-        may_be_made = any(service.setup for service in file.services.values())
-        if (
-            command
-            and not (self._is_script or may_be_made)
-            and "$" not in command[0]
-            and not shutil.which(command[0])
-        ):
+
+        # A service's `setup` may still create the program, and a variable is expanded only later.
+        has_setup = any(service.setup for service in file.services.values())
+        can_be_checked = command and not (self._is_script or has_setup or "$" in command[0])
+        if can_be_checked and not shutil.which(command[0]):
             raise PlanError(
                 f"{command[0]}: no such program; after `--`, give the command that sends requests to $URL"
             )
@@ -173,54 +175,41 @@ class _Session:
         self._commands.prepare(app)
 
     def cases(self, app: App, stores: Stores, account: Account) -> list[Case]:
+        """Record requests, and return their cases."""
         rules = self._file.rules
-        has_workers = any(not app.node(it).address for it in app.names)
+        has_workers = any(not app.node(name).address for name in app.names)
         quiet_s = rules.quiet_s or (WORKER_QUIET_S if has_workers else QUIET_S)
 
-        def tell(write: Recorded) -> None:
+        def print_write(write: Recorded) -> None:
             if not self._command:
-                print(
-                    f"  recorded {write.request.name()}: {', '.join(sorted({change.table for change in write.changes}))}",
-                    flush=True,
-                )
+                tables = sorted({change.table for change in write.changes})
+                print(f"  recorded {write.request.name()}: {', '.join(tables)}", flush=True)
 
-        self.front.recorder = recorder = Recorder(app, stores, quiet_s, rules.timeout_s, tell)
+        recorder = Recorder(app, stores, quiet_s, rules.timeout_s, print_write)
+        self.front.recorder = recorder
         for role, listeners in self._listen(app).items():
             for listener in listeners:
                 self.front.serve(app, role, listener)
-        code = self._run(app) if self._command else self._wait()
+        exit_code = self._run(app) if self._command else self._wait()
         recording = recorder.finish()
         self.front.hang_up()
+
         print(
             f"recorded {count(recording.seen, 'request')}, of which {len(recording.writes)} wrote", flush=True
         )
-        statuses = {it.status for it in recording.unchanged}
-        if code:
-            problem = f"the recorded command exited with {code}; make it pass without faults"
-        elif not recording.seen:
-            problem = (
-                "no request arrived; send them to $URL, and put single quotes around it on the command line"
-            )
-        elif not recording.writes:
-            problem = "no request changed the stores; check that the application uses the roles, and that you log in"
-        else:
-            problem = ""
-        if problem:
-            if statuses & {"400", "403", "419", "421", "422"}:
-                problem += (
-                    ". If the application checks the host or the origin, give it $URL as its own address"
-                )
+        if problem := _problem_of(recording, exit_code):
             account.leave_out(RECORDINGS, "the recording", problem)
         cases = Chooser(recording, rules, account).cases(self._names)
-        for it in account:
-            if it.unit == REQUESTS and not it.is_gap:  # the summary has the gaps
-                print(f"  {it.case}{f' ({it.size} times)' if it.size > 1 else ''}: {it.reason}")
+        for entry in account:
+            if entry.unit == REQUESTS and not entry.is_gap:  # the summary has the gaps
+                times = f" ({entry.size} times)" if entry.size > 1 else ""
+                print(f"  {entry.case}{times}: {entry.reason}")
         return cases
 
     def _listen(self, app: App) -> dict[str, list[socket.socket]]:
         """Return the recorder's sockets by role. With a Compose file, the recorder also takes the published ports."""
         served = {role for name, role in app.roles.items() if app.node(name).address}
-        listeners = {role: [it] for role, it in self._listeners.items() if role in served}
+        listeners = {role: [listener] for role, listener in self._listeners.items() if role in served}
         if not listeners:
             raise PlanError(
                 f"{self._file.path}: {', '.join(self._listeners)} has no port; set `entry` to a service that has a port"
@@ -232,16 +221,17 @@ class _Session:
         return listeners
 
     def _run(self, app: App) -> int | None:
-        env = self._commands.variables(app) | {variable(role): it for role, it in self._addresses.items()}
+        env = self._commands.variables(app) | {
+            variable(role): address for role, address in self._addresses.items()
+        }
         env["URL"] = self.url
         env["FILES"] = str(self._commands.directory(app))
-        words = (
-            ["bash", "-ec", *self._command]
-            if self._is_script
-            else [roles.expand(it, env) for it in self._command]
-        )
+        if self._is_script:
+            arguments = ["bash", "-ec", *self._command]
+        else:
+            arguments = [roles.expand(argument, env) for argument in self._command]
         print(f"recording what the command sends to $URL, which is {self.url}", flush=True)
-        code = self._commands.record(app, words, env, self._addresses)
+        code = self._commands.record(app, arguments, env, self._addresses)
         print(flush=True)  # the command has our terminal, and may not have ended its last line
         return code
 
@@ -253,3 +243,21 @@ class _Session:
                 " record a command with `-- COMMAND`"
             )
         return 0
+
+
+def _problem_of(recording: Recording, exit_code: int | None) -> str | None:
+    """Return what is wrong with a recording and how to mend it, or None."""
+    if exit_code:
+        problem = f"the recorded command exited with {exit_code}; make it pass without faults"
+    elif not recording.seen:
+        problem = "no request arrived; send them to $URL, and put single quotes around it on the command line"
+    elif not recording.writes:
+        problem = (
+            "no request changed the stores; check that the application uses the roles, and that you log in"
+        )
+    else:
+        return None
+    statuses = {request.status for request in recording.unchanged}
+    if statuses & {"400", "403", "419", "421", "422"}:
+        problem += ". If the application checks the host or the origin, give it $URL as its own address"
+    return problem

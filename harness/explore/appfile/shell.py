@@ -29,7 +29,7 @@ from crosswind.system.interface import Address
 
 MOST_OUTPUT_BYTES = 1_000_000
 # Files up to this size are copied into the commands' folder, since a command may write them, as it does a cookie jar.
-_COPIED_BYTES = 64 * 1024
+_MAX_COPIED_BYTES = 64 * 1024
 # The first process waits on a pipe from Crosswind. However Crosswind ends, that pipe closes, and the group ends too.
 _GUARDED = f'(read -r _ <&"$0"; kill -KILL 0) >/dev/null 2>&1 & {UNSET}; exec "$@"'
 
@@ -45,16 +45,17 @@ def run(
 
     output: the files for stdout and stderr. By default, the command uses this process's terminal
     """
-    theirs, ours = os.pipe()
+    stdout, stderr = output or (None, None)
+    read_end, write_end = os.pipe()  # see `_GUARDED`
     try:
         process = subprocess.Popen(
-            ["bash", "-c", _GUARDED, str(theirs), *command],
+            ["bash", "-c", _GUARDED, str(read_end), *command],
             env={**inherited_environment(), **env},
             cwd=directory,
             stdin=subprocess.DEVNULL if output else None,
-            stdout=output and output[0],
-            stderr=output and output[1],
-            pass_fds=[theirs],
+            stdout=stdout,
+            stderr=stderr,
+            pass_fds=[read_end],
             start_new_session=True,
         )
         try:
@@ -68,8 +69,8 @@ def run(
                 os.killpg(process.pid, signal.SIGKILL)
             process.wait()
     finally:
-        os.close(theirs)
-        os.close(ours)
+        os.close(read_end)
+        os.close(write_end)
 
 
 class Shell:
@@ -82,9 +83,11 @@ class Shell:
         self._file = file
         self._confinement = confinement
         self._here = file.here.resolve()
-        self._checked: set[str] = set()
+        self._checked_commands: set[str] = set()
         # How far above the file's folder the commands reach.
-        self._ups = min(max(it.count("../") for it in file.scripts().values()), len(self._here.parents))
+        self._levels_up = min(
+            max(script.count("../") for script in file.scripts().values()), len(self._here.parents)
+        )
 
     def variables(self, app: App) -> dict[str, str]:
         addresses = _addresses(app) | compose.published(self._file, app)
@@ -92,47 +95,51 @@ class Shell:
 
     def directory(self, app: App) -> Path:
         parts = self._here.parts
-        return folder(app).joinpath(*parts[len(parts) - self._ups :])
+        return folder(app).joinpath(*parts[len(parts) - self._levels_up :])
 
     def prepare(self, app: App) -> None:
         """Fill the commands' folder, and run `prepare`. Raises PlanError."""
-        real = self._here
-        shown = self.directory(app)
-        shown.mkdir(parents=True, exist_ok=True)
-        for _ in range(self._ups + 1):
+        real_folder = self._here
+        mirror = self.directory(app)
+        mirror.mkdir(parents=True, exist_ok=True)
+        for _ in range(self._levels_up + 1):
             if self._confinement:
                 view = self._confinement.sandbox(app.directory).view
-                _show(below(view.root, real), view.path(real), shown)
+                _mirror(below(view.root, real_folder), view.path(real_folder), mirror)
             else:
-                _show(real, real, shown)
-            real = real.parent
-            shown = shown.parent
+                _mirror(real_folder, real_folder, mirror)
+            real_folder = real_folder.parent
+            mirror = mirror.parent
+
         if self._file.prepare:
             code, _, errors = self._run(app, PREPARE, self._file.prepare, self._file.start_s)
             if code != 0:
-                ended = (
+                outcome = (
                     f"exited with {code}" if code else f"did not end within start_s={self._file.start_s:g}"
                 )
                 raise PlanError(
-                    f"{self._file.path}: prepare: {ended}: {_last(errors) or 'it printed no error'}"
+                    f"{self._file.path}: prepare: {outcome}: {_last_lines(errors) or 'it printed no error'}"
                 )
 
     @waiting_for("the recorded command to end")
     def record(
         self, app: App, command: Sequence[str], env: Mapping[str, str], fronts: Mapping[str, str]
     ) -> int | None:
-        """Run the recorded command on our terminal, and return its exit code. fronts: {role: recorder's address}"""
+        """Run the recorded command on our terminal, and return its exit code.
+
+        fronts: {role: recorder's address}
+        """
         log_command("recording", command)
         if not self._confinement:
             return run(command, env, Path.cwd())
         sandbox = self._confinement.sandbox(app.directory)
         policy = self._confinement.policy(
-            RECORDED, _addresses(app) | {role: Address(it) for role, it in fronts.items()}
+            RECORDED, _addresses(app) | {role: Address(address) for role, address in fronts.items()}
         )
         # A shell also runs a script that has no #! line.
         command = ["bash", "-c", 'exec "$@"', "bash", *command]
         directory = sandbox.view.path(Path.cwd())
-        sandbox.view.changes()  # those of `setup` and `prepare`
+        sandbox.view.changes()  # this discards the changes of `setup` and `prepare`
         code = sandbox.run(command, policy, _environment(env), directory, (0, 1, 2))
         self._confinement.end_recording()
         return code
@@ -147,15 +154,19 @@ class Shell:
             code, output, errors = self._run(
                 app, f"commands.{name}", self._file.commands[name], self._file.rules.timeout_s
             )
-            if name not in self._checked:
-                self._checked.add(name)
-                if code in (126, 127):
+            # Only a command's first run is checked, since later ones may fail by a fault.
+            if name not in self._checked_commands:
+                self._checked_commands.add(name)
+                if code in (126, 127):  # the shell cannot execute the program, or cannot find it
                     raise PlanError(
-                        f"{self._file.path}: commands.{name}: {_last(errors)}; install the program,"
+                        f"{self._file.path}: commands.{name}: {_last_lines(errors)}; install the program,"
                         " or correct its path"
                     )
                 if code:
-                    print(f"{name} exits with {code}: {_last(errors) or 'it printed no error'}", flush=True)
+                    print(
+                        f"{name} exits with {code}: {_last_lines(errors) or 'it printed no error'}",
+                        flush=True,
+                    )
             if code is None:
                 return Reply(Answer.NONE)
             is_page = output.startswith("<")
@@ -183,7 +194,7 @@ class Shell:
                 sandbox = self._confinement.sandbox(app.directory)
                 policy = self._confinement.policy(program, _addresses(app))
                 with Path(os.devnull).open("rb") as nothing:
-                    streams = [it.fileno() for it in (nothing, output, errors)]
+                    streams = [stream.fileno() for stream in (nothing, output, errors)]
                     code = sandbox.run(command, policy, _environment(env), directory, streams, timeout_s)
             else:
                 code = run(command, env, directory, timeout_s, (output, errors))
@@ -195,22 +206,25 @@ def _addresses(app: App) -> dict[str, Address]:
 
 
 def _environment(env: Mapping[str, str]) -> dict[str, str]:
-    return {name: it for name, it in {**inherited_environment(), **env}.items() if name not in OVERRIDING}
+    return {
+        name: value for name, value in {**inherited_environment(), **env}.items() if name not in OVERRIDING
+    }
 
 
-def _show(source: Path, target: Path, shown: Path) -> None:
-    """Make a folder's files appear in `shown`: copy small files, and link to everything else.
+def _mirror(source: Path, target: Path, mirror: Path) -> None:
+    """Make a folder's files appear in `mirror`: copy small files, and link to everything else.
 
     source, target: the folder's paths for this process, and for the commands
     """
-    for entry in [it for it in entries(source) if not os.path.lexists(shown / it.name)]:
+    new_entries = [entry for entry in entries(source) if not os.path.lexists(mirror / entry.name)]
+    for entry in new_entries:
         with contextlib.suppress(OSError):  # it is gone, or cannot be read
-            is_small = entry.is_file() and entry.stat().st_size <= _COPIED_BYTES
-            # Commands must fill the database that the services use.
+            is_small = entry.is_file() and entry.stat().st_size <= _MAX_COPIED_BYTES
+            # An SQLite file is never copied, because commands must fill the database that the services use.
             if is_small and not Path(entry).read_bytes().startswith(HEADER):
-                shutil.copy(entry, shown)
+                shutil.copy(entry, mirror)
             else:
-                (shown / entry.name).symlink_to(target / entry.name)
+                (mirror / entry.name).symlink_to(target / entry.name)
 
 
 def _text(file: IO[bytes]) -> str:
@@ -218,5 +232,5 @@ def _text(file: IO[bytes]) -> str:
     return file.read(MOST_OUTPUT_BYTES).decode(errors="replace").strip()
 
 
-def _last(errors: str) -> str:
+def _last_lines(errors: str) -> str:
     return " ".join(" ".join(errors.splitlines()[-3:]).split())

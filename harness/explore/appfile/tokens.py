@@ -11,8 +11,8 @@ from itertools import islice
 from crosswind.harness.explore.state.masks import leaves
 
 COOKIE = "cookie "
-_MOST_TOKENS = 200
-_MOST_BYTES = 1_000_000
+_MAX_TOKENS = 200
+_MAX_BODY_BYTES = 1_000_000
 _TOKEN = re.compile(r"(?=.*[\dA-Z]|.{16})[!-~]{8,8192}")
 _TAG = re.compile(r"<(?:input|meta)\s[^<>]*>")
 _ATTRIBUTE = re.compile(r"""\b(name|value|content)=["']([^"']*)""")
@@ -21,14 +21,14 @@ _ASSIGNMENT = re.compile(r"""\b(\w{1,40})["']? ?[:=] ?["']?([\w.~+/%=-]{8,})""")
 
 
 def tokens_of(response: HTTPResponse, body: bytes) -> dict[str, str]:
-    """Return the values by their places, which are the same in each response to one request."""
-    found = (
-        it for it in _values(response, body[:_MOST_BYTES].decode(errors="replace")) if _TOKEN.fullmatch(it[1])
-    )
-    return dict(islice(found, _MOST_TOKENS))
+    """Return the values by their locations, which are the same in each response to one request."""
+    text = body[:_MAX_BODY_BYTES].decode(errors="replace")
+    tokens = ((location, value) for location, value in _values(response, text) if _TOKEN.fullmatch(value))
+    return dict(islice(tokens, _MAX_TOKENS))
 
 
 def _values(response: HTTPResponse, text: str) -> Iterator[tuple[str, str]]:
+    """Yield (location, value) for the headers, and for the fields of a JSON body or the inputs of a page."""
     for name, value in response.getheaders():
         if name.lower() == "set-cookie":
             cookie, _, content = value.partition(";")[0].partition("=")
@@ -42,6 +42,10 @@ def _values(response: HTTPResponse, text: str) -> Iterator[tuple[str, str]]:
         yield from ((path, leaf or "") for path, leaf in fields if not re.search(r"\b\d+\.", path))
         return
     yield "body", text.strip().strip('"')
-    for tag in map(dict, map(_ATTRIBUTE.findall, _TAG.findall(text))):
-        yield tag.get("name", ""), html.unescape(tag.get("value") or tag.get("content", ""))
+    for tag in _TAG.findall(text):
+        attributes = dict(_ATTRIBUTE.findall(tag))
+        yield (
+            attributes.get("name", ""),
+            html.unescape(attributes.get("value") or attributes.get("content", "")),
+        )
     yield from _ASSIGNMENT.findall(text)

@@ -34,16 +34,22 @@ def inherited_urls(file: AppFile) -> dict[str, str]:
         with contextlib.suppress(OSError):
             text = (file.here / name).read_text("utf-8-sig", "replace")
             settings |= re.findall(r"(?m)^[ \t]*(?:export +)?(\w+) *= *[\"']?(\S*)", text)
-    replaced = {}
+
+    replacements = {}
     for name, value in (*settings.items(), *os.environ.items()):
-        if url := _URL.match(value):
-            role = _role_for(file, url["kind"])
-            if role:
-                found = re.search(_DATABASES[url["kind"]], url["rest"]) if url["kind"] in _DATABASES else None
-                replaced[name] = store_url(file, role, url["scheme"]) + (f"/{found[1]}" if found else "")
-            elif url["kind"] != "smtp" and not _may_reach(file, url["host"]):
-                replaced[name] = ""
-    return replaced
+        url = _URL.match(value)
+        if not url:
+            continue
+        kind = url["kind"]
+        role = _role_for(file, kind)
+        if role:
+            replacements[name] = store_url(file, role, url["scheme"])
+            database = re.search(_DATABASES[kind], url["rest"]) if kind in _DATABASES else None
+            if database:
+                replacements[name] += f"/{database[1]}"
+        elif kind != "smtp" and not _may_reach(file, url["host"]):
+            replacements[name] = ""
+    return replacements
 
 
 def store_url(file: AppFile, name: str, scheme: str = "") -> str:
@@ -52,7 +58,7 @@ def store_url(file: AppFile, name: str, scheme: str = "") -> str:
     address = f"${variable(name)}"
     if role.store == "rabbitmq":
         return f"amqp://guest:guest@{address}"
-    usual, user, database = {
+    default_scheme, default_user, database = {
         "postgres": ("postgresql", "postgres", role.database or "postgres"),
         "mysql": ("mysql", "root", role.database or "test"),
         "redis": ("redis", "", ""),
@@ -61,22 +67,31 @@ def store_url(file: AppFile, name: str, scheme: str = "") -> str:
         "s3": ("http", "", ""),
         "stub": ("http", "", ""),
     }[role.store]
-    scheme = usual if role.store in ("mongodb", "smtp") else scheme.replace("rediss", "redis") or usual
+    if not scheme or role.store in ("mongodb", "smtp"):
+        scheme = default_scheme
+    scheme = scheme.replace("rediss", "redis")
     if role.store == "s3":
         return f"{scheme}://{address}"
-    user = quote(role.user or user, safe="")
+
+    user = quote(role.user or default_user, safe="")
     password = quote(role.password, safe="")
     if scheme.startswith("jdbc:"):
-        return f"{scheme}://{address}/{database}?user={user}{password and f'&password={password}'}"
+        query = f"user={user}&password={password}" if password else f"user={user}"
+        return f"{scheme}://{address}/{database}?{query}"
     login = f"{user}:{password}" if password else user
-    return f"{scheme}://{login and f'{login}@'}{address}{database and f'/{database}'}"
+    authority = f"{login}@{address}" if login else address
+    path = f"/{database}" if database else ""
+    return f"{scheme}://{authority}{path}"
 
 
 def _may_reach(file: AppFile, server: str) -> bool:
     host, port = split(server.replace("127.0.0.1", "localhost"))
-    allowed = (split(it.replace("127.0.0.1", "localhost")) for it in file.may_reach)
-    return any(name == host and (only == port or None in (only, port)) for name, only in allowed)
+    for entry in file.may_reach:
+        allowed_host, allowed_port = split(entry.replace("127.0.0.1", "localhost"))
+        if allowed_host == host and (allowed_port == port or None in (allowed_port, port)):
+            return True
+    return False
 
 
 def _role_for(file: AppFile, kind: str) -> str:
-    return next((name for name, it in file.stores.items() if it.store == _KINDS.get(kind, kind)), "")
+    return next((name for name, role in file.stores.items() if role.store == _KINDS.get(kind, kind)), "")

@@ -19,8 +19,8 @@ def read_only_paths(output: str) -> list[Path]:
     lines = [line for line in output.splitlines() if "read-only file system" in line.lower()]
     # The line may go on with the place in the program's source: "… at /usr/lib/App.pm line 7".
     messages = [re.sub(r" (at|in) /\S+ (on )?line \d+.*", "", line) for line in lines]
-    paths = [re.findall(r"(?<![\w.:/-])/[^\s:,'\"‘’`()\[\]]+", message) for message in messages]
-    return [Path(found[-1]) for found in paths if found]
+    paths_by_message = [re.findall(r"(?<![\w.:/-])/[^\s:,'\"‘’`()\[\]]+", message) for message in messages]
+    return [Path(paths[-1]) for paths in paths_by_message if paths]
 
 
 def advice(program: str, paths: Sequence[Path], may_write: Sequence[str]) -> str:
@@ -35,7 +35,7 @@ def advice(program: str, paths: Sequence[Path], may_write: Sequence[str]) -> str
 
 def _existing_part(path: Path) -> Path:
     """Return the folder in which a program must be able to make, replace or remove a path."""
-    folders = [it for it in (path, *path.parents) if it.name and os.path.isdir(it)]  # noqa: PTH112
+    folders = [folder for folder in (path, *path.parents) if folder.name and os.path.isdir(folder)]  # noqa: PTH112
     return folders[0] if folders else path
 
 

@@ -168,7 +168,7 @@ class _Table:
         return self.where(set(map(self.locator, rows)))
 
     def where(self, locators: Collection[_Row]) -> str:
-        """Return a condition for the rows with these locators. Its first parts can use an index, and its last is exact."""
+        """Return a condition for the rows with these locators. Its first parts can use an index; its last is exact."""
         conditions = []
         range_count = 1  # the combinations of values that the server has to look up
         values_by_column = zip(*(locator.split(b",") for locator in locators), strict=True)
@@ -748,7 +748,7 @@ class MysqlServer:
 
 
 def _tracking_sql(table: _Table, name: str) -> str:
-    """Return the SQL that creates a table's log and its triggers. An entry has a locator, and whether it may cascade."""
+    """Return the SQL that creates a table's log and its triggers. An entry has a locator, and may cascade."""
     old = _row_expression(table.key, "old.")
     new = _row_expression(table.key, "new.")
     log = f"crosswind.log{table.number}"
