@@ -172,7 +172,9 @@ def explore(
     except PlanError as error:
         raise error.with_traceback(None) from None
     if judge is not False:
-        judged_result = _search_by_stores(system, scenario, faults, _rules_of(judge, check, crash_states), options)
+        judged_result = _search_by_stores(
+            system, scenario, faults, _rules_of(judge, check, crash_states), options
+        )
         return _announce(judged_result, judgement.summary(judged_result))
     if isinstance(scenario, tuple):
         raise PlanError(
@@ -201,7 +203,9 @@ def explore(
         decrypted = [" -> ".join(link) for link in links_to_decrypt(decrypt, system_object)]
         hide = Secrets(system_object).hide
         late_s = min(late_s, timeout_s / 2)
-        new_app = partial(start, system, seed=seed, network=network_of(system_object, network), decrypt=decrypted)
+        new_app = partial(
+            start, system, seed=seed, network=network_of(system_object, network), decrypt=decrypted
+        )
         runner = Runner(new_app, run, watch_s, late_s, recover_s)
         if isinstance(run, OrderedScenario):
             search: _SearchFunction = partial(search_races, runner, run, options)
@@ -254,7 +258,9 @@ def _search_by_stores(
     __tracebackhide__ = True
     cases = cases_of(scenario, faults)
     command_line = _command(str, None)
-    return search_cases(system, cases, rules, faults, options, title=cases[0].name, command=lambda _: command_line)
+    return search_cases(
+        system, cases, rules, faults, options, title=cases[0].name, command=lambda _: command_line
+    )
 
 
 def _select(faults: Sequence[str], options: Options, *, on_disk: bool) -> tuple[Selection, str]:

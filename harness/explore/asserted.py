@@ -16,7 +16,7 @@ from crosswind.harness.explore.running.runner import FailsWithoutFault, Runner
 from crosswind.harness.explore.running.scenario import Scenario
 from crosswind.harness.explore.running.survey import note_strangers
 from crosswind.harness.explore.search.jobs import Jobs
-from crosswind.harness.explore.search.loop import Search
+from crosswind.harness.explore.search.loop import TrialSearch
 from crosswind.harness.explore.search.options import Options
 from crosswind.harness.explore.search.progress import Progress
 from crosswind.harness.explore.search.queue import Round, Source
@@ -45,7 +45,7 @@ def search_faults(
         closing(source),
         Jobs([runner]).running(1 if selection.is_single else job_count, result.warnings) as jobs,
     ):
-        Search([source], options.seed, progress, jobs).run()
+        TrialSearch([source], options.seed, progress, jobs).run()
 
 
 def search_races(
@@ -70,14 +70,14 @@ def search_races(
             races = RaceSource(order_runner, result, progress, options, faults, ends_at_failure=True)
             sources.append(cleanup.enter_context(closing(races)))
             races.begin_with(first_trial, trace)
-            Search(sources, options.seed, progress).run(before=Round.ASSUMED)
+            TrialSearch(sources, options.seed, progress).run(before=Round.ASSUMED)
         if faults and not (scenario.single or result.failures):
             planner = cleanup.enter_context(closing(ScenarioPlanner(runner, result, progress, 1)))
             single_faults = FaultSource(
                 runner, planner, faults, result, progress, options, Costs(runner.cluster)
             )
             sources.append(cleanup.enter_context(closing(single_faults)))
-        Search(sources, options.seed, progress).run()
+        TrialSearch(sources, options.seed, progress).run()
 
 
 def find_lines(runner: Runner, scenario: Scenario, result: Exploration) -> None:

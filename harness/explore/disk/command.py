@@ -22,15 +22,15 @@ from crosswind.system.interface import Node
 from crosswind.system.program import PlaceholderError, Program
 
 NAME = "program"
-_LOOK_S = 0.02
+_POLL_S = 0.02
 
 
 class ProgramFailed(subprocess.CalledProcessError):
     """The program did not end with exit code 0."""
 
     def __str__(self) -> str:
-        last = self.stderr.strip().rpartition("\n")[2]
-        return f"exit code {self.returncode}: {last}".removesuffix(": ")
+        last_line = self.stderr.strip().rpartition("\n")[2]
+        return f"exit code {self.returncode}: {last_line}".removesuffix(": ")
 
 
 class ScratchDisk(Disk):
@@ -54,7 +54,10 @@ def scratch_disk() -> Iterator[ScratchDisk]:
 def command_on(disk: ScratchDisk, program: Program, timeout_s: float) -> Iterator[Command]:
     """Empty the disk, set up the program on it, and yield a `Command` for the program. Raises PlanError."""
     for path in list(disk.path.iterdir()):
-        shutil.rmtree(path) if path.is_dir() and not path.is_symlink() else path.unlink()
+        if path.is_dir() and not path.is_symlink():
+            shutil.rmtree(path)
+        else:
+            path.unlink()
     for name in os.listxattr(disk.path):
         os.removexattr(disk.path, name)
     control.ask(disk.path, "lacked")  # forget those of earlier runs
@@ -142,37 +145,41 @@ class Command:
         """
         disk = self._disk
         launcher = self._launcher
-        words = list(map(str, command))
+        arguments = list(map(str, command))
         crash = self._crash if self._recording and self._crash and self._crash.points else None
         env = dict(inherited_environment()) | {name: str(value) for name, value in self._start.env.items()}
         if self._recording:
             disk.record()
         if crash:
-            disk.arm(crash.points, nth=crash.nth - self._calls.count(crash.call.partition(" ")[2]))
-        launcher.start(disk.command(words), env, stdin)
+            # The earlier runs of the program in this scenario may have made the call already.
+            call = crash.call.partition(" ")[2]
+            disk.arm(crash.points, nth=crash.nth - self._calls.count(call))
+
+        launcher.start(disk.command(arguments), env, stdin)
         try:
-            if crash and self._comes_to_the_point():
+            if crash and self._reaches_crash_point():
                 self._calls += disk.record()
                 self._strike(crash)
-            if launcher.wait(0 if crash and not crash.hit else self._timeout_s) is None:
-                raise subprocess.TimeoutExpired(words, self._timeout_s)
+            has_waited_in_vain = crash and not crash.hit
+            if launcher.wait(0 if has_waited_in_vain else self._timeout_s) is None:
+                raise subprocess.TimeoutExpired(arguments, self._timeout_s)
         finally:
             code = launcher.end()
             if crash:
                 disk.release()
-            self._calls += disk.record() if self._recording else []
-            stdout, stderr = (
-                it.read_bytes().decode(errors="replace") for it in (launcher.stdout, launcher.stderr)
-            )
+            if self._recording:
+                self._calls += disk.record()
+            stdout = launcher.stdout.read_bytes().decode(errors="replace")
+            stderr = launcher.stderr.read_bytes().decode(errors="replace")
             self._output += stdout + stderr
         if code:
-            raise ProgramFailed(code, words, stdout, stderr)
+            raise ProgramFailed(code, arguments, stdout, stderr)
         return stdout
 
-    def _comes_to_the_point(self) -> bool:
+    def _reaches_crash_point(self) -> bool:
         """Wait until the disk blocks at the crash point, the program has ended, or the time is up."""
         deadline_s = time.monotonic() + self._timeout_s
-        while not self._disk.reached(_LOOK_S):
+        while not self._disk.reached(_POLL_S):
             if self._launcher.wait(0) is not None or time.monotonic() > deadline_s:
                 return self._disk.disarm() is not None
         return True

@@ -25,7 +25,7 @@ from crosswind.harness.errors import PlanError
 from crosswind.harness.explore.disk.command import NAME, Command, command_on, scratch_disk
 from crosswind.harness.explore.disk.notes import Notes
 from crosswind.harness.explore.disk.outside import written_outside
-from crosswind.harness.explore.disk.search import Search
+from crosswind.harness.explore.disk.search import CrashStates
 from crosswind.harness.explore.disk.servers import Servers
 from crosswind.harness.explore.disk.subject import Crash, Refused, Subject, limit_notes
 from crosswind.harness.explore.faults.points import Selection
@@ -33,8 +33,8 @@ from crosswind.harness.explore.running.attempt import Attempt, Plan, watched
 from crosswind.harness.explore.running.evidence import FAILURES, describe, log_lines
 from crosswind.harness.explore.running.runner import PATIENCE_S, FailsWithoutFault
 from crosswind.harness.explore.running.scenario import Scenario, new_key
-from crosswind.harness.explore.search import loop
 from crosswind.harness.explore.search.confirm import confirm
+from crosswind.harness.explore.search.loop import TrialSearch
 from crosswind.harness.explore.search.progress import Progress
 from crosswind.harness.explore.search.queue import Round
 from crosswind.harness.scripted.clusters import maker, system_of
@@ -76,16 +76,16 @@ def subjects(system: Any, seed: int, network: str | None, timeout_s: float) -> I
         system = {NAME: system}
 
     def servers() -> Servers:
-        described = system_of(system, {})
-        make = maker(described, seed, NODES, "local", network=network, disks=True, store=False)
+        system_object = system_of(system, {})
+        make_cluster = maker(system_object, seed, NODES, "local", network=network, disks=True, store=False)
 
         def passing_syncs(directory: Path) -> Any:
-            cluster = make(directory)
+            cluster = make_cluster(directory)
             assert isinstance(cluster, HasDisks)
             cluster.disks.pass_syncs = True
             return cluster
 
-        return Servers(described, seed, passing_syncs, disks=True)
+        return Servers(system_object, seed, passing_syncs, disks=True)
 
     yield servers
 
@@ -120,7 +120,7 @@ class DiskExplorer:
                 result.account.leave_out(BLIND_SPOTS, "further disk calls", too_many, Effect.UNKNOWN)
             self._points = deque(selection.plan([run.messages for run in runs], (), result.account))
             progress.total = len(self._points)
-            loop.Search([self], result.seed, progress).run()
+            TrialSearch([self], result.seed, progress).run()
             result.assume(
                 "a bug needs at most one fault, and none during a start or a recovery",
                 "the disk calls of two runs are all that the scenario makes",
@@ -136,7 +136,7 @@ class DiskExplorer:
     def next(self) -> Plan:
         return Plan(self._points.popleft())
 
-    def attempt(self, plan: Plan, made: Attempt | None) -> Attempt:
+    def attempt(self, plan: Plan, job_attempt: Attempt | None) -> Attempt:
         assert plan.point
         self.progress.doing(plan.name)
         return Attempt(self._trial(plan.point))
@@ -144,36 +144,41 @@ class DiskExplorer:
     def symptoms(self, trial: Trial) -> set[object]:
         return set()  # each failure is repeated, since that also finds its smallest crash state
 
-    def learn(self, plan: Plan, made: Attempt) -> None:
-        self._states.enter(self.result.account, made.trial.outcome)
-        made.trial.seconds = time.monotonic() - self._began_s
-        self.result.record(made.trial)
-        self.progress.done(made.trial)
+    def learn(self, plan: Plan, attempt: Attempt) -> None:
+        self._states.enter(self.result.account, attempt.trial.outcome)
+        attempt.trial.seconds = time.monotonic() - self._trial_started_s
+        self.result.record(attempt.trial)
+        self.progress.done(attempt.trial)
 
     def working(self) -> AbstractContextManager[None]:
         return nullcontext()
 
     def _trial(self, point: Point) -> Trial:
         """Try one fault at one disk call. For a power failure, try each possible disk state until one fails."""
-        self._began_s: float = time.monotonic()
+        self._trial_started_s: float = time.monotonic()
         crash = Crash(point.fault, point.source, self._calls.get(point.label, point.label), point.nth)
-        search = Search(point, self.crash_states or self._default_states, self.result.seed)
-        trial, crash = self._attempt(point, crash, search)
-        while search.left and not trial.error:
+        states = CrashStates(point, self.crash_states or self._default_states, self.result.seed)
+        trial, crash = self._attempt(point, crash, states)
+        while states.left and not trial.error:
             self.progress.doing(str(point))
-            again, crash = self._attempt(point, replace(crash, state=search.left[0]), search)
-            if again.outcome is Outcome.NOT_HIT:
-                search.advance(crash)
+            next_trial, crash = self._attempt(point, replace(crash, state=states.left[0]), states)
+            if next_trial.outcome is Outcome.NOT_HIT:
+                states.advance(crash)
             else:
-                trial = again
-        self._states: Search = search
+                trial = next_trial
+        # `confirm` and `learn` need these.
+        self._states: CrashStates = states
         self._crash = crash
         return trial
 
-    def _attempt(self, point: Point, crash: Crash, search: Search | None = None) -> tuple[Trial, Crash]:
-        """Run the scenario with a fault. If the fault was not triggered, try once more."""
+    def _attempt(self, point: Point, crash: Crash, states: CrashStates | None = None) -> tuple[Trial, Crash]:
+        """Run the scenario with a fault. If the fault was not triggered, try once more.
+
+        Return the trial, and a copy of the crash that holds what has happened.
+        """
         for _ in range(2):
-            trial = self._run(point, crash := replace(crash, hit=False), search)
+            crash = replace(crash, hit=False)
+            trial = self._run(point, crash, states)
             if trial.outcome is not Outcome.NOT_HIT:
                 break
         return trial, crash
@@ -189,23 +194,23 @@ class DiskExplorer:
         assert point
 
         def repeat() -> Attempt:
-            again, met = self._attempt(point, crash)
-            return Attempt(again, has_deviated=met.unsynced != crash.unsynced)
+            trial, repeated_crash = self._attempt(point, crash)
+            return Attempt(trial, has_deviated=repeated_crash.unsynced != crash.unsynced)
 
-        def fails(last: int) -> bool:
-            shorter, _ = self._attempt(point, replace(crash, state=crash.state.before(last + 1)))
-            if shorter.outcome is Outcome.FAIL:
-                failed.trial = shorter
-            return shorter.outcome is Outcome.FAIL
+        def fails_up_to(last_write: int) -> bool:
+            """Try the state without the writes after this one. If it fails, report that trial instead."""
+            trial, _ = self._attempt(point, replace(crash, state=crash.state.before(last_write + 1)))
+            if trial.outcome is Outcome.FAIL:
+                failed.trial = trial
+            return trial.outcome is Outcome.FAIL
 
-        if (
-            confirm(failed, partial(watched, repeat), "on a fresh disk", self.result).trial.outcome
-            is Outcome.FAIL
-        ):
-            bisect.bisect_left(crash.overtakers[:-1], True, key=fails)
+        confirmation = confirm(failed, partial(watched, repeat), "on a fresh disk", self.result)
+        if confirmation.trial.outcome is Outcome.FAIL:
+            # The result is not needed, because the last trial that fails in a bisection is the shortest.
+            bisect.bisect_left(crash.overtakers[:-1], True, key=fails_up_to)
         return failed
 
-    def _run(self, point: Point | None, crash: Crash | None, search: Search | None = None) -> Trial:
+    def _run(self, point: Point | None, crash: Crash | None, states: CrashStates | None = None) -> Trial:
         """Run the scenario and the check. Raises FailsWithoutFault."""
         trial = Trial(point)
         app = None
@@ -217,7 +222,7 @@ class DiskExplorer:
                     )
                 self._default_states = COMMAND_STATES if isinstance(app, Command) else SERVER_STATES
                 try:
-                    self._check(app, crash, trial, search)
+                    self._check(app, crash, trial, states)
                 except FAILURES as error:
                     trial.notes += self._explanations(app, crash, error)
                     raise
@@ -228,17 +233,19 @@ class DiskExplorer:
                 raise
             may_refuse = isinstance(error, Refused) and crash is not None and crash.fault == "io-error"
             describe(trial, Outcome.REFUSED if may_refuse else Outcome.FAIL, error, self.hide)
+
         trial.hit = bool(crash and crash.hit)
         if trial.error and not trial.hit:
             raise FailsWithoutFault(replace(trial, point=None))
-        if crash and not trial.error:
+        if crash and not trial.error:  # the evidence of a trial that passed is dropped
             return Trial(point, Outcome.OK if trial.hit else Outcome.NOT_HIT, trial.hit)
         return trial
 
-    def _check(self, app: Subject, crash: Crash | None, trial: Trial, search: Search | None) -> None:
+    def _check(self, app: Subject, crash: Crash | None, trial: Trial, states: CrashStates | None) -> None:
+        """Run the scenario with the crash, and then the user's check. After the crash, the scenario may fail."""
         key = new_key()
         finished = False
-        began_s = time.time()
+        started_s = time.time()
         try:
             with app.crashing(crash, self.watch_s + PATIENCE_S):
                 try:
@@ -249,66 +256,72 @@ class DiskExplorer:
                         raise
         finally:
             trial.messages = self._messages(app.calls(0 if crash else self.watch_s), crash)
-            if search and crash and crash.lost_power:
-                search.begin(app.disks[crash.node], crash)
-        for path in () if crash else written_outside(app.disks.values(), began_s):
-            self.result.account.leave_out(BLIND_SPOTS, self.hide(str(path)).replace(key, "KEY"), _OUTSIDE)
+            if states and crash and crash.lost_power:
+                states.begin(app.disks[crash.node], crash)
+        if not crash:
+            for path in written_outside(app.disks.values(), started_s):
+                self.result.account.leave_out(BLIND_SPOTS, self.hide(str(path)).replace(key, "KEY"), _OUTSIDE)
+
         check = partial(self.scenario.check, app, key, finished)
-        if not (search and crash and crash.lost_power):
+        if not (states and crash and crash.lost_power):
             check()
-        elif isinstance(app, Command) and search.fits(crash) and not self._checks_once and app.can_return():
-            self._check_states(app, crash, trial, search, check)
+        elif isinstance(app, Command) and states.fits(crash) and not self._checks_once and app.can_return():
+            self._check_states(app, crash, trial, states, check)
         else:
             check()
-            search.advance(crash)
+            states.advance(crash)
 
     def _check_states(
-        self, app: Command, crash: Crash, trial: Trial, search: Search, check: Callable[[], None]
+        self, app: Command, crash: Crash, trial: Trial, states: CrashStates, check: Callable[[], None]
     ) -> None:
         """Run the check on one crash state after another, without running the scenario again.
 
         Stop if the check modifies the variables that the scenario set, since later checks would see wrong values.
         """
         notes = Notes(self.scenario.function)
-        passed = crash.state
+        passed_state = crash.state
         check()
-        search.advance(crash)
-        while search.left and not notes.are_changed():
-            crash.state = search.left[0]
+        states.advance(crash)
+        while states.left and not notes.are_changed():
+            crash.state = states.left[0]
             app.return_to(crash)
             try:
                 check()
             except FAILURES:
                 trial.logs = self._logs(app)
-                app.return_to(replace(crash, state=passed))
+                # If the check now also fails in a state that it has passed, it cannot be run twice.
+                app.return_to(replace(crash, state=passed_state))
                 self._checks_once = not _passes(check)
                 if self._checks_once:
                     return
                 raise
-            search.advance(crash)
+            states.advance(crash)
 
     def _logs(self, app: Subject) -> dict[str, list[str]]:
         return {name: log_lines(app.output(name), self.hide) for name in app.disks}
 
     def _explanations(self, app: Subject, crash: Crash | None, error: BaseException) -> list[str]:
         """Return notes for a failure: its crash state, and any limits of Crosswind's disk that may have caused it."""
-        lacked: set[str] = set()
-        said = "\n".join([str(error), *map(app.output, app.disks)])
+        unsupported_calls: set[str] = set()
+        output = "\n".join([str(error), *map(app.output, app.disks)])
         with suppress(ClusterError):  # a disk has ended, which the failure says
             for disk in app.disks.values():
-                lacked.update(control.ask(disk.path, "lacked"))
+                unsupported_calls.update(control.ask(disk.path, "lacked"))
             if crash and crash.lost and not control.ask(app.disks[crash.node].path, "hears_syncs"):
-                lacked.add(_NO_SYNCS)
-        return ([self.hide(crash.words)] if crash and crash.words else []) + limit_notes(lacked, said)
+                unsupported_calls.add(_NO_SYNCS)
+        notes = [self.hide(crash.words)] if crash and crash.words else []
+        return notes + limit_notes(unsupported_calls, output)
 
     def _messages(self, calls: dict[str, list[str]], crash: Crash | None) -> list[Message]:
         """Convert disk calls to messages for the report. If the fault hit, mark the last message with it."""
         messages: list[Message] = []
-        for node, made in calls.items():
-            shown = {call: self.hide(f"before {call}") for call in set(made)}
-            self._calls |= {label: f"before {call}" for call, label in shown.items()}
-            steps = [("call", shown[call]) for call in made]
-            steps += [("end", THE_END)] if made and not (crash and crash.points) else []
+        for node, node_calls in calls.items():
+            labels = {call: self.hide(f"before {call}") for call in set(node_calls)}
+            self._calls |= {label: f"before {call}" for call, label in labels.items()}
+            steps = [("call", labels[call]) for call in node_calls]
+            is_cut_short = crash and crash.points
+            if node_calls and not is_cut_short:
+                steps.append(("end", THE_END))
             for side, label in steps:
                 messages.append(Message(0.0, node, DISK, side, label, len(messages) + 1, DISK, False, None))
         if crash and crash.hit and messages:

@@ -51,10 +51,10 @@ class Launcher:
             poll = select.poll()
             poll.register(self._codes, select.POLLIN)
             if poll.poll(timeout_s * 1000):
-                said = self._codes.read(16)
-                if not said:
+                reply = self._codes.read(16)
+                if not reply:
                     raise ClusterError("the launcher process, which starts the program, ended unexpectedly")
-                self._code = int(said)
+                self._code = int(reply)
         return self._code
 
     def end(self) -> int:
@@ -74,6 +74,6 @@ class Launcher:
                 self._send(parent.LEAVE)
 
     def _send(self, command: object) -> None:
-        rest = memoryview(json.dumps(command).encode() + b"\n")
-        while rest:
-            rest = rest[self._commands.write(rest) :]
+        unsent = memoryview(json.dumps(command).encode() + b"\n")
+        while unsent:
+            unsent = unsent[self._commands.write(unsent) :]

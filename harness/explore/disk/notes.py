@@ -14,8 +14,20 @@ from queue import Queue, SimpleQueue
 from types import CellType, CodeType, FunctionType, MethodType, ModuleType, SimpleNamespace
 
 # With more objects than this, the notes count as changed.
-_MOST = 100_000
-_HOLDERS = (dict, list, tuple, set, deque, CellType, SimpleNamespace, Queue, SimpleQueue, MethodType, partial)
+_MAX_OBJECTS = 100_000
+_CONTAINERS = (
+    dict,
+    list,
+    tuple,
+    set,
+    deque,
+    CellType,
+    SimpleNamespace,
+    Queue,
+    SimpleQueue,
+    MethodType,
+    partial,
+)
 _LIBRARIES = tuple(map(sysconfig.get_path, ("stdlib", "purelib", "platlib")))
 
 
@@ -23,16 +35,20 @@ class Notes:
     """A snapshot of the variables, containers and user-defined objects that a function can access."""
 
     def __init__(self, function: object) -> None:
+        # {the id of an object: the object, and what it holds}
         self._members: dict[int, tuple[object, list[object]]] = {}
-        waiting = [function]
-        while waiting and len(self._members) <= _MOST:
-            holder = waiting.pop()
-            if id(holder) not in self._members and (members := _members(holder)) is not None:
+        pending = [function]
+        while pending and len(self._members) <= _MAX_OBJECTS:
+            holder = pending.pop()
+            if id(holder) in self._members:
+                continue
+            members = _members(holder)
+            if members is not None:
                 self._members[id(holder)] = holder, members
-                waiting += members
+                pending += members
 
     def are_changed(self) -> bool:
-        return len(self._members) > _MOST or any(
+        return len(self._members) > _MAX_OBJECTS or any(
             list(map(id, _members(holder) or ())) != list(map(id, members))
             for holder, members in self._members.values()
         )
@@ -43,22 +59,33 @@ def _members(holder: object) -> list[object] | None:
     if isinstance(holder, FunctionType):
         if _is_library(holder.__module__):
             return None
-        named = (holder.__globals__[name] for name in _names(holder.__code__) if name in holder.__globals__)
-        return [*(holder.__closure__ or ()), *named, holder.__defaults__, holder.__kwdefaults__, vars(holder)]
+        used_globals = (
+            holder.__globals__[name] for name in _names(holder.__code__) if name in holder.__globals__
+        )
+        return [
+            *(holder.__closure__ or ()),
+            *used_globals,
+            holder.__defaults__,
+            holder.__kwdefaults__,
+            vars(holder),
+        ]
     if isinstance(holder, (type, ModuleType)):
         module = holder.__module__ if isinstance(holder, type) else holder.__name__
-        return None if _is_library(module) else [it for name, it in vars(holder).items() if name[:2] != "__"]
-    if isinstance(holder, _HOLDERS) or not _is_library(type(holder).__module__):
-        getattr(
-            holder, "__dict__", None
-        )  # Python makes it when it is first asked for, which would look like a change
+        if _is_library(module):
+            return None
+        return [value for name, value in vars(holder).items() if not name.startswith("__")]
+    if isinstance(holder, _CONTAINERS) or not _is_library(type(holder).__module__):
+        # Python makes `__dict__` when it is first asked for, which would later look like a change.
+        getattr(holder, "__dict__", None)
         return gc.get_referents(holder)
     return None
 
 
 def _names(code: CodeType) -> list[str]:
-    inner = (name for it in code.co_consts if isinstance(it, CodeType) for name in _names(it))
-    return [*code.co_names, *inner]
+    nested_names = (
+        name for constant in code.co_consts if isinstance(constant, CodeType) for name in _names(constant)
+    )
+    return [*code.co_names, *nested_names]
 
 
 def _is_library(module: str) -> bool:

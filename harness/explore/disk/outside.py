@@ -21,17 +21,22 @@ def written_outside(disks: Collection[Disk], since_s: float) -> Iterator[Path]:
     """Yield the files written outside the disks since the Unix time `since_s`, if they still exist."""
     for disk in disks:
         log = Path(syncs.log_of(str(disk.path)))
-        ours = {disk.path.parent / it for it in parent.STREAMS}
-        for name in sorted(set(log.read_bytes().split(b"\0")[:-1])) if log.exists() else ():
+        if not log.exists():
+            continue
+        launcher_files = {disk.path.parent / stream for stream in parent.STREAMS}
+        names = log.read_bytes().split(b"\0")[:-1]
+        for name in sorted(set(names)):
             with contextlib.suppress(OSError):
-                # A name such as /dev/stdout would lead to a file of this process.
                 path = Path(os.fsdecode(name))
-                path = path if _is_volatile(path) else path.resolve()
-                if path in ours or _is_volatile(path) or any(path.is_relative_to(it.path) for it in disks):
+                # A name such as /dev/stdout is not resolved, since it would lead to a file of this process.
+                if not _is_volatile(path):
+                    path = path.resolve()
+                is_on_a_disk = any(path.is_relative_to(other.path) for other in disks)
+                if path in launcher_files or _is_volatile(path) or is_on_a_disk:
                     continue
                 if path.is_file() and path.stat().st_ctime >= since_s - _TICK_S:
                     yield path
 
 
 def _is_volatile(path: Path) -> bool:
-    return str(path).startswith(_VOLATILE) or any(it in str(path) for it in _CACHES)
+    return str(path).startswith(_VOLATILE) or any(cache in str(path) for cache in _CACHES)

@@ -15,8 +15,8 @@ from crosswind.reports.exploration.result import STATES, TRIAL_VARIABLE, Outcome
 _VARIES = "the program's unsynced changes differ from run to run"
 
 
-class Search:
-    """The search through the crash states of one power failure.
+class CrashStates:
+    """The crash states of one power failure, during the search through them.
 
     left: the states that are still untried. They are listed during the first run in which the fault is triggered
     """
@@ -26,20 +26,23 @@ class Search:
         self._displace = not os.environ.get(TRIAL_VARIABLE)
         self.left: deque[State] = deque()
         self._point = point
-        self._most = most
+        self._max_states = most
         self._seed = f"{seed}/{point}"
         self._unsynced: list[str] | None = None
-        self._chosen = self._equal = self._others = self._tried = 0
+        self._listed_count = 0
+        self._duplicate_count = 0  # the states that have the same files as another
+        self._unlisted_count = 0  # the states beyond the limit
+        self._tried_count = 0
 
     def begin(self, disk: Disk, crash: Crash) -> None:
         """List the states, unless an earlier run has done so."""
         if self._unsynced is None:
-            states, self._equal, self._others = control.ask(
-                disk.path, "crash_states", most=self._most, seed=self._seed, displace=self._displace
+            states, self._duplicate_count, self._unlisted_count = control.ask(
+                disk.path, "crash_states", most=self._max_states, seed=self._seed, displace=self._displace
             )
             self.left += (State(*state) for state in states)
             self._unsynced = crash.unsynced
-            self._chosen = len(states)
+            self._listed_count = len(states)
 
     def fits(self, crash: Crash) -> bool:
         """Return whether the listed crash states apply to `crash`.
@@ -51,16 +54,17 @@ class Search:
     def advance(self, crash: Crash) -> None:
         """Note that the first of the remaining states has been tried."""
         self.left.popleft()
-        self._tried += self.fits(crash)
+        if self.fits(crash):
+            self._tried_count += 1
 
     def enter(self, account: Account, outcome: Outcome) -> None:
         """Record every state in the coverage account. If one state failed, untried states cannot change the outcome."""
         point = self._point
-        size = self._chosen + self._others
+        size = self._listed_count + self._unlisted_count
         if not size:
             return
         if outcome in (Outcome.FAIL, Outcome.FLAKY):
-            tried = self._tried + 1
+            tried = self._tried_count + 1
             effect = Effect.NONE if outcome is Outcome.FAIL else Effect.INCOMPLETE
             account.tried(STATES, point, tried)
             if size > tried:
@@ -68,12 +72,17 @@ class Search:
                     STATES, f"{point}, the rest", "another state has failed", effect, size - tried
                 )
         else:
-            reasons = (
-                [f"crash_states={self._most} limits them, and the seed drew these"] if self._others else []
-            )
-            reasons += [_VARIES] if self._tried < self._chosen else []
-            account.sampled(STATES, point, self._tried, size, ", and ".join(reasons))
-        if self._equal:
+            reasons = []
+            if self._unlisted_count:
+                reasons.append(f"crash_states={self._max_states} limits them, and the seed drew these")
+            if self._tried_count < self._listed_count:
+                reasons.append(_VARIES)
+            account.sampled(STATES, point, self._tried_count, size, ", and ".join(reasons))
+        if self._duplicate_count:
             account.leave_out(
-                STATES, f"{point}, equal states", "another has the same files", Effect.NONE, self._equal
+                STATES,
+                f"{point}, equal states",
+                "another has the same files",
+                Effect.NONE,
+                self._duplicate_count,
             )

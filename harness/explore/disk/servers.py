@@ -37,9 +37,9 @@ class Servers(App):
             yield
             return
         crash.prepare(self.disks[crash.node])
-        following = self._session.loop.do(self._arm(crash))
+        crash_task = self._session.loop.do(self._arm(crash))
         yield
-        self._session.loop.do(self._finish(crash, following, wait_s))
+        self._session.loop.do(self._finish(crash, crash_task, wait_s))
         self.settle()
 
     async def _arm(self, crash: Crash) -> asyncio.Task[None]:
@@ -53,11 +53,11 @@ class Servers(App):
             await disks.arm(crash.node, crash.points, nth=crash.nth)
         return self._session.loop.spawn(follow())
 
-    async def _finish(self, crash: Crash, following: asyncio.Task[None], wait_s: float) -> None:
+    async def _finish(self, crash: Crash, crash_task: asyncio.Task[None], wait_s: float) -> None:
         cluster = self._session.cluster
-        await asyncio.wait([following], timeout=wait_s)
+        await asyncio.wait([crash_task], timeout=wait_s)
         await cluster.disks.disarm([crash.node])
-        await following
+        await crash_task
         if not crash.points:
             await self._strike(crash)
         elif crash.hit and crash.fault == "io-error":
@@ -69,7 +69,8 @@ class Servers(App):
     async def _strike(self, crash: Crash) -> None:
         cluster = self._session.cluster
         node = crash.node
-        crash.hit, self._until_fault = True, {node: self.disks[node].record()}
+        self._until_fault = {node: self.disks[node].record()}
+        crash.hit = True
         if crash.fault == "io-error":
             await cluster.disks.release(node, fail=True)
             return

@@ -60,9 +60,12 @@ class Crash:
         """Put a disk into the crash state that this object describes, after a power failure."""
         if self.torn is not None:
             seed = str(self.torn)
-            listed, _, _ = control.ask(disk.path, "crash_states", most=_DRAWN_FROM, seed=seed, displace=False)
+            raw_states, _, _ = control.ask(
+                disk.path, "crash_states", most=_DRAWN_FROM, seed=seed, displace=False
+            )
+            states = [State(*raw_state) for raw_state in raw_states]
             # A seed draws the same state in every release.
-            self.state = Random(self.torn).choice([State(*it) for it in listed if not State(*it).zeros])
+            self.state = Random(self.torn).choice([state for state in states if not state.zeros])
         if self.keeps_names:
             self.state = self.state._replace(journal=sys.maxsize)
         control.ask(disk.path, "enter", state=self.state)
@@ -83,8 +86,8 @@ def limit_notes(lacked: Collection[str], said: str) -> list[str]:
     """
     if not lacked and _REFUSAL not in said.lower():
         return []
-    what = ", ".join(sorted(lacked)) or f'every call, and the program got "{_REFUSAL}"'
-    return [f"this may be a limit of Crosswind and no bug: its disk does not support {what}"]
+    unsupported = ", ".join(sorted(lacked)) or f'every call, and the program got "{_REFUSAL}"'
+    return [f"this may be a limit of Crosswind and no bug: its disk does not support {unsupported}"]
 
 
 class Refused(Exception):

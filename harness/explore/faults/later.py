@@ -44,7 +44,8 @@ class LaterExchanges:
     """Compares the exchanges in trials with the exchanges in the initial runs.
 
     first: the cluster's first run. If one of its exchanges comes again, the program is in another state, so it is new
-    known: the other runs from which the plan was made. timers: the calls that occur even when no scenario is running
+    known: the other runs from which the plan was made
+    timers: the calls that occur even when no scenario is running
     assumed: gets the new faults that are assumed to repeat others
     """
 
@@ -56,56 +57,80 @@ class LaterExchanges:
         assumed: list[Repeat],
     ) -> None:
         self._assumed = assumed
-        counts = list(map(_counts, known))
+        counts = list(map(_call_counts, known))
         # How often a run has had each name.
-        self._names = _names(known[0]) | _names(known[-1])
+        self._name_counts = _name_counts(known[0]) | _name_counts(known[-1])
         # The statements of each write, if the known runs agree on them.
-        one = _statements(known[0])
-        other = _statements(known[-1])
-        self._texts = {call: texts for call, texts in one.items() if texts == other[call]}
+        early_statements = _statements(known[0])
+        late_statements = _statements(known[-1])
+        self._known_statements = {
+            call: texts for call, texts in early_statements.items() if texts == late_statements[call]
+        }
         self._first_calls = calls_in(first)
         # A pool may open one more connection at any time, so a handshake is new only when it comes a second time.
-        self._handshakes = {name_of(it) for it in first if it.routine} - set(self._names)
+        self._handshakes = {name_of(message) for message in first if message.routine} - set(self._name_counts)
+
         # How often a run may have a call. A number that depends on timing says nothing.
-        self._most: dict[Call, float] = {
-            call: math.inf
-            if call in timers or counts[-1][call] != counts[0][call]
-            else max(count[call] for count in counts)
-            for run in known
-            for call in calls_in(run)
-        }
-        # How many runs it took until a trial had a call so often, in the run with the fault or in the next.
+        self._max_counts: dict[Call, float] = {}
+        for run in known:
+            for call in calls_in(run):
+                depends_on_timing = call in timers or counts[-1][call] != counts[0][call]
+                self._max_counts[call] = (
+                    math.inf if depends_on_timing else max(count[call] for count in counts)
+                )
+
+        # {(a call, its count, whether in the run after the fault): how many runs it took until a trial had that}
         self._seen_after: dict[tuple[Call, int, bool], int] = {}
         # The new calls that came before a fault or after the recovery from it, each with its first trial.
         self._unexplained: dict[Call, Point] = {}
         # The calls of loops that vary in length, and the exchanges of each in the longest run beyond the plan.
-        self._loops = {call for call, most in self._most.items() if most == math.inf and call not in timers}
-        self._lengths = counts[0] | counts[-1]
-        self._longer = dict[Call, list[Message]]()
+        self._loops = {
+            call for call, limit in self._max_counts.items() if limit == math.inf and call not in timers
+        }
+        self._loop_lengths = counts[0] | counts[-1]
+        self._longest_loops = dict[Call, list[Message]]()
 
-    def note(self, point: Point, made: Attempt) -> None:
+    def note(self, point: Point, attempt: Attempt) -> None:
         """Record the exchanges of a trial."""
-        struck = next((index for index, it in enumerate(made.faulted) if it.fault), 0)
-        new = calls_in([*made.faulted[:struck], *made.messages[len(made.faulted) :]]) - set(self._most)
-        self._unexplained = dict.fromkeys(new - self._first_calls, point) | self._unexplained
-        for run, is_next in ((made.faulted, False), (made.next_run, True)):
-            exchanges = self._new_exchanges(run)
-            renamed = {(it.source, it.target, it.label) for it in run if it.exchange in exchanges}
-            for call in new | renamed | self._unusual(run) | self._reworded(run):
-                self._seen_after.setdefault((call, _counts(run)[call], is_next), max(made.runs, LATER_RUNS))
-        lengths = _counts(made.next_run)
-        for call in sorted(self._loops & set(lengths - self._lengths)):
-            exchanges = {it.exchange for it in made.next_run if call in calls_in([it])}
-            self._longer[call] = [it for it in made.next_run if it.exchange in exchanges]
-        self._lengths |= lengths
+        fault_index = next((index for index, message in enumerate(attempt.faulted) if message.fault), 0)
+        before_fault = attempt.faulted[:fault_index]
+        after_recovery = attempt.messages[len(attempt.faulted) :]
+        new_calls = calls_in(before_fault + after_recovery) - set(self._max_counts)
+        self._unexplained = dict.fromkeys(new_calls - self._first_calls, point) | self._unexplained
+
+        for run, is_next_run in ((attempt.faulted, False), (attempt.next_run, True)):
+            new_exchanges = self._new_exchanges(run)
+            renamed_calls = {
+                (message.source, message.target, message.label)
+                for message in run
+                if message.exchange in new_exchanges
+            }
+            for call in (
+                new_calls
+                | renamed_calls
+                | self._more_frequent_calls(run)
+                | self._calls_with_new_statements(run)
+            ):
+                self._seen_after.setdefault(
+                    (call, _call_counts(run)[call], is_next_run), max(attempt.runs, LATER_RUNS)
+                )
+
+        lengths = _call_counts(attempt.next_run)
+        for call in sorted(self._loops & set(lengths - self._loop_lengths)):
+            exchanges = {message.exchange for message in attempt.next_run if call in calls_in([message])}
+            self._longest_loops[call] = [
+                message for message in attempt.next_run if message.exchange in exchanges
+            ]
+        self._loop_lengths |= lengths
 
     def plan_longer_loops(self, selection: Selection, immortal: Collection[str]) -> None:
         """Leave the further exchanges of a loop to the last round. An equal answer may hide that it ends there."""
-        while self._longer:
-            points = selection.plan([self._longer.popitem()[1]], immortal, Account())
-            last = max((point.nth for point in points), default=0)
+        while self._longest_loops:
+            _, messages = self._longest_loops.popitem()
+            points = selection.plan([messages], immortal, Account())
+            last_number = max((point.nth for point in points), default=0)
             self._assumed += [
-                Repeat(point, SAME_POLL, LAST_OF_SERIES if point.nth == last else IRREGULAR)
+                Repeat(point, SAME_POLL, LAST_OF_SERIES if point.nth == last_number else IRREGULAR)
                 for point in points
             ]
 
@@ -118,13 +143,15 @@ class LaterExchanges:
         if self._seen_after:
             runner.cluster.end()
             runner.ensure_cluster()
-        for number in later_runs(runner.recover_s):
-            if number >= max(self._seen_after.values(), default=0) and not self._unexplained:
+        for run_number in later_runs(runner.recover_s):
+            if run_number >= max(self._seen_after.values(), default=0) and not self._unexplained:
                 break
-            if failed := runner.failure_after(Trial(None)):
-                raise FailsWithoutFault(failed)
+            if failed_trial := runner.failure_after(Trial(None)):
+                raise FailsWithoutFault(failed_trial)
             runner.await_late_work()
             points += self.join(runner.messages, selection, runner.immortal(), result.account)
+
+        # The calls that no run without a fault had may belong to the recovery. Repeat their trials to find out.
         for point in dict.fromkeys(self._unexplained.values()):
             runner.trial(point, run_again=True)
             for call in calls_in(runner.messages):  # the fault has caused it again, so it is a slow recovery
@@ -140,69 +167,96 @@ class LaterExchanges:
 
         Even a known call can have a new name: a reply with another outcome, or a COMMIT after other statements.
         """
-        more = _names(run) - self._names
-        steady = {it.exchange for it in run for call in calls_in([it]) if self._most.get(call) != math.inf}
+        more_frequent_names = _name_counts(run) - self._name_counts
+        # The exchanges of the calls whose number does not depend on timing.
+        steady_exchanges = {
+            message.exchange
+            for message in run
+            if any(self._max_counts.get(call) != math.inf for call in calls_in([message]))
+        }
+        exchanges = set()
+        for message in run:
+            name = name_of(message)
+            if name in more_frequent_names and (
+                name not in self._name_counts or message.exchange in steady_exchanges
+            ):
+                exchanges.add(message.exchange)
+        return exchanges
+
+    def _calls_with_new_statements(self, run: Sequence[Message]) -> set[Call]:
         return {
-            it.exchange
-            for it in run
-            if name_of(it) in more and (name_of(it) not in self._names or it.exchange in steady)
+            call
+            for call, texts in _statements(run).items()
+            if texts - self._known_statements.get(call, texts)
         }
 
-    def _reworded(self, run: Sequence[Message]) -> set[Call]:
-        return {call for call, texts in _statements(run).items() if texts - self._texts.get(call, texts)}
-
-    def _unusual(self, run: Sequence[Message]) -> set[Call]:
-        return {call for call, count in _counts(run).items() if count > self._most.get(call, 0)}
+    def _more_frequent_calls(self, run: Sequence[Message]) -> set[Call]:
+        return {call for call, count in _call_counts(run).items() if count > self._max_counts.get(call, 0)}
 
     def join(
         self, run: Sequence[Message], selection: Selection, immortal: Collection[str], account: Account
     ) -> list[Point]:
         """Add the faults for a run's new exchanges to the coverage account, and return the fault points to try."""
-        once = self._handshakes & set(map(name_of, run))
-        self._handshakes -= once
-        run = [it for it in run if name_of(it) not in once]
-        assumed = list[Repeat]()
-        calls = self._unusual(run)
-        listed = Account()
-        entered = {it.case for it in account}
-        exchanges = {it.exchange for it in run if calls_in([it]) & calls}
+        first_seen_handshakes = self._handshakes & set(map(name_of, run))
+        self._handshakes -= first_seen_handshakes
+        run = [message for message in run if name_of(message) not in first_seen_handshakes]
+
+        new_calls = self._more_frequent_calls(run)
+        exchanges = {message.exchange for message in run if calls_in([message]) & new_calls}
         exchanges |= self._new_exchanges(run)
-        self._names |= _names(run)
-        # Handshakes alone get no plan. The faults at the work beside them are in the account already.
-        exchanges |= {it.exchange for it in [it for it in run if exchanges and not it.routine][:1]}
-        points = selection.plan(
-            [[it for it in run if it.exchange in exchanges]], immortal, listed, assumed=assumed
-        )
-        self._assumed += [
-            it._replace(point=replace(it.point, later=True)) for it in assumed if str(it.point) not in entered
-        ]
-        later = {str(it): replace(it, regular=False, later=True) for it in points}
-        for it in listed:
-            if it.unit == FAULTS and not {it.case, str(later.get(it.case))} & entered:
-                account.leave_out(FAULTS, later.get(it.case, it.case), it.reason, it.effect, it.size)
-        for call in sorted(self._reworded(run) - calls):
+        self._name_counts |= _name_counts(run)
+        # Handshakes alone get no plan, so one exchange of work is added. Its faults are in the account already.
+        first_work = next((message for message in run if not message.routine), None)
+        if exchanges and first_work:
+            exchanges.add(first_work.exchange)
+        new_messages = [message for message in run if message.exchange in exchanges]
+        points = self._plan_faults(new_messages, selection, immortal, account)
+
+        for call in sorted(self._calls_with_new_statements(run) - new_calls):
             account.leave_out(BLIND_SPOTS, "{} -> {}: {}".format(*call), _OTHER_TEXT)
-        for call in sorted(calls):
-            if self._most.get(call) and len({it.variant for it in run if calls_in([it]) == {call}}) > 1:
+        for call in sorted(new_calls):
+            variants = {message.variant for message in run if calls_in([message]) == {call}}
+            if self._max_counts.get(call) and len(variants) > 1:
                 account.leave_out(BLIND_SPOTS, "{} -> {}: {}".format(*call), _SHIFTS)
-            self._most[call] = _counts(run)[call]
+            self._max_counts[call] = _call_counts(run)[call]
             self._unexplained.pop(call, None)
-        return [it for case, it in later.items() if not {case, str(it)} & entered]
+        return points
+
+    def _plan_faults(
+        self, messages: Sequence[Message], selection: Selection, immortal: Collection[str], account: Account
+    ) -> list[Point]:
+        """Plan the faults at these messages as faults of a later run, apart from those that the account has already."""
+        known_cases = {entry.case for entry in account}
+        draft_account = Account()
+        repeats = list[Repeat]()
+        points = selection.plan([messages], immortal, draft_account, assumed=repeats)
+        for repeat in repeats:
+            if str(repeat.point) not in known_cases:
+                self._assumed.append(repeat._replace(point=replace(repeat.point, later=True)))
+
+        # The account may know a fault by its plain name, or by its name as a fault of a later run.
+        later_points = {str(point): replace(point, regular=False, later=True) for point in points}
+        for entry in draft_account:
+            case = later_points.get(entry.case, entry.case)
+            if entry.unit == FAULTS and known_cases.isdisjoint({entry.case, str(case)}):
+                account.leave_out(FAULTS, case, entry.reason, entry.effect, entry.size)
+        return [point for name, point in later_points.items() if known_cases.isdisjoint({name, str(point)})]
 
 
 def _statements(run: Sequence[Message]) -> dict[Call, set[str]]:
     """Return the texts, without their values, of each call that may have written."""
     texts = defaultdict[Call, set[str]](set)
-    harmless = {it.exchange for it in run if it.harmless}
-    for it in run:
-        for call in () if it.exchange in harmless else calls_in([it]):
-            texts[call].add(it.statement)
+    harmless_exchanges = {message.exchange for message in run if message.harmless}
+    for message in run:
+        if message.exchange not in harmless_exchanges:
+            for call in calls_in([message]):
+                texts[call].add(message.statement)
     return texts
 
 
-def _names(run: Sequence[Message]) -> Counter[Name]:
-    return Counter(name_of(it) for it in run if not it.is_repeat)
+def _name_counts(run: Sequence[Message]) -> Counter[Name]:
+    return Counter(name_of(message) for message in run if not message.is_repeat)
 
 
-def _counts(run: Sequence[Message]) -> Counter[Call]:
-    return Counter(call for it in run if not it.is_repeat for call in calls_in([it]))
+def _call_counts(run: Sequence[Message]) -> Counter[Call]:
+    return Counter(call for message in run if not message.is_repeat for call in calls_in([message]))

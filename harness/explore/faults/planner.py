@@ -28,35 +28,38 @@ class ScenarioPlanner:
         self._result = result
         self._progress = progress
         self._depth = depth
+        # {a name that belongs to no run: whether it does no work}
         self._timers: dict[Name, bool] = {}
         # The most runs that one job has made.
-        self._runs = 0
+        self._max_job_runs = 0
         self.assumed: list[Repeat] = []
 
     def survey(self, selection: Selection) -> Exchanges:
         runner = self._runner
         result = self._result
-        warm_up, *usual = (run.messages for run in survey(runner, result, self._progress))
-        runner.regular = set.intersection(*map(calls_in, usual))
-        idle = runner.idle()
-        self._timers = {name_of(it): True for run in (warm_up, *usual) for it in run if it.routine}
-        self._timers |= {name_of(it): it.is_repeat or it.routine for it in idle}
-        self._later = LaterExchanges(warm_up, usual, calls_in(idle), self.assumed)
-        polls = {name_of(it) for it in idle if it.is_repeat}
-        points = selection.plan(usual, runner.immortal(), result.account, warm_up, polls, self.assumed)
-        return Exchanges(points, usual, self._timers)
+        warm_up, *usual_runs = (run.messages for run in survey(runner, result, self._progress))
+        runner.regular = set.intersection(*map(calls_in, usual_runs))
+        idle_messages = runner.idle()
+        self._timers = {
+            name_of(message): True for run in (warm_up, *usual_runs) for message in run if message.routine
+        }
+        self._timers |= {name_of(message): message.is_repeat or message.routine for message in idle_messages}
+        self._later = LaterExchanges(warm_up, usual_runs, calls_in(idle_messages), self.assumed)
+        polls = {name_of(message) for message in idle_messages if message.is_repeat}
+        points = selection.plan(usual_runs, runner.immortal(), result.account, warm_up, polls, self.assumed)
+        return Exchanges(points, usual_runs, self._timers)
 
     def later(self, selection: Selection) -> list[Point]:
         self._progress.doing("looking for exchanges of later runs")
         self._later.plan_longer_loops(selection, self._runner.immortal())
         return self._later.plan(self._runner, selection, self._result)
 
-    def record(self, point: Point, made: Attempt) -> None:
-        self._runs = max(self._runs, made.runs)
-        self._result.record(made.trial)
-        self._progress.done(made.trial)
-        if made.trial.outcome not in (Outcome.FAIL, Outcome.FLAKY) and not point.then:
-            self._later.note(point, made)
+    def record(self, point: Point, attempt: Attempt) -> None:
+        self._max_job_runs = max(self._max_job_runs, attempt.runs)
+        self._result.record(attempt.trial)
+        self._progress.done(attempt.trial)
+        if attempt.trial.outcome not in (Outcome.FAIL, Outcome.FLAKY) and not point.then:
+            self._later.note(point, attempt)
 
     def afresh(self, run: Callable[[], Attempt]) -> Attempt:
         if self._runner.cluster.was_hit:
@@ -64,21 +67,24 @@ class ScenarioPlanner:
         return run()
 
     def close(self) -> None:
-        self._excuse_timers()
-        if self._runs:
+        self._note_timer_faults()
+        if self._max_job_runs:
             self._note_assumptions()
 
-    def _excuse_timers(self) -> None:
+    def _note_timer_faults(self) -> None:
         """Record the faults that hit a periodic background exchange after the scenario's checks had already run.
 
         The effect of such a fault is still checked, by the next run of the scenario.
         """
-        passed = {
-            it.point: it.after_checks for it in self._result.having(Outcome.OK) if it.point and not it.order
+        hit_after_checks = {
+            trial.point: trial.after_checks
+            for trial in self._result.having(Outcome.OK)
+            if trial.point and not trial.order
         }
-        checked = {_aim(point) for point, is_late in passed.items() if not is_late}
-        for point in (it for it, is_late in passed.items() if is_late):
-            fault, name = _aim(point)
+        checked = {_fault_and_name(point) for point, is_late in hit_after_checks.items() if not is_late}
+        late_points = [point for point, is_late in hit_after_checks.items() if is_late]
+        for point in late_points:
+            fault, name = _fault_and_name(point)
             if name in self._timers:
                 self._result.account.tried(AT_TIMERS, point)
                 if self._timers[name] or (fault, name) in checked:
@@ -86,10 +92,12 @@ class ScenarioPlanner:
                     self._result.account.leave_out(unit, point, _AT_A_TIMER, Effect.NONE)
 
     def _note_assumptions(self) -> None:
-        most = "one fault" if self._depth == 1 else "two faults, both in one run and the recovery from it"
-        runs = max(self._runs, self._runner.runs)
+        max_faults = (
+            "one fault" if self._depth == 1 else "two faults, both in one run and the recovery from it"
+        )
+        runs = max(self._max_job_runs, self._runner.runs)
         self._result.assume(
-            f"a bug needs at most {most}",
+            f"a bug needs at most {max_faults}",
             "damage shows in the run with the fault, in the next run, or by the end of a regular exchange",
             "the scenario's checks wait for the work that a fault delays or repeats",
             f"an exchange does not occur without faults if none of {runs} runs had it, or if only a"
@@ -99,6 +107,6 @@ class ScenarioPlanner:
         )
 
 
-def _aim(point: Point) -> tuple[str, Name]:
+def _fault_and_name(point: Point) -> tuple[str, Name]:
     last = point.faults[-1]
     return last.fault, (last.source, last.target, *last.message)

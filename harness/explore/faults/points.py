@@ -6,7 +6,7 @@ import itertools
 import re
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterator, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from typing import Literal, NamedTuple
 
 from crosswind.clusters.disks.points import is_point
@@ -36,7 +36,9 @@ AT_DISK = {"kill": ("call", "end"), "power-off": ("call", "end"), "io-error": ("
 _UNNAMED = {"tls": "is encrypted", "unknown": "is in no protocol that Crosswind knows"}
 ALL = "all"
 # {fault: the sides of an exchange at which it can strike}
-AT_SIDES = {it: ("request", side) if it in ALSO_BEFORE else (side,) for it, side in AT_EXCHANGE.items()}
+AT_SIDES = {
+    fault: ("request", side) if fault in ALSO_BEFORE else (side,) for fault, side in AT_EXCHANGE.items()
+}
 _ROUTINE = "a routine exchange, such as a handshake or BEGIN, is tried once for each name and link"
 _SAME_CRASH = "a crash before a routine request leaves what a crash at its reply leaves"
 _SAME_ATTEMPT = "it repeats a poll that changed nothing, or an attempt that failed"
@@ -78,24 +80,23 @@ class Selection:
         on_disk: bool = False,
         in_orders: bool = False,
     ) -> None:
-        trial = "" if in_orders else trial
+        if in_orders:
+            trial = ""
         self._on_disk = on_disk
         self._sides: Mapping[str, tuple[str, ...]] = AT_DISK if on_disk else AT_SIDES
+
         # A fault that the user has named must fit some exchange. Those that only "all" stands for need not.
-        self._named = fault_names(faults)
-        self._faults = list(
-            dict.fromkeys(it for word in self._named for it in (self._sides if word == ALL else [word]))
-        )
-        for fault in self._faults or ([""] if not in_orders else []):
+        self._named_faults = fault_names(faults)
+        expanded_faults: list[str] = []
+        for name in self._named_faults:
+            expanded_faults += self._sides if name == ALL else [name]
+        self._faults = list(dict.fromkeys(expanded_faults))
+        if not self._faults and not in_orders:
+            raise self._unknown_fault("")
+        for fault in self._faults:
             if fault not in self._sides:
-                where = "at a disk call (`check` selects disk calls)" if on_disk else "on one exchange"
-                hint = ". To try it at each disk call, pass check=" if fault in AT_DISK else ""
-                hint += '. To try the orders of concurrent requests, write "race"' * fault.lower().startswith(
-                    "rac"
-                )
-                raise PlanError(
-                    f"{fault!r} is not a fault {where}; there are: {', '.join(self._sides)}, {ALL}{hint}"
-                )
+                raise self._unknown_fault(fault)
+
         if type(repeats) is not int or repeats < 1:
             raise PlanError(f"repeats={repeats!r}: expected a whole number above 0")
         self._only = _pattern("only", only)
@@ -105,6 +106,17 @@ class Selection:
         if trial and not (self._single and self._fits(self._single)):
             example = "kill db -> disk: before write log" if on_disk else "lose-reply api -> db: GET -> ok"
             raise PlanError(f"{TRIAL_VARIABLE}={trial!r}: expected a trial such as '{example}'")
+
+    def _unknown_fault(self, fault: str) -> PlanError:
+        where = "at a disk call (`check` selects disk calls)" if self._on_disk else "on one exchange"
+        hint = ""
+        if fault in AT_DISK:
+            hint = ". To try it at each disk call, pass check="
+        elif fault.lower().startswith("rac"):
+            hint = '. To try the orders of concurrent requests, write "race"'
+        return PlanError(
+            f"{fault!r} is not a fault {where}; there are: {', '.join(self._sides)}, {ALL}{hint}"
+        )
 
     @property
     def is_single(self) -> bool:
@@ -118,9 +130,11 @@ class Selection:
         sides = self._sides.get(point.fault, ())
         if not self._on_disk:
             return all(fault.fault in self._sides for fault in point.faults)
-        return not point.then and (
-            "end" in sides if point.label == THE_END else bool(sides) and is_point(point.label)
-        )
+        if point.then:
+            return False
+        if point.label == THE_END:
+            return "end" in sides
+        return bool(sides) and is_point(point.label)
 
     def plan(
         self,
@@ -138,66 +152,78 @@ class Selection:
         polls:     the names of the exchanges that repeat even when no scenario is running
         assumed:   gets the faults that are assumed to repeat others
         """
-        points = []
-        fitted = set()
-        taken = Counter[tuple[str, str, Name, bool]]()
-        # {(fault, name): the statements at which it is tried}
-        entered: dict[tuple[str, Name], set[str]] = defaultdict(set)
-        repeats = list[tuple[Repeat, Message]]()
-        after_work = _after_work(runs)
+        draft = _Draft(account, immortal, _after_work(runs))
         # Faults at handshakes alone must not make a pass.
         has_work = any(not message.routine for run in (first_run, *runs) for message in run)
-        for series in _series(runs, first_run, self._repeats, polls) if has_work else ():
-            source, target, side, label = series.name
-            faults = [it for it in self._faults if side in self._sides[it]]
-            for nth, fault in itertools.product(_ends_first(series.numbers, self._repeats), faults):
-                regular = series.regular and nth == 1
-                distinct = series.distinct if nth > 2 or series.distinct == "changed" else False
-                message = series.messages[nth - 1]
-                for moment in _moments(fault, message):
-                    point = Point(fault, source, target, moment, nth, regular, series.first_run, distinct)
-                    key = fault, moment, series.name, series.first_run
-                    if point == self._single:
-                        continue
-                    if reason := _why_needless(fault, message, immortal):
-                        account.leave_out(FAULTS, point, reason, Effect.NONE)
-                        continue
-                    tried = entered[fault, series.name]
-                    # The caller may have changed a file since its last exchange, so this crash is like no other.
-                    is_own = (
-                        fault == "crash" and (series.name, nth) in after_work and taken[key] < self._repeats
-                    )
-                    if series.routine and (
-                        reason := _why_routine(point, message, bool(tried) and not is_own)
-                    ):
-                        account.leave_out(FAULTS, point, reason, Effect.NONE)
-                        rank = NEW_TEXT if tried and message.statement not in tried else series.rank(nth)
-                        repeats.append((Repeat(point, reason, rank), message))
-                        continue
-                    fitted.add(fault)
-                    tried.add(message.statement)
-                    if reason := self._why_not(point, message, taken[key]):
-                        account.leave_out(FAULTS, point, reason)
-                    else:
-                        account.add(FAULTS, point)
-                        taken[key] += 1
-                        points.append(point)
-            place = f"{source} -> {target}: {label}{FIRST_RUN * series.first_run}"
-            for fault in faults if series.repeats else ():
-                account.leave_out(
-                    FAULTS, f"{fault} {place}, its repeats", SAME_POLL, Effect.NONE, series.repeats
-                )
-                repeats += series.skipped_by(fault, is_endless=series.name in polls)
-            is_tried = any(taken[fault, label, series.name, series.first_run] for fault in faults)
-            if series.shifts and is_tried and not series.routine:
-                account.leave_out(BLIND_SPOTS, place, _SHIFTS)
-        self._keep(repeats, immortal, assumed)
+        if has_work:
+            for series in _series(runs, first_run, self._repeats, polls):
+                self._plan_series(series, draft, is_endless=series.name in polls)
+        self._keep_repeats(draft.repeats, immortal, assumed)
+
         if self._single and (has_work or not self._on_disk):
             account.add(PAIRS if self._single.then else FAULTS, self._single)
             return [self._single]
-        for fault in (it for it in self._faults if it not in fitted and (it in self._named or not has_work)):
-            account.leave_out(BLIND_SPOTS, fault, self._why_unfit(fault, has_work))
-        return points
+        for fault in self._faults:
+            if fault not in draft.fitting_faults and (fault in self._named_faults or not has_work):
+                account.leave_out(BLIND_SPOTS, fault, self._why_unfit(fault, has_work))
+        return draft.points
+
+    def _plan_series(self, series: _Series, draft: _Draft, *, is_endless: bool) -> None:
+        """Plan each fault at each exchange of one name.
+
+        is_endless: whether the exchange repeats even when no scenario is running
+        """
+        source, target, side, label = series.name
+        faults = [fault for fault in self._faults if side in self._sides[fault]]
+        for nth, fault in itertools.product(_ends_first(series.numbers, self._repeats), faults):
+            regular = series.regular and nth == 1
+            distinct = series.distinct if nth > 2 or series.distinct == "changed" else False
+            for moment in _moments(fault, series.messages[nth - 1]):
+                point = Point(fault, source, target, moment, nth, regular, series.first_run, distinct)
+                if point != self._single:
+                    self._plan_point(point, series, draft)
+
+        location = f"{source} -> {target}: {label}"
+        if series.first_run:
+            location += FIRST_RUN
+        if series.repeats:
+            for fault in faults:
+                case = f"{fault} {location}, its repeats"
+                draft.account.leave_out(FAULTS, case, SAME_POLL, Effect.NONE, series.repeats)
+                draft.repeats += series.skipped_by(fault, is_endless=is_endless)
+        is_tried = any(draft.trial_counts[fault, label, series.name, series.first_run] for fault in faults)
+        if series.shifts and is_tried and not series.routine:
+            draft.account.leave_out(BLIND_SPOTS, location, _SHIFTS)
+
+    def _plan_point(self, point: Point, series: _Series, draft: _Draft) -> None:
+        """Add one fault point to the plan, leave it to the last round, or record why it is left out."""
+        fault = point.fault
+        message = series.messages[point.nth - 1]
+        if reason := _why_needless(fault, message, draft.immortal):
+            draft.account.leave_out(FAULTS, point, reason, Effect.NONE)
+            return
+
+        key = fault, point.label, series.name, series.first_run
+        statements = draft.statements[fault, series.name]
+        if series.routine:
+            # The caller may have changed a file since its last exchange, so this crash is like no other.
+            is_crash_after_work = fault == "crash" and (series.name, point.nth) in draft.replies_after_work
+            is_unique = is_crash_after_work and draft.trial_counts[key] < self._repeats
+            if reason := _why_routine(point, message, is_again=bool(statements) and not is_unique):
+                draft.account.leave_out(FAULTS, point, reason, Effect.NONE)
+                has_new_text = statements and message.statement not in statements
+                rank = NEW_TEXT if has_new_text else series.rank(point.nth)
+                draft.repeats.append((Repeat(point, reason, rank), message))
+                return
+
+        draft.fitting_faults.add(fault)
+        statements.add(message.statement)
+        if reason := self._why_skipped(point, message, draft.trial_counts[key]):
+            draft.account.leave_out(FAULTS, point, reason)
+        else:
+            draft.account.add(FAULTS, point)
+            draft.trial_counts[key] += 1
+            draft.points.append(point)
 
     def pairs(
         self,
@@ -212,31 +238,44 @@ class Selection:
         recoveries: maps each first fault whose trial passed to the messages seen only during the recovery from it.
             Each message comes with its occurrence number, counted from the fault
         """
+        # A second fault is known by its fault, its link and its moment. Its pairs are counted overall, which gives
+        # their order, and for each first fault, which `repeats` limits.
         ranks = {}
-        seen = Counter[tuple[str, str, str]]()
+        overall_counts = Counter[tuple[str, str, str]]()
         for first, messages in recoveries.items():
-            taken = Counter[tuple[str, str, str]]()
-            lasts = {name_of(message): nth for message, nth in messages}
-            for (message, nth), fault in itertools.product(messages, self._faults):
-                for moment in _moments(fault, message) if message.side in self._sides[fault] else ():
-                    second = Point(fault, message.source, message.target, moment, nth, regular=False)
-                    pair = replace(first, regular=False, then=second)
-                    key = (fault, second.link, moment)
-                    alike = _why_routine(second, message, bool(seen[key])) if message.routine else ""
-                    if reason := _why_needless(fault, message, immortal):
-                        account.leave_out(PAIRS, pair, reason, Effect.NONE)
-                    elif reason := _SAME_ATTEMPT if message.is_repeat else alike:
-                        account.leave_out(PAIRS, pair, reason, Effect.NONE)
-                        rank = ANY if nth == lasts[name_of(message)] else IRREGULAR
-                        self._keep([(Repeat(pair, reason, rank), message)], immortal, assumed)
-                    elif reason := self._why_not(pair, message, taken[key]):
-                        account.leave_out(PAIRS, pair, reason)
-                    else:
-                        account.add(PAIRS, pair)
-                        ranks[pair] = seen[key]
-                        seen[key] += 1
-                        taken[key] += 1
-        return sorted(ranks, key=ranks.__getitem__)
+            counts_after_first = Counter[tuple[str, str, str]]()
+            last_numbers = {name_of(message): nth for message, nth in messages}
+            for second, message in self._second_faults(messages):
+                pair = replace(first, regular=False, then=second)
+                key = (second.fault, second.link, second.label)
+                if message.is_repeat:
+                    assumption = _SAME_ATTEMPT
+                elif message.routine:
+                    assumption = _why_routine(second, message, is_again=overall_counts[key] > 0)
+                else:
+                    assumption = ""
+
+                if reason := _why_needless(second.fault, message, immortal):
+                    account.leave_out(PAIRS, pair, reason, Effect.NONE)
+                elif assumption:
+                    account.leave_out(PAIRS, pair, assumption, Effect.NONE)
+                    rank = ANY if second.nth == last_numbers[name_of(message)] else IRREGULAR
+                    self._keep_repeats([(Repeat(pair, assumption, rank), message)], immortal, assumed)
+                elif reason := self._why_skipped(pair, message, counts_after_first[key]):
+                    account.leave_out(PAIRS, pair, reason)
+                else:
+                    account.add(PAIRS, pair)
+                    ranks[pair] = overall_counts[key]
+                    overall_counts[key] += 1
+                    counts_after_first[key] += 1
+        return sorted(ranks, key=lambda pair: ranks[pair])
+
+    def _second_faults(self, messages: Sequence[tuple[Message, int]]) -> Iterator[tuple[Point, Message]]:
+        """Yield each selected fault at each message of a recovery that it fits, with that message."""
+        for (message, nth), fault in itertools.product(messages, self._faults):
+            if message.side in self._sides[fault]:
+                for moment in _moments(fault, message):
+                    yield Point(fault, message.source, message.target, moment, nth, regular=False), message
 
     def points(
         self, runs: Sequence[Sequence[Message]], immortal: Collection[str]
@@ -248,23 +287,25 @@ class Selection:
             account.tried(FAULTS, point)
         return points, account.gaps()
 
-    def _keep(
+    def _keep_repeats(
         self,
         repeats: Sequence[tuple[Repeat, Message]],
         immortal: Collection[str],
         assumed: list[Repeat] | None,
     ) -> None:
         """Add those repeats to `assumed` that apply to their messages, and that the user has selected."""
-        if assumed is not None:
-            assumed += [
-                it
-                for it, message in repeats
-                if not _why_needless(it.point.faults[-1].fault, message, immortal)
-                if not self._why_not(it.point, message, 0)
-            ]
+        if assumed is None:
+            return
+        for repeat, message in repeats:
+            is_needless = _why_needless(repeat.point.faults[-1].fault, message, immortal)
+            if not is_needless and not self._why_skipped(repeat.point, message, taken=0):
+                assumed.append(repeat)
 
-    def _why_not(self, point: Point, message: Message, taken: int) -> str:
-        """Return the reason for skipping a fault point, or "". taken: how many points with its name were chosen"""
+    def _why_skipped(self, point: Point, message: Message, taken: int) -> str:
+        """Return the reason for skipping a fault point, or "".
+
+        taken: how many points with its name were chosen
+        """
         if point.faults[-1].fault == "error-reply" and not message.error:
             return message.problem
         if self._single:
@@ -275,8 +316,8 @@ class Selection:
 
     def _why_unfit(self, fault: str, has_work: bool) -> str:
         if has_work:
-            does = {"crash": "made a call", "restart": "was called"}.get(fault)
-            return f"no role that can be killed {does}" if does else "no exchange fits it"
+            activity = {"crash": "made a call", "restart": "was called"}.get(fault)
+            return f"no role that can be killed {activity}" if activity else "no exchange fits it"
         if self._on_disk:
             return "the scenario caused no disk call; the program must keep its files in {directory}, where it starts"
         return f"the scenario caused no exchange; connect to app.address(role), or to {{role}} in a command{ADVERTISE}"
@@ -287,30 +328,53 @@ class Selection:
         For a pair of faults, the filters are also applied to the second fault alone.
         """
 
-        def found(pattern: re.Pattern[str], line: Point) -> bool:
+        def matches(pattern: re.Pattern[str], candidate: Point) -> bool:
             # A pattern need not know the operation that a name has in parentheses.
-            spellings = str(line), re.sub(r" \([^()]*\)", "", str(line))
-            return any(pattern.pattern in it or pattern.search(it) for it in spellings)
+            spellings = str(candidate), re.sub(r" \([^()]*\)", "", str(candidate))
+            return any(pattern.pattern in spelling or pattern.search(spelling) for spelling in spellings)
 
-        last = point.faults[-1]
+        last_fault = point.faults[-1]
         # The first fault was selected already, so a match in the pair's line counts only if it is about pairs.
-        is_wanted = found(self._only, point if re.search(r"\bthen\b", self._only.pattern) else last)
-        return is_wanted and not (
-            self._skip.pattern and (found(self._skip, point) or found(self._skip, last))
-        )
+        is_about_pairs = re.search(r"\bthen\b", self._only.pattern)
+        if not matches(self._only, point if is_about_pairs else last_fault):
+            return False
+        is_skipped = self._skip.pattern and (matches(self._skip, point) or matches(self._skip, last_fault))
+        return not is_skipped
 
 
-def _ends_first(numbers: Sequence[int], most: int) -> list[int]:
-    """Put both ends of a series among its first `most` numbers, since a loop often ends with other code."""
-    head = (most + 1) // 2
-    tail = max(head, len(numbers) - most // 2)
-    return [*numbers[:head], *numbers[tail:], *numbers[head:tail]]
+@dataclass
+class _Draft:
+    """A plan while `Selection.plan` makes it.
+
+    replies_after_work: see `_after_work`
+    fitting_faults:     the faults that fit at least one exchange
+    trial_counts:       {(fault, moment, name, whether in the first run): the number of points chosen}
+    statements:         {(fault, name): the statements at which it is tried}
+    repeats:            the faults that are assumed to repeat others, each with its message
+    """
+
+    account: Account
+    immortal: Collection[str]
+    replies_after_work: set[tuple[Name, int]]
+    points: list[Point] = field(default_factory=list)
+    fitting_faults: set[str] = field(default_factory=set)
+    trial_counts: Counter[tuple[str, str, Name, bool]] = field(default_factory=Counter)
+    statements: dict[tuple[str, Name], set[str]] = field(default_factory=lambda: defaultdict(set))
+    repeats: list[tuple[Repeat, Message]] = field(default_factory=list)
+
+
+def _ends_first(numbers: Sequence[int], limit: int) -> list[int]:
+    """Put both ends of a series among its first `limit` numbers, since a loop often ends with other code."""
+    head_end = (limit + 1) // 2
+    tail_start = max(head_end, len(numbers) - limit // 2)
+    return [*numbers[:head_end], *numbers[tail_start:], *numbers[head_end:tail_start]]
 
 
 def _moments(fault: str, message: Message) -> list[str]:
     """Return a label for each moment at which a fault can hit: before the message, and sometimes also after it."""
-    is_sent = fault == "crash" and message.side == "request" and message.one_way
-    return [message.label, *[message.label + SENT] * is_sent]
+    if fault == "crash" and message.side == "request" and message.one_way:
+        return [message.label, message.label + SENT]
+    return [message.label]
 
 
 def _why_routine(point: Point, message: Message, is_again: bool) -> str:
@@ -322,18 +386,21 @@ def _why_routine(point: Point, message: Message, is_again: bool) -> str:
 
 def _after_work(runs: Sequence[Sequence[Message]]) -> set[tuple[Name, int]]:
     """Return the names and numbers of the replies that, in every run, follow an exchange of the caller's work."""
-    found = []
+    replies_by_run = []
     for run in runs:
-        numbers = Counter[Name]()
-        has_worked = dict[str, bool]()
-        places = set[tuple[Name, int]]()
-        for message in (it for it in run if it.side == "reply"):
-            numbers[name := name_of(message)] += 1
+        counts = Counter[Name]()
+        has_worked = dict[str, bool]()  # {a caller: whether its latest exchange was work}
+        replies = set[tuple[Name, int]]()
+        for message in run:
+            if message.side != "reply":
+                continue
+            name = name_of(message)
+            counts[name] += 1
             if has_worked.get(message.source):
-                places.add((name, numbers[name]))
+                replies.add((name, counts[name]))
             has_worked[message.source] = not (message.routine or message.is_repeat)
-        found.append(places)
-    return set.intersection(*found) if found else set()
+        replies_by_run.append(replies)
+    return set.intersection(*replies_by_run) if replies_by_run else set()
 
 
 def _why_needless(fault: str, message: Message, immortal: Collection[str]) -> str:
@@ -356,8 +423,9 @@ def _why_needless(fault: str, message: Message, immortal: Collection[str]) -> st
 
 def _pattern(name: str, text: str | re.Pattern[str]) -> re.Pattern[str]:
     try:
-        source, flags = (text.pattern, text.flags) if isinstance(text, re.Pattern) else (text, 0)
-        return re.compile(re.sub(" +", " ", source), flags)
+        if isinstance(text, re.Pattern):
+            return re.compile(re.sub(" +", " ", text.pattern), text.flags)
+        return re.compile(re.sub(" +", " ", text))
     except (re.error, TypeError) as error:
         raise PlanError(f"{name}={text!r}: expected a text or a regular expression ({error})") from None
 
@@ -388,8 +456,10 @@ class _Series:
 
     def rank(self, nth: int) -> int:
         """Return the rank of an occurrence in the last round."""
-        fewest = min(map(len, self.runs))
-        return IRREGULAR if nth > fewest else LAST_OF_SERIES if nth == fewest else ANY
+        min_count = min(map(len, self.runs))
+        if nth > min_count:
+            return IRREGULAR
+        return LAST_OF_SERIES if nth == min_count else ANY
 
     def skipped_by(self, fault: str, *, is_endless: bool) -> Iterator[tuple[Repeat, Message]]:
         """Yield a fault for each repeated poll that is not among `numbers`.
@@ -397,120 +467,171 @@ class _Series:
         If a loop varies in length, a run that reaches its highest number probably ends there.
         """
         source, target, _, label = self.name
-        tried = set() if self.distinct else set(self.numbers)
-        longest = max(self.runs, key=len)
-        for nth, message in enumerate(longest, 1):
-            if (message.is_repeat or not self.numbers) and nth not in tried:
+        tried_numbers = set() if self.distinct else set(self.numbers)
+        longest_run = max(self.runs, key=len)
+        for nth, message in enumerate(longest_run, 1):
+            if (message.is_repeat or not self.numbers) and nth not in tried_numbers:
                 point = Point(fault, source, target, label, nth, False, self.first_run)
                 rank = self.rank(nth)
                 if not is_endless:
-                    rank = LAST_OF_SERIES if nth == len(longest) else max(rank, ANY)
+                    rank = LAST_OF_SERIES if nth == len(longest_run) else max(rank, ANY)
                 yield Repeat(point, SAME_POLL, rank), message
 
 
 def _series(
-    runs: Sequence[Sequence[Message]], first_run: Sequence[Message], most_tried: int, polls: Collection[Name]
+    runs: Sequence[Sequence[Message]], first_run: Sequence[Message], max_tried: int, polls: Collection[Name]
 ) -> Iterator[_Series]:
     """Yield a `_Series` for each exchange name in the runs.
 
     Last come the exchanges that occurred more often in the cluster's first run than in later runs.
     """
-    named = list(map(_by_name, runs))
-    first = _by_name(first_run)
-    work = {name_of(it) for run in (first_run, *runs) for it in run if not it.routine}
-    changes = [_by_name(list(_at_new_answers(run))) for run in runs]
-    for name in dict.fromkeys(name for run in named for name in run):
-        seen = [run.get(name, []) for run in named]
-        counts = set(map(len, seen))
-        # A steady poll often occurs equally often in two runs, since both are watched for the same time.
-        is_fixed = len(counts) == 1 and name not in polls
-        if not is_fixed and min(counts):  # their number depends on timing, and not on the first run
-            seen.append(first.pop(name, []))
-        most = max(map(len, seen))
+    runs_by_name = list(map(_by_name, runs))
+    first_run_by_name = _by_name(first_run)
+    work_names = {name_of(message) for run in (first_run, *runs) for message in run if not message.routine}
+    new_answers = [_by_name(list(_at_new_answers(run))) for run in runs]
+
+    for name in dict.fromkeys(name for run in runs_by_name for name in run):
+        occurrences = [run.get(name, []) for run in runs_by_name]
+        is_in_every_run = all(occurrences)
         # Pools and timers decide when a routine exchange occurs, so no run owes one.
-        routine = name not in work
-        regular = name in work and min(counts) > 0
-        if is_fixed:
-            new = {it for run in changes for it in run.get(name, ())}
-            numbers = sorted({nth for run in seen for nth in _worth_trying(run, most_tried, new)})
-            yield _Series(
-                name, _merged(seen), numbers, False, most - len(numbers), routine, regular, runs=seen
+        routine = name not in work_names
+        regular = is_in_every_run and not routine
+        # A steady poll often occurs equally often in two runs, since both are watched for the same time.
+        has_fixed_count = len(set(map(len, occurrences))) == 1 and name not in polls
+        if has_fixed_count:
+            at_new_answers = {message for run in new_answers for message in run.get(name, ())}
+            numbers = sorted(
+                {nth for run in occurrences for nth in _worth_trying(run, max_tried, at_new_answers)}
             )
-            yield from _new_answers(name, changes, routine=routine, of_polls=False)
-            continue
-        whole = [run for run in seen if run or not min(counts)]  # there may be no first run
-        seen = [[it for it in run if not it.is_repeat] for run in seen]
-        count = max(map(len, seen))
-        shifts = min(map(len, seen)) < count and any(len({it.variant for it in run}) > 1 for run in seen)
-        numbers = list(range(1, count + 1))
-        yield _Series(
-            name, _merged(seen), numbers, count < most, most - count, routine, regular, shifts, runs=whole
-        )
-        yield from _new_answers(name, changes, routine=routine, of_polls=True)
-    for name, messages in first.items():
-        count, *later = (sum(not it.is_repeat for it in run.get(name, ())) for run in (first, *named))
-        if count > max(later):
-            repeats = len(messages) - count
-            own = [message for message in messages if not message.is_repeat]
-            # If the caller only polled for longer, the later runs have the same poll.
-            if max(later) and {it.variant for it in own} <= {
-                message.variant for message in messages if message.is_repeat
-            }:
-                count = 0
-                repeats = len(messages)
             yield _Series(
                 name,
-                own,
-                range(1, count + 1),
-                repeats > 0,
-                repeats,
-                name not in work,
-                first_run=True,
-                runs=[messages],
+                _merged(occurrences),
+                numbers,
+                distinct=False,
+                repeats=len(occurrences[0]) - len(numbers),
+                routine=routine,
+                regular=regular,
+                runs=occurrences,
             )
+        else:
+            # Their number depends on timing, and not on the first run. So that run counts as one more, if it has any.
+            in_first_run = first_run_by_name.pop(name, []) if is_in_every_run else []
+            yield _varying_series(name, occurrences, in_first_run, routine=routine, regular=regular)
+        yield from _new_answers(name, new_answers, routine=routine, of_polls=not has_fixed_count)
+
+    for name, messages in first_run_by_name.items():
+        max_later_count = max(len(_without_repeats(run.get(name, []))) for run in runs_by_name)
+        if len(_without_repeats(messages)) > max_later_count:
+            yield _first_run_series(
+                name, messages, routine=name not in work_names, recurs=max_later_count > 0
+            )
+
+
+def _varying_series(
+    name: Name, occurrences: list[list[Message]], in_first_run: list[Message], *, routine: bool, regular: bool
+) -> _Series:
+    """Return the series of a name whose count varies. Its exchanges are numbered without the repeated polls.
+
+    occurrences: the messages of this name in each run
+    """
+    is_in_every_run = all(occurrences)
+    compared_runs = [*occurrences, in_first_run] if is_in_every_run else occurrences
+    max_count = max(map(len, compared_runs))
+    distinct_runs = list(map(_without_repeats, compared_runs))
+    distinct_count = max(map(len, distinct_runs))
+    count_varies = min(map(len, distinct_runs)) < distinct_count
+    contents_differ = any(len({message.variant for message in run}) > 1 for run in distinct_runs)
+    return _Series(
+        name,
+        _merged(distinct_runs),
+        numbers=list(range(1, distinct_count + 1)),
+        distinct=distinct_count < max_count,
+        repeats=max_count - distinct_count,
+        routine=routine,
+        regular=regular,
+        shifts=count_varies and contents_differ,
+        runs=compared_runs if in_first_run else occurrences,
+    )
+
+
+def _first_run_series(name: Name, messages: list[Message], *, routine: bool, recurs: bool) -> _Series:
+    """Return the series of a name that the first run has more often than later runs.
+
+    recurs: whether a later run has the name too
+    """
+    distinct_messages = _without_repeats(messages)
+    repeated_variants = {message.variant for message in messages if message.is_repeat}
+    # If the caller only polled for longer, the later runs have the same poll.
+    is_only_longer_poll = recurs and all(
+        message.variant in repeated_variants for message in distinct_messages
+    )
+    count = 0 if is_only_longer_poll else len(distinct_messages)
+    repeats = len(messages) - count
+    return _Series(
+        name,
+        distinct_messages,
+        numbers=range(1, count + 1),
+        distinct=repeats > 0,
+        repeats=repeats,
+        routine=routine,
+        first_run=True,
+        runs=[messages],
+    )
+
+
+def _without_repeats(messages: Sequence[Message]) -> list[Message]:
+    return [message for message in messages if not message.is_repeat]
 
 
 def _new_answers(
-    name: Name, changes: Sequence[Mapping[Name, list[Message]]], *, routine: bool, of_polls: bool
+    name: Name, new_answers: Sequence[Mapping[Name, list[Message]]], *, routine: bool, of_polls: bool
 ) -> Iterator[_Series]:
     """Yield a series for the new answers that each run has, since no fixed number names the end of a wait loop."""
-    changed = [run.get(name, []) for run in changes]
-    fewest = min(map(len, changed))
-    numbers = {
-        nth
-        for run in changed
-        for nth, it in enumerate(run[:fewest], 1)
-        if (of_polls and it.is_repeat) or (it.side == "reply" and not it.harmless)
-    }
+    runs = [run.get(name, []) for run in new_answers]
+    min_count = min(map(len, runs))
+    numbers = set()
+    for run in runs:
+        for nth, message in enumerate(run[:min_count], 1):
+            has_written = message.side == "reply" and not message.harmless
+            if has_written or (of_polls and message.is_repeat):
+                numbers.add(nth)
     if numbers:
-        yield _Series(name, _merged(changed), sorted(numbers), "changed", 0, routine, runs=changed)
+        yield _Series(
+            name, _merged(runs), sorted(numbers), distinct="changed", repeats=0, routine=routine, runs=runs
+        )
 
 
 def _at_new_answers(run: Sequence[Message]) -> Iterator[Message]:
     """Yield the new answers of polls, and the requests that follow them."""
     changes = Changes()
-    for it in run:
-        entry = {"source": it.source, "side": it.side, "number": it.exchange, "content": it.variant}
-        entry |= {"label": it.label, "answer": it.answer}
-        if not changes.is_repeat(
-            entry | {"harmless": it.harmless, "routine": it.routine, "one_way": it.one_way}
-        ):
-            yield it
+    for message in run:
+        entry = {
+            "source": message.source,
+            "side": message.side,
+            "number": message.exchange,
+            "content": message.variant,
+            "label": message.label,
+            "answer": message.answer,
+            "harmless": message.harmless,
+            "routine": message.routine,
+            "one_way": message.one_way,
+        }
+        if not changes.is_repeat(entry):
+            yield message
 
 
-def _worth_trying(run: Sequence[Message], most_tried: int, new: Collection[Message]) -> Iterator[int]:
+def _worth_trying(
+    run: Sequence[Message], max_tried: int, at_new_answers: Collection[Message]
+) -> Iterator[int]:
     """Yield the numbers of the exchanges to try, for a name that occurs equally often in every run.
 
     If there are few, all are tried, since they may come from different lines of code. If there are many, repeated
     exchanges are skipped. Only the last one in each series is tried, since it may come from the code after the loop.
-    So may those at a `new` answer.
+    So may those at a new answer.
     """
-    for nth, (message, following) in enumerate(itertools.zip_longest(run, run[1:]), 1):
-        if (
-            len(run) <= most_tried
-            or message in new
-            or not (message.is_repeat and following and following.is_repeat)
-        ):
+    for nth, (message, next_message) in enumerate(itertools.zip_longest(run, run[1:]), 1):
+        is_amid_repeats = message.is_repeat and next_message and next_message.is_repeat
+        if len(run) <= max_tried or message in at_new_answers or not is_amid_repeats:
             yield nth
 
 
@@ -519,18 +640,19 @@ def _merged(runs: Sequence[Sequence[Message]]) -> list[Message]:
 
     Each merged message allows every fault that the message at that position allows in any of the runs.
     """
-    places = ([it for it in place if it] for place in itertools.zip_longest(*runs))
-    return [
-        replace(max(place, key=lambda it: bool(it.error)), then_idle=any(it.then_idle for it in place))
-        for place in places
-    ]
+    merged_messages = []
+    for at_position in itertools.zip_longest(*runs):
+        messages = [message for message in at_position if message]
+        with_error = max(messages, key=lambda message: bool(message.error))
+        merged_messages.append(replace(with_error, then_idle=any(message.then_idle for message in messages)))
+    return merged_messages
 
 
 def _by_name(run: Sequence[Message]) -> dict[Name, list[Message]]:
-    named = defaultdict(list)
+    messages_by_name = defaultdict(list)
     for message in run:
-        named[name_of(message)].append(message)
-    return named
+        messages_by_name[name_of(message)].append(message)
+    return messages_by_name
 
 
 def name_of(message: Message) -> Name:
@@ -539,12 +661,10 @@ def name_of(message: Message) -> Name:
 
 def unnamed_links(messages: Sequence[Message]) -> dict[Pair, str]:
     """Return a sentence for each link with traffic that no parser could name."""
-    return {
-        (it.source, it.target): _why_unnamed(it)
-        for it in sorted(
-            (message for message in messages if message.protocol in _UNNAMED), key=lambda it: bool(it.problem)
-        )
-    }
+    unnamed_messages = [message for message in messages if message.protocol in _UNNAMED]
+    # The last message of a link gives its sentence, so those that explain a problem come last.
+    unnamed_messages.sort(key=lambda message: bool(message.problem))
+    return {(message.source, message.target): _why_unnamed(message) for message in unnamed_messages}
 
 
 def _why_unnamed(message: Message) -> str:
@@ -553,10 +673,10 @@ def _why_unnamed(message: Message) -> str:
     if is_tls and message.problem:
         return f"{link}: {message.problem}"
     remedy = f'for names, pass decrypt="{link}"' if is_tls else message.problem
-    said = (
+    sentence = (
         f"{link}: the traffic {_UNNAMED[message.protocol]}, so it has no names and was explored only by turns"
     )
-    return said + (f"; {remedy}" if remedy else "")
+    return sentence + (f"; {remedy}" if remedy else "")
 
 
 def unnamed(messages: Sequence[Message]) -> list[str]:

@@ -16,7 +16,7 @@ from crosswind.nemesis.nemesis import CLIENT
 from crosswind.reports.exploration.result import Message, Point
 
 # A fault after the server has acted leaves its caller in doubt, and most bugs come from that.
-_FAULTS = ("lose-reply", "crash", "error-reply", "restart", "close", "lose-request")
+_FAULTS_BY_LIKELIHOOD = ("lose-reply", "crash", "error-reply", "restart", "close", "lose-request")
 # These wait for a timeout of the caller.
 _SLOW = ("late-reply", "hang")
 _KILLS = ("crash", "restart")
@@ -33,10 +33,12 @@ class _Kind(IntEnum):
 
 
 def likely_first(points: Sequence[Point], seen: Iterable[Message], timers: Collection[Name]) -> list[Point]:
-    """Return the fault points in the order in which to try them. seen: the messages of runs without faults
+    """Return the fault points in the order in which to try them.
 
     Each distinct request gets one trial before any request gets a second trial.
     Points in a cluster's first run come last, since each of them needs a fresh cluster.
+
+    seen: the messages of runs without faults
     """
     kinds = _kinds(list(seen), timers)
 
@@ -47,28 +49,32 @@ def likely_first(points: Sequence[Point], seen: Iterable[Message], timers: Colle
             point.fault in _SLOW,
             kinds.get((point.source, point.target, *point.message), _Kind.WRITE),
             side == "request",
-            _FAULTS.index(point.fault) if point.fault in _FAULTS else len(_FAULTS),
+            _FAULTS_BY_LIKELIHOOD.index(point.fault)
+            if point.fault in _FAULTS_BY_LIKELIHOOD
+            else len(_FAULTS_BY_LIKELIHOOD),
             point.source == CLIENT,
         )
 
-    ranked = sorted(points, key=rank)
-    firsts = dict[tuple[str, str], Point]()
-    for point in ranked:
-        firsts.setdefault((point.link, point.request), point)
-    leading = set(firsts.values())
-    return sorted(ranked, key=lambda it: (it.first_run, it not in leading))
+    ranked_points = sorted(points, key=rank)
+    best_by_request = dict[tuple[str, str], Point]()
+    for point in ranked_points:
+        best_by_request.setdefault((point.link, point.request), point)
+    leading_points = set(best_by_request.values())
+    return sorted(ranked_points, key=lambda point: (point.first_run, point not in leading_points))
 
 
 def likeliest(points: Sequence[Point], seen: Sequence[Message], timers: Collection[Name]) -> set[Point]:
     """Return the likeliest fault at each exchange."""
     # A reply is numbered among those with its outcome, so its number need not be that of its request.
-    replied = {(it.link, it.request) for it in points if it.message[0] == "reply"}
-    firsts: dict[object, Point] = {}
+    requests_with_reply_fault = {
+        (point.link, point.request) for point in points if point.message[0] == "reply"
+    }
+    best_by_exchange: dict[object, Point] = {}
     for point in likely_first(points, seen, timers):
         side, label = point.message
-        if side == "reply" or (point.link, point.request) not in replied:
-            firsts.setdefault((point.link, label, point.nth), point)
-    return set(firsts.values())
+        if side == "reply" or (point.link, point.request) not in requests_with_reply_fault:
+            best_by_exchange.setdefault((point.link, label, point.nth), point)
+    return set(best_by_exchange.values())
 
 
 def in_rounds(
@@ -80,32 +86,37 @@ def in_rounds(
     """
     kinds = _kinds(seen, timers)
     rounds = list[tuple[int, Point]]()
-    firsts = likeliest(points, seen, timers)
+    likeliest_points = likeliest(points, seen, timers)
     for point in likely_first(points, seen, timers):
         kind = kinds.get((point.source, point.target, *point.message), _Kind.WRITE)
         if point.first_run or point.later:
-            number = Round.LAST
+            round_number = Round.LAST
         elif kind is _Kind.WRITE:
-            number = Round.FIRST if point in firsts else Round.WRITES
+            round_number = Round.FIRST if point in likeliest_points else Round.WRITES
         else:
-            number = Round.READS if kind is _Kind.READ else Round.REST
-        rounds.append((number, point))
-    return sorted(rounds, key=lambda it: (it[0], draws.random() if draws and it[0] else 0))
+            round_number = Round.READS if kind is _Kind.READ else Round.REST
+        rounds.append((round_number, point))
+
+    def order(entry: tuple[int, Point]) -> tuple[int, float]:
+        round_number, _ = entry
+        return round_number, draws.random() if draws and round_number != Round.FIRST else 0
+
+    return sorted(rounds, key=order)
 
 
 def with_ranks(
     repeats: Sequence[Repeat], seen: Sequence[Message], timers: Collection[Name]
 ) -> Iterator[Repeat]:
     """Yield assumed repeats with their final ranks. The likeliest fault at the end of each series gets 0 or less."""
-    by_point = {it.point: it for it in repeats}
-    begun = set[object]()
+    by_point = {repeat.point: repeat for repeat in repeats}
+    promoted_exchanges = set[object]()
     for point in likely_first(list(by_point), seen, timers):
         repeat = by_point[point]
         exchange = (point.link, point.request, point.nth)
         if point.fault in _SLOW or point.first_run:
             yield repeat._replace(rank=repeat.rank + IRREGULAR)
-        elif repeat.rank <= LAST_OF_SERIES and point.nth > 1 and exchange not in begun:
-            begun.add(exchange)
+        elif repeat.rank <= LAST_OF_SERIES and point.nth > 1 and exchange not in promoted_exchanges:
+            promoted_exchanges.add(exchange)
             yield repeat._replace(rank=repeat.rank - LAST_OF_SERIES)
         else:
             yield repeat
@@ -131,21 +142,20 @@ class Costs:
             return 0
         estimate_s = self._cluster.late_s if point.fault in _SLOW else self._cluster.start_s
         usual_s = max(_CHEAP_S, 2 * statistics.median(self._quick_s or [0]))
-        return math.ceil(
-            math.log2(max(1, self._seconds.get((point.fault, point.link), estimate_s) / usual_s))
-        )
+        cost_s = self._seconds.get((point.fault, point.link), estimate_s)
+        return math.ceil(math.log2(max(1, cost_s / usual_s)))
 
 
 def _kinds(seen: Sequence[Message], timers: Collection[Name]) -> dict[Name, _Kind]:
     """Return the kind of each exchange name. If a name has several kinds, prefer write, then read, then idle."""
     # Only the reply tells whether an exchange has changed nothing.
-    harmless = {it.exchange for it in seen if it.harmless}
-    polls = {name_of(it) for it in seen if it.is_repeat}
+    harmless_exchanges = {message.exchange for message in seen if message.harmless}
+    polls = {name_of(message) for message in seen if message.is_repeat}
     kinds: dict[Name, _Kind] = {}
     for message in seen:
         name = name_of(message)
         kind = _Kind.WRITE
-        if message.exchange in harmless:
+        if message.exchange in harmless_exchanges:
             kind = _Kind.IDLE if name in polls or name in timers else _Kind.READ
         elif message.routine:
             kind = _Kind.IDLE

@@ -34,24 +34,26 @@ def after_the_fault(run: Sequence[Message]) -> Iterator[tuple[Message, int]]:
 
     Errors injected by `error-reply` are skipped, since they come from Crosswind and not from the system.
     """
-    injected = {it.exchange for it in run if it.fault == "error-reply"}
-    struck = next((index for index, message in enumerate(run) if message.fault), len(run))
-    nth = Counter[Name]()
-    for message in run[struck + 1 :]:
-        nth[name_of(message)] += 1
-        if message.exchange not in injected:
-            yield message, nth[name_of(message)]
+    injected_exchanges = {message.exchange for message in run if message.fault == "error-reply"}
+    fault_index = next((index for index, message in enumerate(run) if message.fault), len(run))
+    counts = Counter[Name]()
+    for message in run[fault_index + 1 :]:
+        counts[name_of(message)] += 1
+        if message.exchange not in injected_exchanges:
+            yield message, counts[name_of(message)]
 
 
 def reaction(run: Sequence[Message], timers: Collection[Name]) -> str:
     """Return the label of the caller's first request after a run's fault, or RETRY if it sends the same again."""
-    struck = next((it.exchange for it in run if it.fault), None)
-    asked = next((it for it in run if it.exchange == struck), None)
-    if not asked:
+    faulted_exchange = next((message.exchange for message in run if message.fault), None)
+    request = next((message for message in run if message.exchange == faulted_exchange), None)
+    if not request:
         return ""
-    for it, _ in after_the_fault(run):
-        if (it.source, it.side) == (asked.source, "request") and not (it.routine or name_of(it) in timers):
-            return RETRY if (it.label, it.variant) == (asked.label, asked.variant) else it.label
+    for message, _ in after_the_fault(run):
+        is_callers_request = message.source == request.source and message.side == "request"
+        if is_callers_request and not (message.routine or name_of(message) in timers):
+            is_same = message.label == request.label and message.variant == request.variant
+            return RETRY if is_same else message.label
     return ""
 
 
@@ -64,21 +66,26 @@ def added_by_recovery(
     A retry is a request that occurs more often in `run` than in every usual run.
     A message is marked as a repeat if it equals a message of an earlier, failed attempt.
     """
-    counts = [Counter(map(name_of, each)) for each in usual]
-    extra = Counter(map(name_of, run)) - counts[0]
-    added = set()
-    served = {
-        it.exchange for it in run if it.one_way or (it.side == "reply" and not _FAILED.search(it.label))
+    usual_counts = [Counter(map(name_of, usual_run)) for usual_run in usual]
+    extra_counts = Counter(map(name_of, run)) - usual_counts[0]
+    successful_exchanges = {
+        message.exchange
+        for message in run
+        if message.one_way or (message.side == "reply" and not _FAILED.search(message.label))
     }
-    failed: set[tuple[Name, int]] = set()
+
+    added_exchanges = set()
+    failed_attempts: set[tuple[Name, int]] = set()  # the names and variants of their messages
     for message, nth in after_the_fault(run):
         name = name_of(message)
-        usually = {count[name] for count in counts}
-        is_first = message.side == "request" or message.one_way  # of its exchange
-        is_retry = is_first and len(usually) == 1 and nth <= extra[name]
-        if message.routine or not (is_retry or usually == {0} or message.exchange in added):
+        counts_without_fault = {counts[name] for counts in usual_counts}
+        is_new = counts_without_fault == {0}
+        begins_exchange = message.side == "request" or message.one_way
+        is_retry = begins_exchange and len(counts_without_fault) == 1 and nth <= extra_counts[name]
+        if message.routine or not (is_retry or is_new or message.exchange in added_exchanges):
             continue
-        added.add(message.exchange)
-        yield replace(message, is_repeat=message.is_repeat or (name, message.variant) in failed), nth
-        if message.exchange not in served:
-            failed.add((name, message.variant))
+        added_exchanges.add(message.exchange)
+        is_repeat = message.is_repeat or (name, message.variant) in failed_attempts
+        yield replace(message, is_repeat=is_repeat), nth
+        if message.exchange not in successful_exchanges:
+            failed_attempts.add((name, message.variant))

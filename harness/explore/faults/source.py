@@ -36,7 +36,8 @@ _AS_ON_FRESH = "it was tried after other faults, which are assumed not to change
 class Exchanges:
     """Holds the exchanges of the runs without faults, and the faults planned at them.
 
-    points: the faults to try. usual: the messages of each run
+    points: the faults to try
+    usual:  the messages of each run
     timers: the names that belong to no run, each with whether it does no work, as an idle poll or a health check
     """
 
@@ -59,7 +60,7 @@ class FaultPlanner(Protocol):
     def later(self, selection: Selection) -> Sequence[Point]:
         """Return the faults at the exchanges that only the trials have revealed."""
 
-    def record(self, point: Point, made: Attempt) -> None:
+    def record(self, point: Point, attempt: Attempt) -> None:
         """Enter a finished trial in the result."""
 
     def afresh(self, run: Callable[[], Attempt]) -> Attempt:
@@ -87,27 +88,27 @@ class FaultSource:
         self._options = options
         self._costs = costs
         self._exchanges: Exchanges | None = None
-        # {(round, fault, link): its points, each with its place in line}. Points of one line cost the same.
+        # {(round, fault, link): its points, each with its position in line}. Points of one line cost the same.
         self._lines: dict[tuple[int, str, str], deque[tuple[int, Point]]] = defaultdict(deque)
-        self._numbers = itertools.count()
-        # The place of each point in the plan. The result keeps this order, whichever trial has ended first.
-        self._places: dict[Point | None, int] = {}
+        self._line_positions = itertools.count()
+        # The index of each point in the plan. The result keeps this order, whichever trial has ended first.
+        self._plan_indices: dict[Point | None, int] = {}
         self._first_round: set[Point] = set()
-        self._under_way = 0
+        self._running_count = 0
         self._has_planned_all = False
         # Waiting for an exchange of a later run takes long, so no second trial waits for one that stayed away.
-        self._absent: set[str] = set()
+        self._absent_exchanges: set[str] = set()
         # For second faults: the run of each fault that has passed, and the time that pairs have taken.
-        self._passed: dict[Point, list[Message]] = {}
+        self._passed_runs: dict[Point, list[Message]] = {}
         self._pairs_s = 0.0
-        self._last = LastRound(result, progress, options)
+        self._last_round = LastRound(result, progress, options)
         # The likeliest fault at each exchange with its round, and how the caller has handled it after other faults.
         self._likeliest: dict[Point, int] = {}
         self._reactions: dict[Point, tuple[Outcome, str]] = {}
 
     @property
     def is_done(self) -> bool:
-        return self._has_planned_all and not (self._lines or self._under_way or self._last)
+        return self._has_planned_all and not (self._lines or self._running_count or self._last_round)
 
     @property
     def first_round_left(self) -> int:
@@ -117,78 +118,106 @@ class FaultSource:
         if not self._exchanges:
             return Round.FIRST
         if self._lines:
-            return min(map(self._rank, self._lines))[0]
+            round_number, _ = min(map(self._rank, self._lines))
+            return round_number
         if self._has_planned_all:
-            return self._last.due()
-        if self._under_way:
+            return self._last_round.due()
+        if self._running_count:
             return None
-        return Round.LAST if self._passed else Round.WRITES
+        return Round.LAST if self._passed_runs else Round.WRITES
 
     def _rank(self, line: tuple[int, str, str]) -> tuple[int, int]:
-        place, point = self._lines[line][0]
-        is_fixed = line[0] in (Round.FIRST, Round.LAST)
-        return line[0] if is_fixed else min(line[0] + self._costs.delay(point), Round.LAST - 1), place
+        """Return the round of a line's next point, which is later if that fault is slow, and the point's position."""
+        round_number, _, _ = line
+        position, point = self._lines[line][0]
+        if round_number not in (Round.FIRST, Round.LAST):
+            round_number = min(round_number + self._costs.delay(point), Round.LAST - 1)
+        return round_number, position
 
     def next(self) -> Plan | None:
         if self._has_planned_all and not self._lines:
-            plan = self._last.take()
-            self._under_way += bool(plan)
+            plan = self._last_round.take()
+            if plan:
+                self._running_count += 1
             return plan
         if not self._lines:
             self._plan()
-            self._put_last()
+            self._fill_last_round()
             return None
-        _, point = self._lines[line := min(self._lines, key=self._rank)].popleft()
+
+        line = min(self._lines, key=self._rank)
+        _, point = self._lines[line].popleft()
         if not self._lines[line]:
             del self._lines[line]
         if self._pairs_s >= self._options.pairs_s:
             self._result.account.leave_out(PAIRS, point, f"budget_s={self._options.pairs_s:g} was used up")
             return None
-        self._under_way += 1
-        return Plan(point, runner=self._runner.number, is_for_jobs=point.exchange not in self._absent)
+        self._running_count += 1
+        return Plan(
+            point, runner=self._runner.number, is_for_jobs=point.exchange not in self._absent_exchanges
+        )
 
     def _plan(self) -> None:
-        selection = self._selection
-        result = self._result
+        """Plan the next stage: the faults of the first runs, then those that trials have revealed, then pairs."""
         if not self._exchanges:
-            self._exchanges = self._planner.survey(selection)
-            points = self._exchanges.points
-        elif selection.is_single or not (points := self._planner.later(selection)):
-            began_s = time.monotonic()
-            self._has_planned_all, pairs = True, list(self._pairs())
-            self._add(pairs, ((Round.LAST, it) for it in pairs))
-            self._pairs_s = time.monotonic() - began_s
+            self._exchanges = self._planner.survey(self._selection)
+            self._add_single_faults(self._exchanges.points)
             return
-        seen = [it for run in self._exchanges.usual for it in run]
-        rounds = in_rounds(points, seen, self._exchanges.timers, self._options.draws(result.scenario))
-        ours = {it: None for it in points if self._options.is_in_shard(f"{result.scenario}: {it}")}
-        for point in (it for it in points if it not in ours):
-            result.account.leave_out(FAULTS, point, IN_ANOTHER_SHARD, Effect.NONE)
-        self._add(list(ours), (it for it in rounds if it[1] in ours))
-        numbers = {it: number for number, it in rounds}
-        self._likeliest |= {
-            it: numbers[it] for it in likeliest(points, seen, self._exchanges.timers) if not it.first_run
-        }
+        later_points = () if self._selection.is_single else self._planner.later(self._selection)
+        if later_points:
+            self._add_single_faults(later_points)
+            return
 
-    def _put_last(self) -> None:
+        started_s = time.monotonic()
+        pairs = list(self._pairs())
+        self._has_planned_all = True
+        self._add(pairs, ((Round.LAST, pair) for pair in pairs))
+        self._pairs_s = time.monotonic() - started_s
+
+    def _add_single_faults(self, points: Sequence[Point]) -> None:
+        assert self._exchanges
+        scenario = self._result.scenario
+        timers = self._exchanges.timers
+        messages = [message for run in self._exchanges.usual for message in run]
+        rounds = in_rounds(points, messages, timers, self._options.draws(scenario))
+
+        in_shard = dict.fromkeys(
+            point for point in points if self._options.is_in_shard(f"{scenario}: {point}")
+        )
+        for point in points:
+            if point not in in_shard:
+                self._result.account.leave_out(FAULTS, point, IN_ANOTHER_SHARD, Effect.NONE)
+        self._add(list(in_shard), ((number, point) for number, point in rounds if point in in_shard))
+
+        round_by_point = {point: number for number, point in rounds}
+        for point in likeliest(points, messages, timers):
+            if not point.first_run:
+                self._likeliest[point] = round_by_point[point]
+
+    def _fill_last_round(self) -> None:
         """Move the planner's assumed repeats to the last round."""
         assert self._exchanges
         options = self._options
-        seen = [it for run in self._exchanges.usual for it in run]
-        for point, assumption, rank in with_ranks(self._planner.assumed, seen, self._exchanges.timers):
-            if point not in self._places and (
-                point.then or options.is_in_shard(f"{self._result.scenario}: {point}")
-            ):
-                plan = Plan(replace(point, regular=False), runner=self._runner.number, assumption=assumption)
-                self._last.add(replace(plan, is_for_jobs=options.assumed == "all"), rank)
+        messages = [message for run in self._exchanges.usual for message in run]
+        for point, assumption, rank in with_ranks(self._planner.assumed, messages, self._exchanges.timers):
+            if point in self._plan_indices:
+                continue
+            if point.then or options.is_in_shard(f"{self._result.scenario}: {point}"):
+                plan = Plan(
+                    replace(point, regular=False),
+                    runner=self._runner.number,
+                    is_for_jobs=options.assumed == "all",
+                    assumption=assumption,
+                )
+                self._last_round.add(plan, rank)
         self._planner.assumed.clear()
 
     def _add(self, planned: Sequence[Point], in_order: Iterable[tuple[int, Point]]) -> None:
-        self._places |= {point: place for place, point in enumerate(planned, len(self._places))}
+        self._plan_indices |= {point: index for index, point in enumerate(planned, len(self._plan_indices))}
         self._progress.total += len(planned)
-        for number, point in in_order:
-            self._lines[number, point.fault, point.link].append((next(self._numbers), point))
-            if number == Round.FIRST:
+        for round_number, point in in_order:
+            self._lines[round_number, point.fault, point.link].append((next(self._line_positions), point))
+            if round_number == Round.FIRST:
                 self._first_round.add(point)
 
     def _pairs(self) -> Iterator[Point]:
@@ -198,31 +227,34 @@ class FaultSource:
         can have the same name. For example, the writes that cancel and confirm a purchase may have the same name.
         """
         assert self._exchanges
-        added = {}
-        others = {}
-        for first, run in sorted(self._passed.items(), key=lambda it: self._places[it[0]]):
-            added[first] = list(added_by_recovery(self._exchanges.usual, run))
-            taken = {(it.exchange, it.side) for it, _ in added[first]}
-            others[first] = [
-                (it, nth) for it, nth in after_the_fault(run) if (it.exchange, it.side) not in taken
+        added_messages = {}
+        other_messages = {}
+        for first in sorted(self._passed_runs, key=lambda point: self._plan_indices[point]):
+            run = self._passed_runs[first]
+            added_messages[first] = list(added_by_recovery(self._exchanges.usual, run))
+            added_ids = {(message.exchange, message.side) for message, _ in added_messages[first]}
+            other_messages[first] = [
+                (message, nth)
+                for message, nth in after_the_fault(run)
+                if (message.exchange, message.side) not in added_ids
             ]
-        for messages in (added, others):
+        for messages in (added_messages, other_messages):
             yield from self._selection.pairs(
                 messages, self._runner.cluster.immortal(), self._result.account, self._planner.assumed
             )
 
-    def attempt(self, plan: Plan, made: Attempt | None) -> Attempt:
+    def attempt(self, plan: Plan, job_attempt: Attempt | None) -> Attempt:
         assert plan.point
-        if plan.point.exchange in self._absent and not (made and made.trial.hit):
+        if plan.point.exchange in self._absent_exchanges and not (job_attempt and job_attempt.trial.hit):
             return Attempt(Trial(plan.point, Outcome.NOT_HIT))
-        made = made or self._run(plan)
-        if made.trial.outcome is Outcome.NOT_HIT and made.needs_another:
-            return self._run(replace(plan, repeats=made.trial))
-        return made
+        first_attempt = job_attempt or self._run(plan)
+        if first_attempt.trial.outcome is Outcome.NOT_HIT and first_attempt.needs_another:
+            return self._run(replace(plan, repeats=first_attempt.trial))
+        return first_attempt
 
     def confirm(self, plan: Plan, failed: Attempt) -> Attempt:
-        again = replace(plan, repeats=failed.trial)
-        return confirm(failed, lambda: self._run(again), self._runner.fresh, self._result)
+        repetition = replace(plan, repeats=failed.trial)
+        return confirm(failed, lambda: self._run(repetition), self._runner.fresh, self._result)
 
     def _run(self, plan: Plan) -> Attempt:
         self._progress.doing(plan.name, is_repetition=bool(plan.repeats))
@@ -233,46 +265,74 @@ class FaultSource:
     def symptoms(self, trial: Trial) -> set[object]:
         return symptoms_of(trial)
 
-    def learn(self, plan: Plan, made: Attempt) -> None:
+    def learn(self, plan: Plan, last_attempt: Attempt) -> None:
         point = plan.point
-        trial = made.trial
+        trial = last_attempt.trial
         assert point
         assert self._exchanges
-        self._under_way -= 1
-        handling = trial.outcome, reaction(made.faulted, self._exchanges.timers)
-        if plan.assumption == _AS_ON_FRESH:
-            trial.notes.append("as the first fault since the start")
+        self._running_count -= 1
+        next_request = reaction(last_attempt.faulted, self._exchanges.timers)
         if plan.assumption:
-            self._last.learn(plan, trial, differs=self._reactions.get(point, handling) != handling)
-            if not trial.is_assumed:
-                self._result.trials[:] = [it for it in self._result.trials if it.name != trial.name]
-                self._places.setdefault(point, len(self._places))
-                self._planner.record(point, made)
+            self._learn_from_last_round(plan, last_attempt, next_request)
             return
-        self._planner.record(point, made)
-        self._last.note(trial)
-        if made.assumption and trial.outcome in (Outcome.OK, Outcome.WAITED):
-            whole = Plan(replace(point, regular=False), runner=plan.runner, assumption=made.assumption)
-            self._last.add(whole, 1 + (point.fault != "hang"))
-        if point in self._likeliest and made.was_hit and trial.outcome in (Outcome.OK, Outcome.CLIENT_ERROR):
-            self._reactions[point] = handling
-            fresh = Plan(replace(point, regular=False), runner=plan.runner, assumption=_AS_ON_FRESH)
-            # A caller that did not retry may have had no retries left.
-            self._last.add(fresh, 1 + self._likeliest[point] + (handling[1] == RETRY))
+
+        self._planner.record(point, last_attempt)
+        self._last_round.note(trial)
+        self._plan_checks_of_assumptions(plan, last_attempt, next_request)
         self._first_round.discard(point)
         if point.later and trial.outcome is Outcome.NOT_HIT:
-            self._absent.add(point.exchange)
+            self._absent_exchanges.add(point.exchange)
         if point.then:
-            self._pairs_s += made.seconds
+            self._pairs_s += last_attempt.seconds
         elif trial.outcome is Outcome.OK:
             self._costs.measure(point, trial.seconds)
             if self._options.depth == 2:
-                self._passed[point] = made.faulted
+                self._passed_runs[point] = last_attempt.faulted
+
+    def _learn_from_last_round(self, plan: Plan, last_attempt: Attempt, next_request: str) -> None:
+        """Count a trial that was assumed to repeat another. If it did not, it replaces any trial of its name."""
+        point = plan.point
+        trial = last_attempt.trial
+        assert point
+        if plan.assumption == _AS_ON_FRESH:
+            trial.notes.append("as the first fault since the start")
+        differs = point in self._reactions and self._reactions[point] != (trial.outcome, next_request)
+        self._last_round.learn(plan, trial, differs=differs)
+        if not trial.is_assumed:
+            self._result.trials[:] = [other for other in self._result.trials if other.name != trial.name]
+            self._plan_indices.setdefault(point, len(self._plan_indices))
+            self._planner.record(point, last_attempt)
+
+    def _plan_checks_of_assumptions(self, plan: Plan, last_attempt: Attempt, next_request: str) -> None:
+        """Repeat a trial in the last round if its runner has shortened it, or if it ran after other faults."""
+        point = plan.point
+        outcome = last_attempt.trial.outcome
+        assert point
+        if last_attempt.assumption and outcome in (Outcome.OK, Outcome.WAITED):
+            full_trial = Plan(
+                replace(point, regular=False), runner=plan.runner, assumption=last_attempt.assumption
+            )
+            self._last_round.add(full_trial, rank=1 if point.fault == "hang" else 2)
+
+        if (
+            point in self._likeliest
+            and last_attempt.was_hit
+            and outcome in (Outcome.OK, Outcome.CLIENT_ERROR)
+        ):
+            self._reactions[point] = outcome, next_request
+            fresh_trial = Plan(replace(point, regular=False), runner=plan.runner, assumption=_AS_ON_FRESH)
+            rank = 1 + self._likeliest[point]
+            # A caller that did not retry may have had no retries left, so the trials of the others come later.
+            if next_request == RETRY:
+                rank += 1
+            self._last_round.add(fresh_trial, rank)
 
     def working(self) -> AbstractContextManager[None]:
         return nullcontext()
 
     def close(self) -> None:
         self._result.first_round_done = not self.first_round_left
-        self._last.close()
-        self._result.trials.sort(key=lambda it: -1 if it.order else self._places.get(it.point, -1))
+        self._last_round.close()
+        self._result.trials.sort(
+            key=lambda trial: -1 if trial.order else self._plan_indices.get(trial.point, -1)
+        )

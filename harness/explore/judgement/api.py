@@ -39,7 +39,7 @@ from crosswind.harness.explore.search.arguments import (
 )
 from crosswind.harness.explore.search.ending import reporting, search_within
 from crosswind.harness.explore.search.jobs import Jobs, count_jobs
-from crosswind.harness.explore.search.loop import Search
+from crosswind.harness.explore.search.loop import TrialSearch
 from crosswind.harness.explore.search.options import IN_ANOTHER_SHARD, Options
 from crosswind.harness.explore.search.progress import Progress
 from crosswind.harness.explore.state import StoreError, Stores
@@ -239,7 +239,7 @@ def _search(
         start_s = time.monotonic() - began_s
         late_watch = LateWatch(shared, sources)
         try:
-            Search(sources, result.seed, shared.progress, jobs).run()
+            TrialSearch(sources, result.seed, shared.progress, jobs).run()
             late_watch.run()
         finally:
             shared.progress.limits.lift()

@@ -20,7 +20,9 @@ from crosswind.reports.secrets import hide
 _PACKAGES = ("site-packages", "dist-packages", "node_modules", "vendor", "vendor_ruby", "gems", "pkg/mod")
 _INSTALLED = re.compile(rf".*/(?:{'|'.join(_PACKAGES)}|usr/share/(?:php|nodejs))/|(?=.*@v\d)")
 _STANDARD = re.compile(r"^(<|GOROOT/|javax?/|jdk/|sun/|kotlin/)|/lib(64)?/(python\d|ruby/)")
-_CROSSWIND = tuple(f"{Path(__file__).resolve().parents[3] / it}/" for it in ("harness", "clusters", "system"))
+_CROSSWIND = tuple(
+    f"{Path(__file__).resolve().parents[3] / package}/" for package in ("harness", "clusters", "system")
+)
 # These are passed over where an application is installed like them.
 _DRIVERS = re.compile(
     r"^[^/]*(sql|psycopg|pg|postgres|maria|redis|mongo|peewee|tortoise|knex|sequel|orm\b|prisma|kysely|objection"
@@ -38,83 +40,108 @@ _SERVER = re.compile(
     r"|django/core/management/base\.py|org/springframework/web/(method|servlet)"
     r"|jakarta/servlet|org/apache/catalina)"
 )
-_MOST_FOLDERS = 50_000
+_MAX_FOLDERS = 50_000
 
 
 class Places:
-    """The places of the statements of one project."""
+    """Finds the line of the user's code that has sent each statement, within one project."""
 
     def __init__(self, folder: Path) -> None:
-        self._folder, self._frame = folder.resolve(), cache(self._find_frame)
+        self._folder = folder.resolve()
+        self._frame = cache(self._find_frame)
         # {the innermost frames of the user's: {the frame that called them: the statements that it sent}}
-        self._sent: dict[tuple[Frame, ...], dict[Frame, set[str]]] = defaultdict(lambda: defaultdict(set))
+        self._statements_by_caller: dict[tuple[Frame, ...], dict[Frame, set[str]]] = defaultdict(
+            lambda: defaultdict(set)
+        )
 
     def with_stacks(self, trial: Trial) -> list[Statement]:
         """Return the excerpt of a trial whose messages have stacks."""
         stacks = {}
         reasons = {}
-        for message in (it for it in trial.messages if it.stack):
-            rows = json.loads(message.stack)
-            if isinstance(rows, str):
-                reasons[message.exchange] = rows
+        for message in trial.messages:
+            if not message.stack:
                 continue
-            stack = stacks[message.exchange] = tuple(self._frame(*it) for it in rows)
-            own = () if message.routine else _own(stack)
-            for at, caller in enumerate(own):
-                self._sent[own[:at]][caller].add(message.statement or message.label)
+            raw_frames = json.loads(message.stack)
+            if isinstance(raw_frames, str):  # the reason why there is no stack
+                reasons[message.exchange] = raw_frames
+                continue
+            stack = tuple(self._frame(*raw_frame) for raw_frame in raw_frames)
+            stacks[message.exchange] = stack
+            if not message.routine:
+                frames = _user_frames(stack)
+                for depth, caller in enumerate(frames):
+                    self._statements_by_caller[frames[:depth]][caller].add(message.statement or message.label)
         return [
-            replace(it, stack=stacks.get(it.exchange, ()), remark=reasons.get(it.exchange, ""))
-            for it in excerpt_of(trial)
+            replace(
+                statement,
+                stack=stacks.get(statement.exchange, ()),
+                remark=reasons.get(statement.exchange, ""),
+            )
+            for statement in excerpt_of(trial)
         ]
 
     def with_place(self, statement: Statement) -> Statement:
         """Return a statement with the frame to show, or with the reason why there is none."""
-        if own := _own(statement.stack):
-            at = next(
-                at for at in range(len(own)) if at + 1 == len(own) or not self._is_helper(own[: at + 1])
-            )
-            return replace(statement, place=own[at], remark=f"through {own[0]}" if at else "")
+        if frames := _user_frames(statement.stack):
+            # Show the innermost frame that is no general helper.
+            depth = 0
+            while depth + 1 < len(frames) and self._is_helper(frames[: depth + 1]):
+                depth += 1
+            return replace(statement, place=frames[depth], remark=f"through {frames[0]}" if depth else "")
         if not statement.stack:
             return replace(statement, remark=statement.remark or "no stack was taken")
-        above = (it for it in _of_request(statement.stack) if not _STANDARD.search(it.file))
-        place = next((it for it in above if not _DRIVERS.search(it.file)), None)
+
+        # The application may be installed like a library. Then its frame is the first above the drivers.
+        candidates = (frame for frame in _request_frames(statement.stack) if not _STANDARD.search(frame.file))
+        place = next((frame for frame in candidates if not _DRIVERS.search(frame.file)), None)
         if place and not statement.name.startswith("COMMIT"):
             return replace(statement, place=place)
         return replace(statement, remark="a library sent it, with no frame of your code on the stack")
 
     def _is_helper(self, frames: tuple[Frame, ...]) -> bool:
         """Tell whether a line sends whatever it is given: two of its callers have no statement in common."""
-        return any(a.isdisjoint(b) for a, b in itertools.combinations(self._sent[frames].values(), 2))
+        return any(
+            a.isdisjoint(b) for a, b in itertools.combinations(self._statements_by_caller[frames].values(), 2)
+        )
 
     def _find_frame(self, file: str, line: int, function: str, code: str) -> Frame:
+        """Convert a raw frame. It counts as the user's if exactly one file of the project fits it."""
         file = file.rpartition("/crosswind-view")[2]
         installed = _INSTALLED.match(file.removeprefix(str(self._folder)))
         name = installed.string[installed.end() :] if installed else file
         if file.startswith(_CROSSWIND) or (not installed and _STANDARD.search(file)):
             return Frame(file, line, function, hide(code))
-        if not installed and code and _line(Path(file), line) == code:
+
+        if not installed and code and _source_line(Path(file), line) == code:
             paths = [Path(file)]
         else:  # it is in a container, or was compiled or installed from the project
-            paths = [it for it in self._files[Path(name).name] if _is_source(it, name, line, function, code)]
-            longest = max((_shared(it, name) for it in paths), default=0)
             paths = [
-                it for it in paths if _shared(it, name) == (len(Path(name).parts) if installed else longest)
+                path for path in self._files[Path(name).name] if _is_source(path, name, line, function, code)
             ]
+            # An installed file must match with its whole name. Otherwise, the longest match wins.
+            longest_match = max((_common_suffix_length(path, name) for path in paths), default=0)
+            required_length = len(Path(name).parts) if installed else longest_match
+            paths = [path for path in paths if _common_suffix_length(path, name) == required_length]
             paths = [path for path in paths if path.is_relative_to(self._folder)] or paths
         if len(paths) != 1:
             return Frame(name, line, function, hide(code))
-        shown = paths[0].relative_to(Path.cwd()) if paths[0].is_relative_to(Path.cwd()) else paths[0]
-        return Frame(str(shown), line, function, hide(_line(paths[0], line))[:300], is_own=True)
+
+        [source] = paths
+        shown_path = source.relative_to(Path.cwd()) if source.is_relative_to(Path.cwd()) else source
+        return Frame(str(shown_path), line, function, hide(_source_line(source, line))[:300], is_own=True)
 
     @cached_property
     def _files(self) -> dict[str, set[Path]]:
         """Return the files by name. Those of the working directory count if the app.toml lies below that."""
         files = defaultdict(set)
-        above = os.walk(Path.cwd()) if Path.cwd() in self._folder.parents else ()
-        for folder, below, names in itertools.islice(
-            itertools.chain(os.walk(self._folder), above), _MOST_FOLDERS
-        ):
-            below[:] = [it for it in below if it not in _PACKAGES and not it.startswith(".")]
+        walks = [os.walk(self._folder)]
+        if Path.cwd() in self._folder.parents:
+            walks.append(os.walk(Path.cwd()))
+        for folder, subfolders, names in itertools.islice(itertools.chain(*walks), _MAX_FOLDERS):
+            # The walk skips the subfolders that are removed from this list.
+            subfolders[:] = [
+                name for name in subfolders if name not in _PACKAGES and not name.startswith(".")
+            ]
             for name in names:
                 files[name].add(Path(folder, name))
         return files
@@ -123,29 +150,41 @@ class Places:
 def _is_source(path: Path, name: str, line: int, function: str, code: str) -> bool:
     """Tell whether a file of the project fits a frame: by the line's text, or else by the package and function."""
     if code:
-        return _line(path, line) == code
+        return _source_line(path, line) == code
     if path.suffix != ".go":
-        return _shared(path, name) == len(Path(name).parts) and bool(_line(path, line))
-    before = "".join(linecache.getlines(str(path))[:line])
+        return _common_suffix_length(path, name) == len(Path(name).parts) and bool(_source_line(path, line))
+    text_up_to_line = "".join(linecache.getlines(str(path))[:line])
     package, *names = re.findall(r"\w+", function)
-    declared = re.findall(r"(?m)^func (?:\(.*?\) )?(\w+)", before)[-1:]
-    return f"package {package}" in before and bool(set(declared) & set(names)) and bool(_line(path, line))
+    enclosing_function = re.findall(r"(?m)^func (?:\(.*?\) )?(\w+)", text_up_to_line)[-1:]
+    return (
+        f"package {package}" in text_up_to_line
+        and bool(set(enclosing_function) & set(names))
+        and bool(_source_line(path, line))
+    )
 
 
-def _shared(path: Path, name: str) -> int:
+def _common_suffix_length(path: Path, name: str) -> int:
     """Return the number of parts with which two paths end alike."""
-    pairs = zip(reversed(path.parts), reversed(Path(name).parts), strict=False)
-    return sum(1 for _ in itertools.takewhile(lambda it: it[0] == it[1], pairs))
+    length = 0
+    for part, other_part in zip(reversed(path.parts), reversed(Path(name).parts), strict=False):
+        if part != other_part:
+            break
+        length += 1
+    return length
 
 
-def _line(path: Path, number: int) -> str:
+def _source_line(path: Path, number: int) -> str:
     return linecache.getline(str(path), number).strip()
 
 
-def _of_request(stack: tuple[Frame, ...]) -> list[Frame]:
-    inner = itertools.takewhile(lambda it: it.is_own or not _SERVER.search(it.file), stack)
-    return [it for it in inner if not (_BUNDLED_DRIVER.search(it.file) or it.file.startswith(_CROSSWIND))]
+def _request_frames(stack: tuple[Frame, ...]) -> list[Frame]:
+    inner_frames = itertools.takewhile(lambda frame: frame.is_own or not _SERVER.search(frame.file), stack)
+    return [
+        frame
+        for frame in inner_frames
+        if not (_BUNDLED_DRIVER.search(frame.file) or frame.file.startswith(_CROSSWIND))
+    ]
 
 
-def _own(stack: tuple[Frame, ...]) -> tuple[Frame, ...]:
-    return tuple(it for it in _of_request(stack) if it.is_own)
+def _user_frames(stack: tuple[Frame, ...]) -> tuple[Frame, ...]:
+    return tuple(frame for frame in _request_frames(stack) if frame.is_own)

@@ -25,6 +25,7 @@ from crosswind.reports.exploration.statement import Statement
 # No repetition begins after this time, and one that is under way is interrupted so much later.
 WITHIN_S = 45.0
 _GRACE_S = 15.0
+_MAX_REPETITIONS = 3
 
 
 @timed("finding lines")
@@ -42,7 +43,7 @@ def locate(
     running: returns the cluster of the runners. It is ended afterwards, since its roles have hooks
     folder:  the user's project. of_test: whether the client is the user's code, in this process
     """
-    trials = [it for it in trials if excerpt_of(it)]
+    trials = [trial for trial in trials if excerpt_of(trial)]
     if not trials:
         return
     places = Places(folder or Path.cwd())
@@ -52,12 +53,13 @@ def locate(
     def with_stacks(trial: Trial) -> list[Statement]:
         try:
             # The first run after a restart may have more statements, which shifts the order or the fault.
-            for _ in range(3):
+            for _ in range(_MAX_REPETITIONS):
                 if time.monotonic() > until_s:
                     raise Stopped
                 hooks.prepare(running())
-                if _is_alike(trial, again := _repeat(trial, runner_of(trial))):
-                    return places.with_stacks(replace(again, finding=trial.finding))
+                repetition = _repeat(trial, runner_of(trial))
+                if _is_alike(trial, repetition):
+                    return places.with_stacks(replace(repetition, finding=trial.finding))
         except Exception:  # the verdict stands, whatever happens here
             return _unknown(trial, "the trial could not be repeated")
         return _unknown(trial, "the trial went another way when it was repeated")
@@ -65,31 +67,38 @@ def locate(
     with suppress(Stopped), Limits(False, within_s, _GRACE_S).interrupting():
         for trial in trials:
             trial.excerpt = with_stacks(trial)
-    late = f"the trial could not be repeated within {within_s:g} s"
+    timeout_reason = f"the trial could not be repeated within {within_s:g} s"
     for trial in trials:  # only all stacks together show which functions merely pass statements on
-        trial.excerpt = list(map(places.with_place, trial.excerpt)) or _unknown(trial, late)
+        trial.excerpt = list(map(places.with_place, trial.excerpt)) or _unknown(trial, timeout_reason)
         with suppress(Exception):
             runner_of(trial).close()
 
 
 def _unknown(trial: Trial, reason: str) -> list[Statement]:
-    return [replace(it, remark=reason) for it in excerpt_of(trial)]
+    return [replace(statement, remark=reason) for statement in excerpt_of(trial)]
 
 
 def _repeat(trial: Trial, runner: TrialRunner) -> Trial:
-    made = runner.run(Plan(trial.point, trial.order, runner.number, is_brief=False))
-    messages = made.trial.messages or made.faulted or list(runner.cluster.traffic.messages)
-    return replace(made.trial, messages=messages, steps=made.trace.steps)
+    attempt = runner.run(Plan(trial.point, trial.order, runner.number, is_brief=False))
+    messages = attempt.trial.messages or attempt.faulted or list(runner.cluster.traffic.messages)
+    return replace(attempt.trial, messages=messages, steps=attempt.trace.steps)
 
 
-def _is_alike(first: Trial, again: Trial) -> bool:
+def _is_alike(first: Trial, repetition: Trial) -> bool:
     """Tell whether a repetition has the same failure, or else the same statements."""
-    if first.finding and again.finding and set(first.finding.names) & set(again.finding.names):
+    if first.finding and repetition.finding and set(first.finding.names) & set(repetition.finding.names):
         return True
-    if not first.finding and again.error and (again.where, again.hit) == (first.where, first.hit):
+    if (
+        not first.finding
+        and repetition.error
+        and (repetition.where, repetition.hit) == (first.where, first.hit)
+    ):
         return True
-    before, now = ([replace(it, exchange=0) for it in statements_of(trial)] for trial in (first, again))
-    return before == now
+    return _without_exchange_numbers(first) == _without_exchange_numbers(repetition)
+
+
+def _without_exchange_numbers(trial: Trial) -> list[Statement]:
+    return [replace(statement, exchange=0) for statement in statements_of(trial)]
 
 
 class _Hooks:
@@ -106,15 +115,17 @@ class _Hooks:
         assert isinstance(cluster, SystemCluster)
         assert cluster.traps
         # A supervisor in a container may be on another machine than the test.
-        if of_test := self._of_test and not isinstance(cluster, StackCluster):
+        of_test = self._of_test and not isinstance(cluster, StackCluster)
+        if of_test:
             sitecustomize.listen()
         while app._session.interrupted:
-            do(app._session.interrupted.pop(0)())
+            finish_interrupted_work = app._session.interrupted.pop(0)
+            do(finish_interrupted_work())
         app.settle()
-        unhooked = do(cluster.traps.take_stacks(of_test=of_test))
-        if app is not self._prepared and (
-            nodes := [it for it in unhooked if app.roles.get(it) in self._roles]
-        ):
+
+        unhooked_nodes = do(cluster.traps.take_stacks(of_test=of_test))
+        nodes = [node for node in unhooked_nodes if app.roles.get(node) in self._roles]
+        if nodes and app is not self._prepared:
             self._prepared = app
             with app.killed(*nodes):
                 for node in nodes:
@@ -125,10 +136,13 @@ class _Hooks:
 def _variables(env: Mapping[str, str], hooks: str) -> dict[str, str]:
     """Return the variables that load the hooks from a folder, in addition to what the user's values load."""
     script = json.dumps(f"{hooks}/stacks.cjs", ensure_ascii=False)
-    added = {
+    additions = {
         "PYTHONPATH": (hooks, ":"),
         "RUBYLIB": (hooks, ":"),
         "RUBYOPT": ("-rcrosswind_stacks", " "),
         "NODE_OPTIONS": (f"--enable-source-maps --require {script}", " "),
     }
-    return {name: gap.join(filter(None, (value, env.get(name)))) for name, (value, gap) in added.items()}
+    return {
+        name: separator.join(filter(None, (value, env.get(name))))
+        for name, (value, separator) in additions.items()
+    }

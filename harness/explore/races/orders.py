@@ -17,6 +17,7 @@ from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from random import Random
+from typing import NamedTuple
 
 from crosswind.clusters.facts import Facts
 from crosswind.harness.explore.search.queue import Round
@@ -59,12 +60,16 @@ _OF_FILES = (
 # Of a retry with up to so many further requests, the others go on after each. Of a longer one, before the last few.
 _FEW_POLLS = 10
 _LAST_POLLS = 3
-# The ranks of orders with a mark. Those without one have 0 to 3 for each switch.
+# The ranks of orders with a mark. Those without one have 0 to 3 for each switch (see `_switch_rank`).
 _RANKS = {TO_ITS_END: -1, SLOW: 8, AT_ONCE: 4, STARTS: 8, SLOW_PUSH: 5, QUEUED: 5}
 # The rank of an order in which a periodic worker goes early.
-_EARLY = 3
-# The server, the table or key (None: any), and whether the step writes it.
-_Access = tuple[str, int | None, bool]
+_EARLY_WORKER_RANK = 3
+
+
+class _Access(NamedTuple):
+    server: str
+    table: int | None  # a table or a key, or None for any
+    writes: bool
 
 
 @dataclass(frozen=True, slots=True, order=True)
@@ -97,9 +102,10 @@ class Order:
 
     @property
     def beginning(self) -> str:
-        return spell_order(
-            [*(actor for actor, _ in self.seen[: self.at]), *([self.actor] if self.actor else [])]
-        )
+        turns = [turn for turn, _ in self.seen[: self.at]]
+        if self.actor:
+            turns.append(self.actor)
+        return spell_order(turns)
 
     def __str__(self) -> str:
         return self.beginning or FIRST
@@ -108,11 +114,19 @@ class Order:
         """Return whether a trial followed this order. Any function that the order stops must have been able to run."""
         if not self.actor:
             return True
-        taken = [(choice.turn, choice.label) for choice in choices[: self.at + 1]]
-        if not taken or taken[:-1] != list(self.seen[: self.at]) or taken[-1][0] != self.actor:
+        steps = [(choice.turn, choice.label) for choice in choices[: self.at + 1]]
+        if not steps:
             return False
-        overtaken = {actor for actor, _ in self.seen[self.at : self.at + 1]} & set(NAMES)
-        return overtaken <= {*choices[self.at].ready, *choices[self.at].alike}
+        *earlier_steps, (last_turn, _) = steps
+        if earlier_steps != list(self.seen[: self.at]) or last_turn != self.actor:
+            return False
+        stopped_functions = {actor for actor, _ in self.seen[self.at : self.at + 1]} & set(NAMES)
+        return stopped_functions <= {*choices[self.at].ready, *choices[self.at].alike}
+
+
+class _QueueEntry(NamedTuple):
+    priority: tuple[float, ...]
+    order: Order
 
 
 class Orders:
@@ -136,27 +150,27 @@ class Orders:
         self._has_files = has_files
         self.assumed = list[Order]()
         self._by_rounds = by_rounds
-        self._draws = draws
-        self._most = most_switches
+        self._random = draws
+        self._max_switches = most_switches
         self._account = account
         self.fault = fault
         self._unit = FAULTS if fault else ORDERS
-        self._queue: list[tuple[tuple[float, ...], Order]] = []
+        self._queue: list[_QueueEntry] = []  # a heap
         self._numbers = itertools.count(1)
         # The fewest switches of an order that was taken, and not tried.
-        self._missed = most_switches + 1
+        self._min_missed_switches = most_switches + 1
         # The polls that do not end by themselves, and the pairs of steps that have an order with AT_ONCE.
-        self._endless: set[tuple[str, ...]] = set()
-        self._paired: set[frozenset[tuple[str, str, int, bool]]] = set()
+        self._endless_polls: set[tuple[str, ...]] = set()
+        self._at_once_pairs: set[frozenset[tuple[str, str, int, bool]]] = set()
         # The turns that wait for a timer.
-        self._timers: set[str] = set()
+        self._timer_turns: set[str] = set()
         if fault is None:
             self._add(Order(is_likely=True))
 
     def recovery(self, fault: Point, choices: Sequence[Choice], hit_at: int) -> Orders:
         """Return the orders that branch from a trial after its fault was triggered. Each has at most one switch."""
-        orders = Orders(min(self._most, 1), self._account, fault)
-        orders._endless = self._endless
+        orders = Orders(min(self._max_switches, 1), self._account, fault)
+        orders._endless_polls = self._endless_polls
         orders._branch(Order(at=hit_at), choices)
         return orders
 
@@ -165,32 +179,32 @@ class Orders:
 
     @property
     def next_switches(self) -> int:
-        return self._queue[0][1].switches if self._queue else self._most + 1
+        return self._queue[0].order.switches if self._queue else self._max_switches + 1
 
     @property
     def next_round(self) -> int:
-        return self._queue[0][1].round if self._queue else Round.REST
+        return self._queue[0].order.round if self._queue else Round.REST
 
     @property
     def likely(self) -> int:
         """Return how many orders of the first round are left."""
-        return sum(it.is_likely for _, it in self._queue)
+        return sum(order.is_likely for _, order in self._queue)
 
     @property
     def bound(self) -> int:
         """Return the largest n such that all orders with at most n switches were tried, or -1 if there is none."""
-        return min([self._missed, *(it.switches for _, it in self._queue)]) - 1
+        return min([self._min_missed_switches, *(order.switches for _, order in self._queue)]) - 1
 
     def take(self) -> Order:
-        return heapq.heappop(self._queue)[1]
+        return heapq.heappop(self._queue).order
 
     def leave_out(self, order: Order, reason: str, choices: Sequence[Choice] = ()) -> None:
         """Record in the coverage account that an order was not checked.
 
         choices: the steps of the order's trial. If it waited for a polling loop to end, later orders will not wait
         """
-        self._endless.update(choice.poll[1:] for choice in choices if choice.poll and choice.polls)
-        self._missed = min(self._missed, order.switches)
+        self._endless_polls.update(choice.poll[1:] for choice in choices if choice.poll and choice.polls)
+        self._min_missed_switches = min(self._min_missed_switches, order.switches)
         self._account.leave_out(self._unit, self._case(order), reason)
 
     def tried(self, order: Order, choices: Sequence[Choice]) -> None:
@@ -211,32 +225,41 @@ class Orders:
 
     def await_timer(self, actor: str, before: Sequence[Choice]) -> None:
         """Add the order that waits for a role's timer after these steps."""
-        seen = [(it.turn, it.label) for it in before]
-        switches = sum(it.switches for it in before)
-        self._timers.add(actor + STARTS)
+        seen = [(choice.turn, choice.label) for choice in before]
+        switches = sum(choice.switches for choice in before)
+        self._timer_turns.add(actor + STARTS)
         self._add(Order(switches, _RANKS[STARTS], next(self._numbers), seen, len(seen), actor + STARTS))
 
     def _case(self, order: Order) -> str:
         return f"{RACE} {order}{WITH}{self.fault}" if self.fault else str(order)
 
     def _add(self, order: Order) -> None:
-        turns = {order.actor, *(turn for turn, _ in order.seen[: order.at])} if self._timers else set()
-        waits = bool(turns & self._timers)
-        if waits and (order.switches > 1 or any(it.endswith((SLOW, STARTS)) for it in turns - self._timers)):
-            order = replace(order, assumption=order.assumption or _BESIDE_A_TIMER)
-        if order.switches <= self._most and order.assumption:
+        """Queue an order, or keep it for the last round. An order with too many switches is dropped."""
+        if order.switches > self._max_switches:
+            return
+        turns = {order.actor, *(turn for turn, _ in order.seen[: order.at])} if self._timer_turns else set()
+        waits_for_timer = bool(turns & self._timer_turns)
+        if waits_for_timer:
+            has_other_delay = any(turn.endswith((SLOW, STARTS)) for turn in turns - self._timer_turns)
+            if order.switches > 1 or has_other_delay:
+                order = replace(order, assumption=order.assumption or _BESIDE_A_TIMER)
+
+        if order.assumption:
             self._account.leave_out(self._unit, self._case(order), order.assumption, Effect.NONE)
             self.assumed.append(order)
-        elif order.switches <= self._most:
+        else:
             self._account.add(self._unit, self._case(order))
-            if not self._by_rounds:
-                # Orders that wait for a timer must not use up the budget of the quick ones.
-                key: tuple[float, ...] = order.switches + (2 if waits else 0), not order.is_likely
-            elif order.is_likely:  # the switches of one actor come before the other actor gets to start
-                key = Round.FIRST, -order.switches
-            else:
-                key = order.round, self._draws.random() if self._draws else 0
-            heapq.heappush(self._queue, (key, order))
+            heapq.heappush(self._queue, _QueueEntry(self._priority(order, waits_for_timer), order))
+
+    def _priority(self, order: Order, waits_for_timer: bool) -> tuple[float, ...]:
+        """Return the key by which the queue is sorted. Lower keys go first."""
+        if not self._by_rounds:
+            # Orders that wait for a timer must not use up the budget of the quick ones.
+            penalty = 2 if waits_for_timer else 0
+            return order.switches + penalty, not order.is_likely
+        if order.is_likely:  # the switches of one actor come before the other actor gets to start
+            return Round.FIRST, -order.switches
+        return order.round, self._random.random() if self._random else 0
 
     def _note_endless(self, choice: Choice) -> None:
         """Record a gap in coverage for a polling loop that was cut off before it ended.
@@ -244,84 +267,119 @@ class Orders:
         The harness cannot tell an endless loop from one that has a high retry limit.
         """
         if choice.poll:
-            self._endless.add(choice.poll[1:])
-        said = (
+            self._endless_polls.add(choice.poll[1:])
+        sentence = (
             f"{choice.actor} still repeated {choice.label} after {MOST_POLLS} requests or {POLLING_S:g} s,"
             f" and {NOT_SEEN_TO_GIVE_UP}; give its retries a lower limit"
         )
-        self._account.leave_out(BLIND_SPOTS, said, said)
+        self._account.leave_out(BLIND_SPOTS, sentence, sentence)
 
     def _branch(self, order: Order, choices: Sequence[Choice]) -> None:
-        seen = [(it.turn, it.label) for it in choices]
-        accesses = list(map(_accesses, choices))
-        # {actor: {access: the first and the last step that has it}}
-        spans: dict[str, dict[_Access, list[int]]] = defaultdict(dict)
-        for at, choice in enumerate(choices):
-            for access in accesses[at]:
-                spans[choice.actor].setdefault(access, [at, at])[1] = at
-        spent = [0, *itertools.accumulate(it.switches for it in choices)]
-        branches = []
+        """Add the orders that leave the trial of `order` at one of the steps after its prescribed ones."""
+        run = _Run(order, choices)
         idle_from = _after_idle_round(choices)
-        for at in range(order.at, len(choices)):
-            choice = choices[at]
-            assumption = order.assumption or (_IDLE_ROUND if at >= idle_from else "")
-            for new in self._marked(choices, at, seen, is_assumed=bool(assumption)):
-                switches = max(spent[at] + new.switches, int(AT_ONCE in new.seen[-1][0]) if new.seen else 0)
-                why = assumption or new.assumption
-                self._add(replace(new, switches=switches, rank=order.rank + new.rank, assumption=why))
-            if order.actor and at == order.at:  # the trial that it branches from has added the other actors
+        plain_branches = []
+        for index in range(order.at, len(choices)):
+            assumption = order.assumption or (_IDLE_ROUND if index >= idle_from else "")
+            self._add_variants(run, index, assumption)
+            if (
+                order.actor and index == order.at
+            ):  # the trial that it branches from has added the other actors
                 continue
-            if choice.poll and choice.poll[1:] not in self._endless and _lets_others_go(choices, at):
-                turn = choice.poll[0] + TO_ITS_END
+            self._add_poll_to_its_end(run, index, assumption)
+            if not self.fault:
+                self._add_early_workers(run, index, assumption)
+            for branch in self._other_actors(run, index):
+                if assumption or branch.actor in choices[index].alike:
+                    self._add(replace(branch, assumption=assumption or ALIKE))
+                else:
+                    plain_branches.append(branch)
+
+        is_likely_and_serial = order.is_likely and not order.switches
+        likely_numbers = _likeliest(plain_branches, choices) if is_likely_and_serial else set()
+        for branch in plain_branches:
+            self._add(replace(branch, is_likely=branch.number in likely_numbers))
+
+    def _add_variants(self, run: _Run, index: int, assumption: str) -> None:
+        """Add the orders in which a step has a mark, or fewer polls."""
+        for variant in self._variants(run.choices, index, run.steps, is_assumed=bool(assumption)):
+            switches = run.switches_before[index] + variant.switches
+            last_turn = variant.seen[-1][0] if variant.seen else ""
+            if AT_ONCE in last_turn:  # two steps at once count as at least one switch
+                switches = max(switches, 1)
+            rank = run.order.rank + variant.rank
+            self._add(
+                replace(variant, switches=switches, rank=rank, assumption=assumption or variant.assumption)
+            )
+
+    def _add_poll_to_its_end(self, run: _Run, index: int, assumption: str) -> None:
+        """Add the order in which a polling actor goes on until it gives up, where it has let another actor go."""
+        poll = run.choices[index].poll
+        if poll and poll[1:] not in self._endless_polls and _lets_others_go(run.choices, index):
+            polling_actor = poll[0]
+            switches = run.switches_before[index]
+            turn = polling_actor + TO_ITS_END
+            self._add(self._new_order(run, index, turn, switches, _RANKS[TO_ITS_END], assumption))
+
+    def _add_early_workers(self, run: _Run, index: int, assumption: str) -> None:
+        """Add the orders in which a periodic worker goes before this step."""
+        choice = run.choices[index]
+        assumptions_by_worker = dict.fromkeys(choice.early, assumption)
+        if choice.resting and not assumption:
+            assumptions_by_worker[choice.resting] = _SAME_ROUND
+
+        switches = run.switches_before[index]
+        if choice.running:
+            switches += 1
+        for worker, worker_assumption in assumptions_by_worker.items():
+            if worker and worker != choice.actor:
                 self._add(
-                    Order(
-                        spent[at], _RANKS[TO_ITS_END], next(self._numbers), seen, at, turn, False, assumption
+                    self._new_order(
+                        run, index, worker, switches, run.order.rank + _EARLY_WORKER_RANK, worker_assumption
                     )
                 )
-            workers = dict.fromkeys(choice.early, assumption) | (
-                {} if assumption else {choice.resting: _SAME_ROUND}
-            )
-            for actor in (it for it in workers if it not in ("", choice.actor) and not self.fault):
-                switches = spent[at] + bool(choice.running)
-                rank = order.rank + _EARLY
-                self._add(Order(switches, rank, next(self._numbers), seen, at, actor, False, workers[actor]))
-            for actor in (it for it in (*choice.ready, *choice.alike) if it != choice.actor):
-                is_switch = choice.running not in ("", actor)
-                if spent[at] + is_switch > self._most:
-                    continue
-                coming = [it for it, (_, last) in spans[actor].items() if last > at]
-                past = [it for it, (first, _) in spans[choice.actor].items() if first < at]
-                # The likeliest race is at a conflicting step that follows another, or a look at the same data.
-                follows = _conflict(past, coming) or _conflict(past, accesses[at], or_reads=True)
-                rank = order.rank + is_switch * (2 * (not _conflict(accesses[at], coming)) + (not follows))
-                new = Order(spent[at] + is_switch, rank, next(self._numbers), seen, at, actor)
-                if assumption or actor in choice.alike:
-                    self._add(replace(new, assumption=assumption or ALIKE))
-                else:
-                    branches.append(new)
-        likely = _likeliest(branches, choices) if order.is_likely and not order.switches else set()
-        for new in branches:
-            self._add(replace(new, is_likely=new.number in likely))
 
-    def _marked(
-        self, choices: Sequence[Choice], at: int, seen: list[tuple[str, str]], *, is_assumed: bool
+    def _other_actors(self, run: _Run, index: int) -> Iterator[Order]:
+        """Yield an order for each other actor that could have taken this step, within the limit of switches."""
+        choice = run.choices[index]
+        for actor in (*choice.ready, *choice.alike):
+            if actor == choice.actor:
+                continue
+            switches = run.switches_before[index]
+            rank = run.order.rank
+            stops_running_actor = choice.running not in ("", actor)
+            if stops_running_actor:
+                switches += 1
+            if switches > self._max_switches:
+                continue
+            if stops_running_actor:
+                rank += _switch_rank(run, index, actor)
+            yield self._new_order(run, index, actor, switches, rank)
+
+    def _new_order(
+        self, run: _Run, index: int, turn: str, switches: int, rank: int, assumption: str = ""
+    ) -> Order:
+        """Return the order that repeats a run's steps before `index`, and then takes this turn."""
+        return Order(switches, rank, next(self._numbers), run.steps, index, turn, assumption=assumption)
+
+    def _variants(
+        self, choices: Sequence[Choice], index: int, steps: list[tuple[str, str]], *, is_assumed: bool
     ) -> Iterator[Order]:
         """Yield the variants of a step that have a mark, or fewer polls. Their switches and ranks count from it."""
-        choice = choices[at]
+        choice = choices[index]
 
-        def variant(mark: str, switches: int, turn: str, *between: tuple[str, str]) -> Order:
-            steps = [*seen[:at], *between]
-            return Order(switches, _RANKS[mark], next(self._numbers), steps, len(steps), turn)
+        def variant(mark: str, switches: int, turn: str, *inserted_steps: tuple[str, str]) -> Order:
+            prefix = [*steps[:index], *inserted_steps]
+            return Order(switches, _RANKS[mark], next(self._numbers), prefix, len(prefix), turn)
 
-        counts = range(len(choice.polls) - 1)
+        poll_counts = range(len(choice.polls) - 1)
         is_long_retry = len(choice.polls) > _FEW_POLLS and not choice.is_varied
-        for count in counts:
-            new = variant(TO_ITS_END, 0, choice.actor, *((choice.actor, it) for it in choice.polls[:count]))
-            yield (
-                replace(new, assumption=_MID_RETRY)
-                if is_long_retry and count in counts[:-_LAST_POLLS]
-                else new
-            )
+        for count in poll_counts:
+            polls = [(choice.actor, label) for label in choice.polls[:count]]
+            order = variant(TO_ITS_END, 0, choice.actor, *polls)
+            is_mid_retry = is_long_retry and count in poll_counts[:-_LAST_POLLS]
+            yield replace(order, assumption=_MID_RETRY) if is_mid_retry else order
+
         if choice.mark or not choice.is_request:
             return
         if choice.request and choice.request.may_be_slow:
@@ -332,41 +390,96 @@ class Orders:
             yield variant(mark, choice.switches + 1, choice.actor + mark)
         for actor in choice.overtakers:
             yield variant(STARTS, choice.switches + 1, actor, (choice.actor + STARTS, "starts"))
-        # The step at which each other actor is held. It may come much later in this order.
-        held = {it.actor: it for it in reversed(choices[at + 1 :])}
-        for other in () if is_assumed else held.values():
+        if is_assumed:
+            return
+
+        for other, may_overlap in self._new_at_once_partners(choices, index):
+            order = variant(AT_ONCE, choice.switches, other.actor, (choice.actor + AT_ONCE, choice.label))
+            if not may_overlap:
+                yield replace(order, assumption=_NO_TRIGGER)
+            elif self._has_files:
+                yield replace(order, is_likely=index == 0)
+            elif any(step.request and step.request.facts["autocommits"] for step in (choice, other)):
+                yield order
+            else:
+                # Within transactions, the orders with lock waits show most of what an overlap can.
+                yield replace(order, rank=_RANKS[SLOW] + 1)
+
+    def _new_at_once_partners(self, choices: Sequence[Choice], index: int) -> Iterator[tuple[Choice, bool]]:
+        """Yield the steps to release together with this one, each with whether their overlap may matter.
+
+        Each pair of steps is yielded only once in a search.
+        """
+        choice = choices[index]
+        # The step at which each actor is held, which is its next. It may come much later in this order.
+        next_steps = {step.actor: step for step in reversed(choices[index + 1 :])}
+        for other in next_steps.values():
             may_overlap = _may_overlap(choice, other, self._has_files)
             if not (may_overlap or _are_plain_writes(choice, other)):
                 continue
             pair = frozenset(
-                (it.actor, it.label, _nth_write(choices, it), may_overlap) for it in (choice, other)
+                (step.actor, step.label, _nth_write(choices, step), may_overlap) for step in (choice, other)
             )
-            if pair not in self._paired:
-                self._paired.add(pair)
-                new = variant(AT_ONCE, choice.switches, other.actor, (choice.actor + AT_ONCE, choice.label))
-                if not may_overlap:
-                    yield replace(new, assumption=_NO_TRIGGER)
-                    continue
-                # Within transactions, the orders with lock waits show most of what an overlap can.
-                is_late = not (
-                    self._has_files
-                    or any(it.request and it.request.facts["autocommits"] for it in (choice, other))
-                )
-                yield replace(
-                    new, is_likely=self._has_files and not at, rank=_RANKS[SLOW] + 1 if is_late else new.rank
-                )
+            if pair not in self._at_once_pairs:
+                self._at_once_pairs.add(pair)
+                yield other, may_overlap
+
+
+class _Run:
+    """The steps of one trial of an order, indexed for the search for its branches."""
+
+    def __init__(self, order: Order, choices: Sequence[Choice]) -> None:
+        self.order = order
+        self.choices = choices
+        self.steps = [(choice.turn, choice.label) for choice in choices]
+        self.accesses = list(map(_accesses, choices))
+        self.switches_before = [0, *itertools.accumulate(choice.switches for choice in choices)]
+        # {actor: {access: the index of the first step that has it}}, and the same for the last step
+        self._first_steps: dict[str, dict[_Access, int]] = defaultdict(dict)
+        self._last_steps: dict[str, dict[_Access, int]] = defaultdict(dict)
+        for index, choice in enumerate(choices):
+            for access in self.accesses[index]:
+                self._first_steps[choice.actor].setdefault(access, index)
+                self._last_steps[choice.actor][access] = index
+
+    def accesses_before(self, index: int, actor: str) -> list[_Access]:
+        return [access for access, first in self._first_steps[actor].items() if first < index]
+
+    def accesses_after(self, index: int, actor: str) -> list[_Access]:
+        return [access for access, last in self._last_steps[actor].items() if last > index]
+
+
+def _switch_rank(run: _Run, index: int, actor: str) -> int:
+    """Return from 0 to 3 how unlikely a race is if `actor` goes before this step.
+
+    The likeliest race is at a conflicting step that follows another, or a look at the same data.
+    """
+    step_accesses = run.accesses[index]
+    earlier_accesses = run.accesses_before(index, run.choices[index].actor)
+    overtaking_accesses = run.accesses_after(index, actor)
+    rank = 0
+    if not _conflict(step_accesses, overtaking_accesses):
+        rank += 2
+    if not (
+        _conflict(earlier_accesses, overtaking_accesses)
+        or _conflict(earlier_accesses, step_accesses, or_reads=True)
+    ):
+        rank += 1
+    return rank
 
 
 def _after_idle_round(choices: Sequence[Choice]) -> int:
     """Return the step before which a worker that went early has ended a whole round without effect, or the length."""
-    for at, first in enumerate(choices):
-        if first.actor in first.early:
-            turn = list(next(itertools.groupby(choices[at:], lambda it: it.turn))[1])
-            is_over = all(
-                first.actor not in choice.ready + choice.early for choice in choices[at + len(turn) :][:1]
-            )
-            if not first.mark and is_over and all(it.request and it.request.is_fruitless for it in turn):
-                return at + len(turn)
+    for start, first in enumerate(choices):
+        if first.mark or first.actor not in first.early:
+            continue
+        end = start
+        while end < len(choices) and choices[end].turn == first.turn:
+            end += 1
+        could_go_on = end < len(choices) and first.actor in choices[end].ready + choices[end].early
+        had_no_effect = all(step.request and step.request.is_fruitless for step in choices[start:end])
+        if had_no_effect and not could_go_on:
+            return end
     return len(choices)
 
 
@@ -376,19 +489,25 @@ def _likeliest(branches: Sequence[Order], choices: Sequence[Choice]) -> set[int]
     They let another actor start, or switch between a read and a write, or between two locks. If there is no such step,
     the best other switch takes its place, so that the actors overlap.
     """
-    windows = {*_writes_after_reads(choices), *_second_locks(choices)}
+    likely_steps = {*_writes_after_reads(choices), *_second_locks(choices)}
     switching = [branch for branch in branches if branch.switches]
-    chosen = [it for it in switching if it.at in windows] or sorted(switching)[:1]
-    return {it.number for it in (*chosen, *(branch for branch in branches if not branch.at))}
+    likely_switches = [branch for branch in switching if branch.at in likely_steps] or sorted(switching)[:1]
+    other_starts = [branch for branch in branches if branch.at == 0]
+    return {branch.number for branch in likely_switches + other_starts}
 
 
 def _second_locks(choices: Sequence[Choice]) -> list[int]:
     """Return the second write of the first transaction, if another function may take the same locks in reverse."""
-    commit = next((at for at, it in enumerate(choices) if it.label.startswith("COMMIT of")), None)
-    if commit is None or choices[0].alike:
+    commit_index = next(
+        (index for index, choice in enumerate(choices) if choice.label.startswith("COMMIT of")), None
+    )
+    if commit_index is None or choices[0].alike:
         return []
-    locks = {it for it in _accesses(choices[commit]) if it[2]}
-    return [at for at in range(commit) if not locks.isdisjoint(_accesses(choices[at]))][1:2]
+    locks = {access for access in _accesses(choices[commit_index]) if access.writes}
+    locking_steps = [
+        index for index in range(commit_index) if not locks.isdisjoint(_accesses(choices[index]))
+    ]
+    return locking_steps[1:2]
 
 
 def _writes_after_reads(choices: Sequence[Choice]) -> Iterator[int]:
@@ -398,75 +517,76 @@ def _writes_after_reads(choices: Sequence[Choice]) -> Iterator[int]:
     writes. A view can hide both, so its first write after a read counts too. So does a commit, since a write with
     a condition has read as well. A loop counts once.
     """
-    for actor in dict.fromkeys(it.actor for it in choices):
-        theirs = list({access for it in choices if it.actor != actor for access in _accesses(it)})
-        unwritten = set[_Access]()
-        recent = set[_Access]()
-        labels = set[str]()
-        for at, choice in enumerate(choices):
+    for actor in dict.fromkeys(choice.actor for choice in choices):
+        other_steps = [choice for choice in choices if choice.actor != actor]
+        other_accesses = list({access for choice in other_steps for access in _accesses(choice)})
+        reads_not_yet_written = set[_Access]()
+        reads_since_last_write = set[_Access]()
+        yielded_labels = set[str]()
+        for index, choice in enumerate(choices):
             if choice.actor != actor or not choice.is_request:
                 continue
             accesses = _accesses(choice)
-            if not any(writes for *_, writes in accesses):
-                unwritten.update(accesses)
-                recent.update(accesses)
+            if not any(access.writes for access in accesses):
+                reads_not_yet_written.update(accesses)
+                reads_since_last_write.update(accesses)
                 continue
-            relies = (
-                _conflict(list(unwritten), accesses)
-                or _conflict(list(recent), theirs)
-                or (recent and not labels)
+
+            may_rely_on_read = (
+                _conflict(list(reads_not_yet_written), accesses)
+                or _conflict(list(reads_since_last_write), other_accesses)
+                or (reads_since_last_write and not yielded_labels)
+                or choice.label.startswith("COMMIT")
             )
-            if (relies or choice.label.startswith("COMMIT")) and choice.label not in labels:
-                labels.add(choice.label)
-                yield at
-            unwritten -= {(server, table, False) for server, table, _ in accesses}
-            recent.clear()
+            if may_rely_on_read and choice.label not in yielded_labels:
+                yielded_labels.add(choice.label)
+                yield index
+            reads_not_yet_written -= {access._replace(writes=False) for access in accesses}
+            reads_since_last_write.clear()
 
 
-def _lets_others_go(choices: Sequence[Choice], at: int) -> bool:
-    """Return whether another actor takes over from a polling actor at step `at`.
+def _lets_others_go(choices: Sequence[Choice], index: int) -> bool:
+    """Return whether another actor takes over from a polling actor at this step.
 
     The result is False if the order forced the polling actor to keep polling in the previous step.
     """
-    before = choices[at - 1]
-    choice = choices[at]
-    was_kept = before.poll is not None and before.poll[0] == before.actor and before.actor not in before.ready
-    return choice.actor != before.actor and not was_kept
+    previous = choices[index - 1]
+    was_polling = previous.poll is not None and previous.poll[0] == previous.actor
+    was_forced = was_polling and previous.actor not in previous.ready
+    return choices[index].actor != previous.actor and not was_forced
 
 
 def _may_overlap(first: Choice, second: Choice, has_files: bool) -> bool:
     """Tell whether two steps are writes of different actors whose overlap may differ from both serial orders."""
-    if not (
-        first.request and second.request and second.is_request and second.actor in first.ready + first.alike
-    ):
+    if not (first.request and second.request and second.is_request):
         return False
-    a = first.request.facts
-    b = second.request.facts
-    if (
-        has_files
-        and first.actor != second.actor
-        and (first.label == second.label or a["source"] == b["source"] == CLIENT)
-    ):
+    if second.actor == first.actor or second.actor not in first.ready + first.alike:
+        return False
+    first_request = first.request.facts
+    second_request = second.request.facts
+    are_both_of_client = first_request["source"] == second_request["source"] == CLIENT
+    if has_files and (first.label == second.label or are_both_of_client):
         return True
-    if (
-        first.actor == second.actor
-        or a["target"] != b["target"]
-        or not (a["is_compound"] or b["is_compound"])
-    ):
+
+    if first_request["target"] != second_request["target"]:
+        return False
+    if not (first_request["is_compound"] or second_request["is_compound"]):
         return False
     # The second may have found nothing to do only because the first had ended.
-    may_write = a["calls_function"] or not first.request.is_fruitless
-    return may_write and (_may_disturb(a, b) or _may_disturb(b, a))
+    may_write = first_request["calls_function"] or not first.request.is_fruitless
+    return may_write and (
+        _may_disturb(first_request, second_request) or _may_disturb(second_request, first_request)
+    )
 
 
 def _are_plain_writes(first: Choice, second: Choice) -> bool:
     """Tell whether two actors are ready to write to one SQL server, each outside a transaction."""
-    others = {*first.ready, *first.alike} - {first.actor}
-    if not (first.request and second.request and second.is_request and second.actor in others):
+    other_actors = {*first.ready, *first.alike} - {first.actor}
+    if not (first.request and second.request and second.is_request and second.actor in other_actors):
         return False
-    a = first.request.facts
-    b = second.request.facts
-    return a["target"] == b["target"] and all(it["writes"] and it["autocommits"] for it in (a, b))
+    requests = first.request.facts, second.request.facts
+    have_same_server = first.request.facts["target"] == second.request.facts["target"]
+    return have_same_server and all(request["writes"] and request["autocommits"] for request in requests)
 
 
 def only_in_first_run(first: Sequence[Choice], later: Sequence[Choice]) -> Iterator[str]:
@@ -474,21 +594,24 @@ def only_in_first_run(first: Sequence[Choice], later: Sequence[Choice]) -> Itera
 
     The check is a read of their data, or a look into memory that has kept another function from the same write.
     """
-    steps = [[it for it in run if it.is_request and it.actor in set(NAMES)] for run in (first, later)]
-    more = Counter(it.label for it in steps[0]) - Counter(it.label for it in steps[1])
-    read = set[_Access]()
-    actors = {it.actor for it in steps[0]}
-    for choice in steps[0]:
-        is_spared = len(actors) > more[choice.label]
+    first_steps = _function_requests(first)
+    later_counts = Counter(choice.label for choice in _function_requests(later))
+    extra_counts = Counter(choice.label for choice in first_steps) - later_counts
+    function_count = len({choice.actor for choice in first_steps})
+
+    tables_read = set[tuple[str, int | None]]()
+    for choice in first_steps:
+        is_extra = choice.label in extra_counts and not choice.label.startswith("COMMIT")
+        another_skipped_it = function_count > extra_counts[choice.label]
         for server, table, writes in _accesses(choice):
             if not writes:
-                read.add((server, table, True))
-            elif (
-                choice.label in more
-                and ((server, table, True) in read or (is_spared and table is not None))
-                and not choice.label.startswith("COMMIT")
-            ):
+                tables_read.add((server, table))
+            elif is_extra and ((server, table) in tables_read or (another_skipped_it and table is not None)):
                 yield choice.label
+
+
+def _function_requests(run: Sequence[Choice]) -> list[Choice]:
+    return [choice for choice in run if choice.is_request and choice.actor in set(NAMES)]
 
 
 def _may_disturb(write: Facts, compound: Facts) -> bool:
@@ -501,20 +624,29 @@ def _may_disturb(write: Facts, compound: Facts) -> bool:
 
 def _nth_write(choices: Sequence[Choice], choice: Choice) -> int:
     """Count the earlier steps of the same actor and label that had an effect."""
-    earlier = itertools.takewhile(lambda it: it is not choice, choices)
-    alike = (it.request for it in earlier if (it.actor, it.label) == (choice.actor, choice.label))
-    return sum(not it.is_fruitless for it in alike if it)
+    count = 0
+    for earlier in choices:
+        if earlier is choice:
+            break
+        is_same_step = earlier.actor == choice.actor and earlier.label == choice.label
+        if is_same_step and earlier.request and not earlier.request.is_fruitless:
+            count += 1
+    return count
 
 
 def _accesses(choice: Choice) -> list[_Access]:
     if choice.request is None:
         return []
-    facts = choice.request.facts
-    return [(facts["target"], it, facts["writes"]) for it in facts["touches"] or [None]]
+    request = choice.request.facts
+    return [_Access(request["target"], table, request["writes"]) for table in request["touches"] or [None]]
 
 
 def _conflict(ours: Sequence[_Access], theirs: Sequence[_Access], *, or_reads: bool = False) -> bool:
-    return any(
-        a[0] == b[0] and (a[1] == b[1] or None in (a[1], b[1])) and (or_reads or a[2] or b[2])
-        for a, b in itertools.product(ours, theirs)
-    )
+    """Tell whether both sides may use the same table, and one of them writes it. With `or_reads`, none needs to."""
+    for one, other in itertools.product(ours, theirs):
+        may_share_table = one.server == other.server and (
+            one.table == other.table or None in (one.table, other.table)
+        )
+        if may_share_table and (or_reads or one.writes or other.writes):
+            return True
+    return False

@@ -58,13 +58,13 @@ class OrderedScenario(Scenario):
         block.background = self.background
         self.traces.append(block.trace)
 
-        def free() -> None:
+        def release_all() -> None:
             block.release()
             unblock()
 
         try:
             with block:
-                super().run(app, free, key=key)
+                super().run(app, release_all, key=key)
                 has_returned = True
         except NoEffect:  # the search judges that from all traces
             if not has_returned:
@@ -79,10 +79,12 @@ def single_trial(text: str) -> tuple[str, Point | None] | None:
     """Return the order and the fault that CROSSWIND_TRIAL names, if it is set. Raises PlanError."""
     if not text:
         return None
-    order, has_fault, fault = text.removeprefix(RACE).partition(WITH)
-    with contextlib.suppress(ValueError):
-        if text.startswith(RACE) and bool(point := Point.parse(fault)) == bool(has_fault):
-            return spell_order(parse_order(order)), point
+    order, separator, fault = text.removeprefix(RACE).partition(WITH)
+    if text.startswith(RACE):
+        with contextlib.suppress(ValueError):
+            point = Point.parse(fault)
+            if point or not separator:
+                return spell_order(parse_order(order)), point
     raise PlanError(f"{TRIAL_VARIABLE}={text!r}: expected a trial such as '{RACE} A:2 B:5 A:3'")
 
 
@@ -121,8 +123,8 @@ class OrderRunner:
         try:
             survey(self._runner, result, progress, twice=False)
         except FailsWithoutFault as error:
-            first = describe_order(error.trial, traces[-1])
-            if is_serial(first.steps) and not first.guesses:
+            failed_trial = describe_order(error.trial, traces[-1])
+            if is_serial(failed_trial.steps) and not failed_trial.guesses:
                 raise
             self._scenario.order = self._warm_up = None
             try:

@@ -29,18 +29,20 @@ class Sleepers:
         self._conflicts = timers.conflicts
         self._may_see = timers.may_see
         self._is_thorough = is_thorough
-        self._chores: dict[_Kind, Facts] = {}
-        self._runs = 0
-        self._asleep = Counter[str]()
-        self._stepped = Counter[_Kind]()
-        self._wanted: dict[_Kind, Sleeper] = {}
+        self._chores: dict[
+            _Kind, Facts
+        ] = {}  # what workers send by themselves, and that conflicts with a function
+        self._run_count = 0  # of the orders that did not wait
+        self._sleep_counts = Counter[str]()  # in how many of those runs each actor had no step ready
+        self._step_counts = Counter[_Kind]()  # in how many of them each background request was a step
+        self._timer_requests: dict[_Kind, Sleeper] = {}
         # The requests that came in an order that waited, and the actors that have such orders in a call of `together`.
-        self._came: set[_Kind] = set()
+        self._met_requests: set[_Kind] = set()
         self._awaited: set[tuple[str, int]] = set()
 
     @property
     def have_come(self) -> bool:
-        return bool(self._came)
+        return bool(self._met_requests)
 
     def may_have_timer(self, warm_up: Trace) -> bool:
         """Tell whether a role without a step has used the data at its start, which may be a timer's first round."""
@@ -51,70 +53,81 @@ class Sleepers:
 
     def have_disturbed(self, trace: Trace) -> bool:
         """Tell whether a timer has fired by chance in an order that did not wait for it."""
-        return not _awaits_timer(trace) and not self._came.isdisjoint(_own_steps(trace))
+        return not _awaits_timer(trace) and not self._met_requests.isdisjoint(_background_steps(trace))
 
     def to_await(self, trace: Trace) -> Iterator[Sleeper]:
         """Record a run, and yield the timers that get orders from now on."""
         if _awaits_timer(trace):
-            self._came |= _own_steps(trace) & self._wanted.keys()
+            self._met_requests |= _background_steps(trace) & self._timer_requests.keys()
             return
-        self._runs += 1
-        self._chores |= {_kind(it): it for it in trace.chores if self._is_thorough and self._conflicts(it)}
-        self._asleep.update({sleeper.actor for sleeper in trace.sleepers})
-        self._stepped.update(_own_steps(trace))
-        for it in filter(self._is_timer, trace.sleepers):
-            self._wanted.setdefault(_kind(it.facts), it)
-            if it.facts["age_s"] < TIMER_S and (it.actor, it.call) not in self._awaited:
-                self._awaited.add((it.actor, it.call))
-                yield it
+        self._run_count += 1
+        if self._is_thorough:
+            self._chores |= {_kind(chore): chore for chore in trace.chores if self._conflicts(chore)}
+        self._sleep_counts.update({sleeper.actor for sleeper in trace.sleepers})
+        self._step_counts.update(_background_steps(trace))
 
-    def _is_timer(self, it: Sleeper) -> bool:
-        # On a busy machine, a quick timer is late now and then.
-        if 4 * self._asleep[it.actor] < self._runs:
+        for sleeper in filter(self._is_timer, trace.sleepers):
+            self._timer_requests.setdefault(_kind(sleeper.facts), sleeper)
+            if sleeper.facts["age_s"] < TIMER_S and (sleeper.actor, sleeper.call) not in self._awaited:
+                self._awaited.add((sleeper.actor, sleeper.call))
+                yield sleeper
+
+    def _is_timer(self, sleeper: Sleeper) -> bool:
+        request = sleeper.facts
+        # On a busy machine, a quick timer is late now and then. A slow one sleeps in at least a quarter of the runs.
+        if 4 * self._sleep_counts[sleeper.actor] < self._run_count:
             return False
-        if not self._conflicts(it.facts):
+        if not self._conflicts(request):
             return (
-                self._is_thorough and it.is_worker and not it.facts["awaits_work"] and self._may_see(it.facts)
+                self._is_thorough
+                and sleeper.is_worker
+                and not request["awaits_work"]
+                and self._may_see(request)
             )
-        recurs = bool(it.facts["span_s"] > PATIENCE_S)
-        if it.is_worker:
-            return recurs or not it.facts["awaits_work"]
+        recurs = bool(request["span_s"] > PATIENCE_S)
+        if sleeper.is_worker:
+            return recurs or not request["awaits_work"]
         # What a service sends in every run is the work after its answer.
-        return self._is_thorough and recurs and self._stepped[_kind(it.facts)] < self._runs
+        return self._is_thorough and recurs and self._step_counts[_kind(request)] < self._run_count
 
     def left_out(self) -> Iterator[tuple[str, Effect]]:
         """Yield (sentence, effect on coverage) for each timer that no order has met."""
-        met = {self._wanted[it].actor for it in self._came}
-        for it in (it for it in self._wanted.values() if it.actor not in met):
-            sentence = (
-                f"{it.actor} uses the same data by itself, but did not within {TIMER_S:g} s, so its orders were not"
-                " tried; let its timer fire more often"
-            )
-            if self._conflicts(it.facts):
-                yield sentence, Effect.INCOMPLETE if it.is_worker else Effect.NONE
+        met_actors = {self._timer_requests[kind].actor for kind in self._met_requests}
+        for sleeper in self._timer_requests.values():
+            if sleeper.actor not in met_actors and self._conflicts(sleeper.facts):
+                sentence = (
+                    f"{sleeper.actor} uses the same data by itself, but did not within {TIMER_S:g} s, so its orders"
+                    " were not tried; let its timer fire more often"
+                )
+                yield sentence, Effect.INCOMPLETE if sleeper.is_worker else Effect.NONE
 
     def between_polls(self, cluster: Cluster) -> Iterator[str]:
         """Yield a gap if a worker has a slow timer beside its quick poll.
 
         A request that no order had may also belong to its start or to a job, so it must come again in an idle cluster.
         """
-        unmet = {(cluster.hide(it[1]), it[2]) for it in self._chores.keys() - {*self._stepped, *self._came}}
-        if not (unmet and cluster.is_running):
+        unmet_chores = self._chores.keys() - {*self._step_counts, *self._met_requests}
+        unmet_requests = {(cluster.hide(label), statement) for _, label, statement in unmet_chores}
+        if not (unmet_requests and cluster.is_running):
             return
         cluster.traffic.read()
         until_s = time.monotonic() + TIMER_S
         while time.monotonic() < until_s:
             time.sleep(PATIENCE_S)
-            if sent := next((it for it in cluster.traffic.read() if (it.label, it.statement) in unmet), None):
-                yield f"{sent.source} sends {sent.label} between its polls, and no order had that; run it at every poll"
-                return
+            for message in cluster.traffic.read():
+                if (message.label, message.statement) in unmet_requests:
+                    yield (
+                        f"{message.source} sends {message.label} between its polls, and no order had that;"
+                        " run it at every poll"
+                    )
+                    return
 
 
 def _awaits_timer(trace: Trace) -> bool:
     return any(choice.awaits_timer for choice in trace.choices)
 
 
-def _own_steps(trace: Trace) -> set[_Kind]:
+def _background_steps(trace: Trace) -> set[_Kind]:
     return {
         _kind(choice.request.facts)
         for choice in trace.choices

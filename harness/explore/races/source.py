@@ -101,32 +101,32 @@ class RaceSource:
         self._orders = Orders(
             options.switches, account, by_rounds=not ends_at_failure, draws=draws, has_files=has_files
         )
-        self._with_faults: deque[Plan] = deque()
+        self._fault_plans: deque[Plan] = deque()
         # {(a fault, the turns until it hit): the orders that go on from there}
         self._recoveries: dict[tuple[Point | None, tuple[str, ...]], Orders] = {}
         # The order under way, with the queue that it comes from.
-        self._taken: tuple[Orders, Order] | None = None
+        self._current_order: tuple[Orders, Order] | None = None
         # The trials that passed, with their steps, to show the nearest beside a failure.
-        self._passed: list[Trial] = []
+        self._passed_trials: list[Trial] = []
         self._timers = Timers()
         self._spent_s = 0.0
         self._sleepers = Sleepers(self._timers, is_thorough=ends_at_failure)
         self._first_run: list[Choice] = []
         self._has_finished = False
         self.first_round_left = 1
-        self._last = LastRound(result, progress, options)
-        self._assumed: dict[Plan, tuple[Orders, Order]] = {}
+        self._last_round = LastRound(result, progress, options)
+        self._assumed_orders: dict[Plan, tuple[Orders, Order]] = {}
         progress.total += 1
 
     @property
     def is_done(self) -> bool:
         has_failed = self._ends_at_failure and self._result.failures
-        return self._has_finished and bool(has_failed or self._result.stopped or not self._last)
+        return self._has_finished and bool(has_failed or self._result.stopped or not self._last_round)
 
     def begin_with(self, warm_up: Trial, trace: Trace) -> None:
         """Learn from a run in the first order that was no trial."""
         self._timers.has_disturbed("", trace)
-        self._passed.append(warm_up)
+        self._passed_trials.append(warm_up)
         self._first_run = trace.choices
         if not self._single and self._sleepers.may_have_timer(trace):
             time.sleep(_SECOND_ROUND_S)
@@ -135,52 +135,64 @@ class RaceSource:
         if self.is_done:
             return None
         if self._has_finished:
-            return self._last.due()
+            return self._last_round.due()
         return self._orders.next_round if self._orders else Round.WRITES
 
     def next(self) -> Plan | None:
         if self._single:
-            return Plan(self._single[1], self._single[0])
+            order_text, point = self._single
+            return Plan(point, order_text)
         if self._has_finished:
-            return self._last.take()
+            return self._last_round.take()
         if self._faults and (self._orders.next_switches > 1 or not self._orders or self._why_stop()):
             self._plan_faults(self._faults)
         if plan := self._next_fault():
             return plan
-        queues = [it for it in (*self._recoveries.values(), self._orders) if it]
+
+        queues = [queue for queue in (*self._recoveries.values(), self._orders) if queue]
         if not queues or self._why_stop():
             self._finish(queues)
             return None
-        self._taken = orders, order = queues[0], queues[0].take()
+        orders = queues[0]
+        order = orders.take()
+        self._current_order = orders, order
         return Plan(orders.fault, order.beginning, is_brief=not self._faults)
 
     def _plan_faults(self, faults: Selection) -> None:
         """Plan each fault at each exchange of the orders that passed."""
         result = self._result
         self._faults = None
-        for passed in (it for it in result.having(Outcome.OK) if not (set(MARKS) - {SLOW}) & set(it.order)):
-            listed = Account()
-            assumed = list[Repeat]()
-            points = faults.plan([passed.messages], self._runner.cluster.immortal(), listed, assumed=assumed)
-            for point, assumption, rank in assumed:
-                self._last.add(Plan(point, passed.order, assumption=assumption), rank)
-            self._with_faults += [Plan(it, passed.order) for it in points]
-            passed.messages = []
-            passed.logs = {}
-            for it in listed:
-                case = f"{RACE} {passed.order}{WITH}{it.case}" if it.unit == FAULTS else it.case
-                result.account.leave_out(it.unit, case, it.reason, it.effect, it.size)
-        self._progress.total += len(self._with_faults)
+        excluding_marks = set(MARKS) - {SLOW}
+        for trial in result.having(Outcome.OK):
+            if excluding_marks & set(trial.order):
+                continue
+            draft_account = Account()
+            repeats = list[Repeat]()
+            points = faults.plan(
+                [trial.messages], self._runner.cluster.immortal(), draft_account, assumed=repeats
+            )
+            for point, assumption, rank in repeats:
+                self._last_round.add(Plan(point, trial.order, assumption=assumption), rank)
+            self._fault_plans += [Plan(point, trial.order) for point in points]
+            # The evidence of a trial that passed was kept only for this plan.
+            trial.messages = []
+            trial.logs = {}
+
+            # In the real account, a fault is named with its order.
+            for entry in draft_account:
+                case = f"{RACE} {trial.order}{WITH}{entry.case}" if entry.unit == FAULTS else entry.case
+                result.account.leave_out(entry.unit, case, entry.reason, entry.effect, entry.size)
+        self._progress.total += len(self._fault_plans)
         result.assume(_ONE_SWITCH)
 
     def _next_fault(self) -> Plan | None:
-        while self._with_faults:
-            plan = self._with_faults.popleft()
+        while self._fault_plans:
+            plan = self._fault_plans.popleft()
             turns = tuple(parse_order(plan.order))
-            if any((plan.point, turns[:at]) in self._recoveries for at in range(len(turns) + 1)):
+            if any((plan.point, turns[:length]) in self._recoveries for length in range(len(turns) + 1)):
                 self._result.account.leave_out(FAULTS, plan.name, _SAME_BEGINNING, Effect.NONE)
                 self._progress.total -= 1
-                self._last.add(replace(plan, assumption=_SAME_BEGINNING), ANY)
+                self._last_round.add(replace(plan, assumption=_SAME_BEGINNING), ANY)
             elif reason := self._why_stop():
                 self._result.account.leave_out(FAULTS, plan.name, reason)
             else:
@@ -194,32 +206,42 @@ class RaceSource:
         return f"budget_s={budget_s:g} was used up" if self._spent_s >= budget_s else ""
 
     def _finish(self, queues: list[Orders]) -> None:
-        self._has_finished, reason = True, self._why_stop()
+        """End the rounds before the last, and record what they have left out."""
+        stop_reason = self._why_stop()
+        self._has_finished = True
         if queues and not self._result.failures:
-            self._result.stopped = reason
+            self._result.stopped = stop_reason
         for orders in queues:
             while orders:
-                orders.leave_out(orders.take(), reason)
-        for sentence, effect in (*self._timers.left_out(), *(() if reason else self._sleepers.left_out())):
+                orders.leave_out(orders.take(), stop_reason)
+
+        unmet_timers = list(self._timers.left_out())
+        if not stop_reason:
+            unmet_timers += self._sleepers.left_out()
+        for sentence, effect in unmet_timers:
             self._result.account.leave_out(BLIND_SPOTS, sentence, sentence, effect)
-        for sentence in () if reason else self._sleepers.between_polls(self._runner.cluster):
-            self._gap(sentence)
-        steps = [step for it in self._passed for step in it.steps if not step.is_push]
-        for actor in sorted({step.actor for step in steps} - {step.actor for step in steps if step.link}):
+        if not stop_reason:
+            for sentence in self._sleepers.between_polls(self._runner.cluster):
+                self._gap(sentence)
+
+        steps = [step for trial in self._passed_trials for step in trial.steps if not step.is_push]
+        actors_with_requests = {step.actor for step in steps if step.link}
+        for actor in sorted({step.actor for step in steps} - actors_with_requests):
             self._gap(f"{actor} made no request through the proxies; connect to app.address(role)")
 
-    def attempt(self, plan: Plan, made: Attempt | None) -> Attempt:
-        taken = self._taken or self._assumed.get(plan)
-        if not taken:
+    def attempt(self, plan: Plan, job_attempt: Attempt | None) -> Attempt:
+        queue_and_order = self._current_order or self._assumed_orders.get(plan)
+        if not queue_and_order:
             return self._repeat(plan)
-        made = self._follow(plan, taken[1].is_followed_by, FEW_SAMPLES if plan.assumption else SAMPLES)
-        if made.trial.outcome is Outcome.FAIL and _was_held_too_long(made.trace):
-            made.trial.outcome = Outcome.NOT_HIT
-        return made
+        _, order = queue_and_order
+        last_attempt = self._follow(plan, order.is_followed_by, FEW_SAMPLES if plan.assumption else SAMPLES)
+        if last_attempt.trial.outcome is Outcome.FAIL and _was_held_too_long(last_attempt.trace):
+            last_attempt.trial.outcome = Outcome.NOT_HIT
+        return last_attempt
 
     def confirm(self, plan: Plan, failed: Attempt) -> Attempt:
-        again = replace(plan, order=failed.trial.order, repeats=failed.trial)
-        return confirm(failed, lambda: self._repeat(again), self._runner.fresh, self._result)
+        repetition = replace(plan, order=failed.trial.order, repeats=failed.trial)
+        return confirm(failed, lambda: self._repeat(repetition), self._runner.fresh, self._result)
 
     def symptoms(self, trial: Trial) -> set[object]:
         return symptoms_of(trial)
@@ -232,47 +254,50 @@ class RaceSource:
 
         samples: how often to run the order if it releases steps at the same time
         """
-        for _ in range(samples if AT_ONCE in plan.order else ATTEMPTS):
-            made = self._run(plan)
-            if made.trial.outcome is not Outcome.OK or made.trace.missed_timer:
+        is_sampled = AT_ONCE in plan.order
+        for _ in range(samples if is_sampled else ATTEMPTS):
+            last_attempt = self._run(plan)
+            trace = last_attempt.trace
+            if last_attempt.trial.outcome is not Outcome.OK or trace.missed_timer:
                 break
-            is_disturbed = plan.point is None and self._timers.has_disturbed(plan.order, made.trace)
-            is_disturbed |= self._sleepers.have_disturbed(made.trace)
-            if not (is_disturbed or made.trace.left or AT_ONCE in plan.order) and is_followed(
-                made.trace.choices
-            ):
+            is_disturbed = plan.point is None and self._timers.has_disturbed(plan.order, trace)
+            is_disturbed |= self._sleepers.have_disturbed(trace)
+            if not (is_disturbed or trace.left or is_sampled) and is_followed(trace.choices):
                 break
-        return made
+        return last_attempt
 
     def _run(self, plan: Plan) -> Attempt:
         self._progress.doing(plan.name, is_repetition=bool(plan.repeats))
-        made = attempt(self._runner, plan)
-        self._spent_s += made.seconds
-        describe_order(made.trial, made.trace)
-        made.trial.excused += [
+        new_attempt = attempt(self._runner, plan)
+        self._spent_s += new_attempt.seconds
+        describe_order(new_attempt.trial, new_attempt.trace)
+        new_attempt.trial.excused += [
             f"{role} also sends {label} without any request, so no order of a race holds it"
-            for role, label in sorted(made.trace.passed)
+            for role, label in sorted(new_attempt.trace.passed)
         ]
-        if made.trace.has_polls:
+        if new_attempt.trace.has_polls:
             self._result.account.leave_out(BLIND_SPOTS, _POLLS, _POLLS, Effect.NONE)
         if plan.point:  # the fault changes the steps, so only the planned order names the trial
-            made.trial.order = plan.order
-            made.has_deviated = made.trace.left
-        return made
+            new_attempt.trial.order = plan.order
+            new_attempt.has_deviated = new_attempt.trace.left
+        return new_attempt
 
-    def learn(self, plan: Plan, made: Attempt) -> None:
-        trial = made.trial
-        trace = made.trace
+    def learn(self, plan: Plan, last_attempt: Attempt) -> None:
+        trial = last_attempt.trial
+        trace = last_attempt.trace
         if plan.assumption:
-            self._learn_assumed(plan, made)
+            self._learn_assumed(plan, last_attempt)
             return
-        self._last.note(trial)
-        if self._taken:
-            self._learn_order(*self._taken, made)
-            self._put_last(self._taken[0])
-            self._taken = None
+        self._last_round.note(trial)
+        if self._current_order:
+            orders, order = self._current_order
+            self._learn_order(orders, order, last_attempt)
+            self._fill_last_round(orders)
+            self._current_order = None
             self.first_round_left = self._orders.likely
             return
+
+        # The trial is the one that the user has named, or else has a fault, whose recovery has orders of its own.
         if self._single:
             self._learn_single(plan, trace)
         elif trace.is_lifted:
@@ -282,60 +307,56 @@ class RaceSource:
             if key not in self._recoveries:
                 self._recoveries[key] = self._orders.recovery(trial.point, trace.choices, trace.hit_at)
                 self._progress.total += len(self._recoveries[key])
-                self._put_last(self._recoveries[key])
+                self._fill_last_round(self._recoveries[key])
         self._record(trial)
 
-    def _put_last(self, orders: Orders) -> None:
+    def _fill_last_round(self, orders: Orders) -> None:
         """Move the orders that are assumed to repeat others to the last round."""
         for order in orders.assumed:
             # Where the stores judge, equal actors are one action, and whichever starts first is called A.
             if self._ends_at_failure or order.assumption != ALIKE:
                 plan = Plan(orders.fault, order.beginning, assumption=order.assumption)
-                self._assumed[plan] = orders, order
-                self._last.add(plan, 1 + order.switches)
+                self._assumed_orders[plan] = orders, order
+                self._last_round.add(plan, 1 + order.switches)
         orders.assumed.clear()
 
-    def _learn_assumed(self, plan: Plan, made: Attempt) -> None:
-        trial = made.trial
-        choices = made.trace.choices
-        if trial.outcome is Outcome.OK and plan in self._assumed:
-            orders, order = self._assumed.pop(plan)
-            if made.trace.left or not order.is_followed_by(choices):
+    def _learn_assumed(self, plan: Plan, last_attempt: Attempt) -> None:
+        trial = last_attempt.trial
+        choices = last_attempt.trace.choices
+        if trial.outcome is Outcome.OK and plan in self._assumed_orders:
+            orders, order = self._assumed_orders.pop(plan)
+            if last_attempt.trace.left or not order.is_followed_by(choices):
                 trial.outcome = Outcome.NOT_HIT
             else:
                 orders.tried(order, choices)
-                self._put_last(orders)
-        self._last.learn(plan, trial)
+                self._fill_last_round(orders)
+        self._last_round.learn(plan, trial)
         if not trial.is_assumed:
             self._record(trial)
 
-    def _learn_order(self, orders: Orders, order: Order, made: Attempt) -> None:
-        trial = made.trial
-        trace = made.trace
-        known = len(orders)
+    def _learn_order(self, orders: Orders, order: Order, last_attempt: Attempt) -> None:
+        """Record the trial of an order, and queue the orders that branch from it."""
+        trial = last_attempt.trial
+        trace = last_attempt.trace
+        earlier_order_count = len(orders)
         if trace.missed_timer and trial.outcome is Outcome.OK and not self._sleepers.have_come:
-            self._result.account.leave_out(
-                ORDERS, order, "no timer fired", Effect.NONE
-            )  # `_finish` names the gap
+            # This is no gap here, because `_finish` names it.
+            self._result.account.leave_out(ORDERS, order, "no timer fired", Effect.NONE)
             self._progress.total -= 1
             return
         if trial.outcome is Outcome.OK and not orders.fault:
             self._learn_rare_steps(trace)
-        if trial.outcome in (Outcome.FAIL, Outcome.FLAKY):
-            reason = ""
-        elif trial.outcome is Outcome.NOT_HIT and trial.error:
-            reason = _HELD
-        else:
-            reason = "" if not trace.left and order.is_followed_by(trace.choices) else _NOT_REPEATED
-        if reason:
+
+        why_unchecked = _why_unchecked(order, trial, trace)
+        if why_unchecked:
             trial.outcome = Outcome.NOT_HIT
         else:
             goes_on = trial.outcome is Outcome.OK or not self._ends_at_failure
             orders.tried(order, trace.choices if goes_on and len(trace.choices) > order.at else ())
-        self._progress.total += len(orders) - known
+        self._progress.total += len(orders) - earlier_order_count
         self._record(trial)
-        if reason:
-            orders.leave_out(order, reason, trace.choices)
+        if why_unchecked:
+            orders.leave_out(order, why_unchecked, trace.choices)
 
     def _learn_rare_steps(self, trace: Trace) -> None:
         """Plan the orders of slow timers, and name what only the warm-up has done."""
@@ -359,10 +380,12 @@ class RaceSource:
     def _record(self, trial: Trial) -> None:
         result = self._result
         if trial.outcome is Outcome.FAIL:
-            drawn = [it for it in reversed(self._passed) if it.steps]
-            result.beside = max(drawn, key=lambda it: _shared(it, trial), default=None)
+            trials_with_steps = [other for other in reversed(self._passed_trials) if other.steps]
+            result.beside = max(
+                trials_with_steps, key=lambda other: _common_prefix_length(other, trial), default=None
+            )
         elif trial.outcome is Outcome.OK and trial.point is None:
-            self._passed.append(trial)
+            self._passed_trials.append(trial)
             result.overlapped += overlaps(trial.steps)
         elif trial.outcome is not Outcome.FLAKY:
             trial.steps = []
@@ -379,27 +402,39 @@ class RaceSource:
 
     def close(self) -> None:
         result = self._result
-        self._last.close()
+        self._last_round.close()
         result.first_round_done = not self.first_round_left
-        if self._taken:
-            self._taken[0].leave_out(self._taken[1], NOT_REACHED)
+        if self._current_order:
+            orders, order = self._current_order
+            orders.leave_out(order, NOT_REACHED)
         if not self._single:
             result.assume(*_ASSUMED)
             result.bound = self._orders.bound
-        for trial in self._passed:
+        for trial in self._passed_trials:
             if trial is not result.baseline and trial is not result.beside:
                 trial.steps = []
 
 
+def _why_unchecked(order: Order, trial: Trial, trace: Trace) -> str | None:
+    """Return why a trial says nothing about its order, or None if it does."""
+    if trial.outcome in (Outcome.FAIL, Outcome.FLAKY):
+        return None
+    if trial.outcome is Outcome.NOT_HIT and trial.error:
+        return _HELD
+    if trace.left or not order.is_followed_by(trace.choices):
+        return _NOT_REPEATED
+    return None
+
+
 def _was_held_too_long(trace: Trace) -> bool:
     """Return whether a polling loop was interrupted, or ran so long that another actor's held request timed out."""
-    has_given_up = any(GAVE_UP in it for it in trace.doubts)
+    has_given_up = any(GAVE_UP in warning for warning in trace.doubts)
     return any(choice.is_endless or (choice.polls and has_given_up) for choice in trace.choices)
 
 
-def _shared(one: Trial, other: Trial) -> int:
+def _common_prefix_length(one: Trial, other: Trial) -> int:
     """Return the length of the common prefix of two trials' steps."""
-    pairs = zip(one.steps, other.steps, strict=False)
-    return next(
-        (at for at, (a, b) in enumerate(pairs) if (a.actor, a.label) != (b.actor, b.label)), len(one.steps)
-    )
+    for index, (step, other_step) in enumerate(zip(one.steps, other.steps, strict=False)):
+        if (step.actor, step.label) != (other_step.actor, other_step.label):
+            return index
+    return len(one.steps)

@@ -20,8 +20,9 @@ class Timers:
     """Detects steps caused by background timers. A step is regular once it occurs in two runs of the same order."""
 
     def __init__(self) -> None:
-        self._usual: set[_Kind] = set()
-        self._last: tuple[str, set[_Kind]] = "", set()
+        self._regular_kinds: set[_Kind] = set()
+        self._last_order = ""
+        self._last_kinds: set[_Kind] = set()
         # The steps that no function made, and {(server, table or key): whether a function writes it}.
         self._background: dict[_Kind, Choice] = {}
         self._touched: dict[tuple[str, int], bool] = {}
@@ -32,33 +33,37 @@ class Timers:
         A run counts as disturbed if it has a background step or a scheduling guess that is not yet known to be regular.
         To be regular, a step or guess must occur in two consecutive runs of the same order.
         """
-        kinds: set[_Kind] = {(it,) for it in trace.doubts}
+        kinds: set[_Kind] = {(warning,) for warning in trace.doubts}
         for choice in trace.choices:
             if choice.request is None or not choice.is_request:
                 continue
             facts = choice.request.facts
             if choice.actor in set(NAMES):
-                for place in _places(facts):
-                    self._touched[place] = self._touched.get(place, False) or facts["writes"]
+                for location in _locations(facts):
+                    self._touched[location] = self._touched.get(location, False) or facts["writes"]
             elif choice.label:
-                kinds.add(kind := (facts["target"], choice.label))
+                kind = facts["target"], choice.label
+                kinds.add(kind)
                 self._background.setdefault(kind, choice)
-        if order == self._last[0]:
-            self._usual |= kinds & self._last[1]
-        self._last = order, kinds
-        return not kinds <= self._usual
+
+        if order == self._last_order:
+            self._regular_kinds |= kinds & self._last_kinds
+        self._last_order = order
+        self._last_kinds = kinds
+        return not kinds <= self._regular_kinds
 
     def conflicts(self, facts: Facts) -> bool:
         """Tell whether a request uses data of a function, and one of the two writes it."""
-        places = _places(facts) & self._touched.keys()
-        if not _places(facts):  # a script that declares no key may use any
-            places = {it for it in self._touched if it[0] == facts["target"]}
-        return any(facts["writes"] or self._touched[it] for it in places)
+        if _locations(facts):
+            shared = _locations(facts) & self._touched.keys()
+        else:  # a script that declares no key may use any
+            shared = {(server, table) for server, table in self._touched if server == facts["target"]}
+        return any(facts["writes"] or self._touched[location] for location in shared)
 
     def may_see(self, facts: Facts) -> bool:
         """Tell whether a request reads where a function writes. Views, joins, scans and further keys hide what."""
-        written = {server for (server, _), writes in self._touched.items() if writes}
-        return not facts["writes"] and facts["target"] in written
+        written_servers = {server for (server, _), writes in self._touched.items() if writes}
+        return not facts["writes"] and facts["target"] in written_servers
 
     def left_out(self) -> Iterator[tuple[str, Effect]]:
         """Yield (sentence, effect on coverage) for each background step that did not occur again.
@@ -66,12 +71,16 @@ class Timers:
         The step is a gap in coverage only if it conflicts with a step of one of the scenario's functions.
         """
         for kind, choice in self._background.items():
-            if kind in self._usual or choice.request is None:
+            if kind in self._regular_kinds or choice.request is None:
                 continue
             conflicts = self.conflicts(choice.request.facts)
-            said = "did not come again, as from a timer or a first run, so its orders were not tried"
-            yield f"{choice.label} of {choice.actor} {said}", Effect.INCOMPLETE if conflicts else Effect.NONE
+            reason = "did not come again, as from a timer or a first run, so its orders were not tried"
+            yield (
+                f"{choice.label} of {choice.actor} {reason}",
+                Effect.INCOMPLETE if conflicts else Effect.NONE,
+            )
 
 
-def _places(facts: Facts) -> set[tuple[str, int]]:
-    return {(facts["target"], it) for it in (*facts["touches"], *facts.get("script_keys", ()))}
+def _locations(facts: Facts) -> set[tuple[str, int]]:
+    """Return the server and each table or key that a request uses."""
+    return {(facts["target"], table) for table in (*facts["touches"], *facts.get("script_keys", ()))}

@@ -18,14 +18,15 @@ from crosswind.reports.exploration.result import Message, Outcome, Point, Trial
 # The machine has stalled if it kept a timer waiting for so long, as in hunts.
 STALL_S = 1.0
 _BEAT_S = 0.1
-_OF_TIME = re.compile(r"^(NotInTime|Stuck)\b|time(d )?out|deadline", re.IGNORECASE)
+_TIMEOUT_ERROR = re.compile(r"^(NotInTime|Stuck)\b|time(d )?out|deadline", re.IGNORECASE)
 
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Plan:
     """A trial to make: a fault, the first steps of an order, or both.
 
-    runner:  the number of the runner that makes it. is_for_jobs: whether a job may make the first attempt
+    runner:  the number of the runner that makes it
+    is_for_jobs: whether a job may make the first attempt
     repeats: an earlier attempt at this trial. The repetition must not depend on what earlier faults have left
     is_brief: whether to discard the messages of an order that passes
     assumption: in the last round, why the trial is taken to repeat another
@@ -84,10 +85,10 @@ class Attempt:
     @property
     def is_late(self) -> bool:
         """Return whether the trial failed because it missed a deadline, and not because of a wrong answer."""
-        return bool(_OF_TIME.search(self.trial.error))
+        return bool(_TIMEOUT_ERROR.search(self.trial.error))
 
     @property
-    def doubt(self) -> str:
+    def host_problem(self) -> str:
         """Describe a problem of the host machine that could explain the failure, such as a stall, or return ""."""
         if self.stall_s:
             return f"while the machine stalled for {self.stall_s:.1f} s"
@@ -116,20 +117,20 @@ class TrialRunner(Protocol):
 def attempt(runner: TrialRunner, plan: Plan) -> Attempt:
     """Make one attempt at a trial."""
     was_hit = runner.cluster.was_hit
-    made = watched(lambda: runner.run(plan))
-    made.was_hit = was_hit
-    return made
+    result = watched(lambda: runner.run(plan))
+    result.was_hit = was_hit
+    return result
 
 
 @timed("trials")
 def watched(run: Callable[[], Attempt]) -> Attempt:
     """Make an attempt, and measure its time and the stalls of the machine."""
-    began_s = time.monotonic()
+    started_s = time.monotonic()
     with _stalls() as stalls:
-        made = run()
-    made.seconds = time.monotonic() - began_s
-    made.stall_s = max(stalls, default=0.0)
-    return made
+        result = run()
+    result.seconds = time.monotonic() - started_s
+    result.stall_s = max(stalls, default=0.0)
+    return result
 
 
 @contextlib.contextmanager

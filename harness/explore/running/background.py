@@ -12,7 +12,7 @@ from crosswind.reports.exploration.result import Message
 
 # The role that sends a statement, and its text without values.
 Statement = tuple[str, str]
-_RECURS_S = 0.45
+_MIN_RECURRENCE_S = 0.45
 
 
 def statement_of(message: Message) -> Statement:
@@ -31,11 +31,12 @@ class Background:
         self._began_s = began_s
         self.ticking = set[Statement]()
         self._has_replied = False
+        # {a statement: when it first came after the last reply to the client}
         self._since_reply: dict[Statement, float] = {}
-        self._in_flight: set[int] = set()
-        self._unprompted: set[Statement] = set()
-        self._recurring: set[Statement] = set()
-        # By the route and the other statements of an action: those that its runs did not have equally often.
+        self._in_flight: set[int] = set()  # the client's requests that have no reply yet
+        self._unprompted: set[Statement] = set()  # those that came while no request was in flight
+        self._recurring: set[Statement] = set()  # those that then came again, with no request in between
+        # {an action's route and other statements: the statements that its runs did not have equally often}
         self._uneven: dict[object, set[Statement]] = defaultdict(set)
 
     def watch(self, records: Iterable[Seen], roles: Mapping[str, str]) -> None:
@@ -49,10 +50,11 @@ class Background:
                 self._since_reply = {}
                 self._has_replied = True
             elif not self._in_flight and _is_work(record):
-                self._unprompted.add((role, record.statement))
-                first_s = self._since_reply.setdefault((role, record.statement), record.time_s)
-                if self._has_replied and record.time_s > first_s + _RECURS_S:
-                    self._recurring.add((role, record.statement))
+                statement = role, record.statement
+                self._unprompted.add(statement)
+                first_s = self._since_reply.setdefault(statement, record.time_s)
+                if self._has_replied and record.time_s > first_s + _MIN_RECURRENCE_S:
+                    self._recurring.add(statement)
 
     @property
     def has_timers(self) -> bool:
@@ -64,27 +66,40 @@ class Background:
         self._in_flight.clear()
 
     def beside(self, actions: Iterable[Sequence[Sequence[Message]]]) -> set[Statement]:
-        """Return the statements that are no part of some actions. actions: the runs of each, without faults
+        """Return the statements that are no part of some actions.
 
-        Such a statement has come while no request was in flight. But it is an action's own if each run of that action
+        Such a statement has come while no request was in flight. But it belongs to an action if each run of that action
         has it: if it has changed something in each, or if each has it equally often. A timer may send the same text.
+
+        actions: the runs of each action, without faults
         """
-        own = set[Statement]()
+        action_statements = set[Statement]()
         for runs in actions:
-            counts = [Counter(statement_of(it) for it in run if _is_work(it)) for run in runs]
-            writes = [
-                {statement_of(it) for it in run if it.side == "reply" and not it.harmless} for run in runs
-            ]
-            even = {it for it, count in counts[0].items() if all(some[it] == count for some in counts)}
+            first_counts, *other_counts = map(_statement_counts, runs)
+            equally_frequent = {
+                statement
+                for statement, count in first_counts.items()
+                if all(counts[statement] == count for counts in other_counts)
+            }
+
             # Two runs of equal length often have as many ticks, so the runs of earlier cases count too.
-            route = next((it.label for it in runs[0] if it.source == CLIENT), "")
-            uneven = self._uneven[route, frozenset(even - self._recurring)]
-            uneven |= self._recurring - even
-            own |= even - uneven
-            own |= set.intersection(*writes) - self.ticking
-        return self._unprompted - own
+            route = next((message.label for message in runs[0] if message.source == CLIENT), "")
+            key = route, frozenset(equally_frequent - self._recurring)
+            self._uneven[key] |= self._recurring - equally_frequent
+
+            action_statements |= equally_frequent - self._uneven[key]
+            action_statements |= set.intersection(*map(_writing_statements, runs)) - self.ticking
+        return self._unprompted - action_statements
 
 
-def _is_work(it: Seen | Message) -> bool:
-    is_end = it.label.startswith(("COMMIT", "ROLLBACK"))
-    return it.side == "request" and bool(it.statement) and not (it.routine or is_end)
+def _statement_counts(run: Sequence[Message]) -> Counter[Statement]:
+    return Counter(statement_of(message) for message in run if _is_work(message))
+
+
+def _writing_statements(run: Sequence[Message]) -> set[Statement]:
+    return {statement_of(message) for message in run if message.side == "reply" and not message.harmless}
+
+
+def _is_work(message: Seen | Message) -> bool:
+    ends_transaction = message.label.startswith(("COMMIT", "ROLLBACK"))
+    return message.side == "request" and bool(message.statement) and not (message.routine or ends_transaction)

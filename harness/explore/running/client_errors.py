@@ -19,8 +19,8 @@ from crosswind.harness.explore.running.scenario import is_connection_error
 from crosswind.nemesis.nemesis import CLIENT
 from crosswind.reports.exploration.result import Message, Point
 
-# How client libraries name the passing errors of databases and brokers.
-_PASSING = re.compile(r"deadlock|serializ|loading|nack|unavailable|try ?again", re.IGNORECASE)
+# How client libraries name the transient errors of databases and brokers.
+_TRANSIENT_ERROR = re.compile(r"deadlock|serializ|loading|nack|unavailable|try ?again", re.IGNORECASE)
 # A statement that asserts only the status of a response.
 _STATUS_CHECK = re.compile(r"assert (?!.* (and|or|if) ).*\.(status|status_code|ok|is_success)\b")
 
@@ -34,25 +34,28 @@ def reached_client(point: Point, given: str, error: Exception, messages: Sequenc
 
     given: the name of the transient error that the fault injected, if any
     """
-    if given and point.source == CLIENT and _is_passing_error(given, error, messages):
+    if given and point.source == CLIENT and _is_injected_error(given, error, messages):
         return True
-    near = {CLIENT, *(message.target for message in messages if message.source == CLIENT)}
-    is_withheld = point.fault in ("hang", "late-reply")
-    return (point.source in near or point.fault == "restart") and is_connection_error(
-        error, or_timeout=is_withheld
-    )
+    client_and_its_servers = {CLIENT, *(message.target for message in messages if message.source == CLIENT)}
+    may_reach_client = point.source in client_and_its_servers or point.fault == "restart"
+    withholds_reply = point.fault in ("hang", "late-reply")
+    return may_reach_client and is_connection_error(error, or_timeout=withholds_reply)
 
 
-def _is_passing_error(given: str, error: Exception, messages: Sequence[Message]) -> bool:
+def _is_injected_error(injected: str, error: Exception, messages: Sequence[Message]) -> bool:
+    """Tell whether a scenario's error stands for the error that `error-reply` has injected, such as "503"."""
+    status = injected.split(maxsplit=1)[0]
     if not isinstance(error, AssertionError):
-        said = f"{type(error).__name__}: {error}"
-        return given.split(maxsplit=1)[0].lower() in said.lower() or bool(_PASSING.search(said))
+        text = f"{type(error).__name__}: {error}"
+        return status.lower() in text.lower() or bool(_TRANSIENT_ERROR.search(text))
+
     # An HTTP client returns its error. The check of the status is then where other clients would have raised.
-    struck = next((message for message in messages if message.fault == "error-reply"), None)
-    asked = [
+    faulted_message = next((message for message in messages if message.fault == "error-reply"), None)
+    client_exchanges = [
         message.exchange for message in messages if message.source == CLIENT and message.side == "request"
     ]
-    line = traceback.extract_tb(error.__traceback__)[-1].line or ""
-    status = given.split(maxsplit=1)[0]  # pytest shows the values that were compared
-    compares = re.search(rf"^assert ({status} (==|<|in) |\d+ == {status}$)", str(error), re.MULTILINE)
-    return bool(struck and asked[-1:] == [struck.exchange] and (compares or _STATUS_CHECK.match(line)))
+    hit_last_request = faulted_message and client_exchanges[-1:] == [faulted_message.exchange]
+    source_line = traceback.extract_tb(error.__traceback__)[-1].line or ""
+    # pytest shows the values that were compared.
+    compares_status = re.search(rf"^assert ({status} (==|<|in) |\d+ == {status}$)", str(error), re.MULTILINE)
+    return bool(hit_last_request and (compares_status or _STATUS_CHECK.match(source_line)))

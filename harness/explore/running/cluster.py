@@ -47,10 +47,10 @@ class Cluster:
     def start(self) -> None:
         """Replace the current copy, if there is one, by a fresh one."""
         self.end()
-        began_s = time.monotonic()
+        started_s = time.monotonic()
         self.app = self.stack.enter_context(self._new_app())
         self.is_running = True
-        self.start_s = time.monotonic() - began_s
+        self.start_s = time.monotonic() - started_s
         # The secrets of a Compose file are known only after the start.
         self.hide = (known() if self.is_in_containers else Secrets(self.app.system)).hide
         self.traffic = Traffic(self.app, self.hide, self.labels)
@@ -87,7 +87,11 @@ class Cluster:
         return warnings
 
     def logs(self, nodes: Iterable[str]) -> dict[str, list[str]]:
-        return {it: log_lines(self.app.output(it), self.hide) for it in nodes if it not in self.app.external}
+        return {
+            node: log_lines(self.app.output(node), self.hide)
+            for node in nodes
+            if node not in self.app.external
+        }
 
     def expect_roles(self, point: Point) -> None:
         """Raise PlanError if a trial that the user has named has an unknown role."""
@@ -105,22 +109,25 @@ class Cluster:
         faults: list[Block] = []
         try:
             with contextlib.ExitStack() as blocks:
-                for each in trial.point.faults:
-                    fault = self._fault(each, faults[-1] if faults else None, wait_s)
+                for point in trial.point.faults:
+                    previous_fault = faults[-1] if faults else None
+                    fault = self._fault(point, previous_fault, wait_s)
                     faults.append(blocks.enter_context(fault))
                 yield faults
         finally:
-            trial.hit = any(it.hit for it in faults)
-            trial.notes += [f"the caller got {it.error}" for it in faults if it.error]
+            trial.hit = any(fault.hit for fault in faults)
+            trial.notes += [f"the caller got {fault.error}" for fault in faults if fault.error]
             self.was_hit |= trial.hit
 
     def _fault(self, point: Point, after: Block | None, wait_s: float) -> Block:
         name, arrow, outcome = point.label.rpartition(" -> ")
+        # The point has the label as it is displayed, but the proxy must match the real one, with its secrets.
+        real_label = self.labels.get(point.label) or self.labels.get(name, name) + arrow + outcome
         return self.app.fault(
             point.fault,
             point.source,
             point.target,
-            at=self.labels.get(point.label) or self.labels.get(name, name) + arrow + outcome,
+            at=real_label,
             exact=True,
             nth=point.nth,
             distinct=point.distinct,

@@ -32,11 +32,16 @@ def log_lines(text: str, hide: Callable[[str], str]) -> list[str]:
 
 def describe(trial: Trial, outcome: Outcome, error: BaseException, hide: Callable[[str], str]) -> None:
     """Store the outcome and the error message in `trial`, with the line of user code that raised the error."""
-    message, *more = hide(_COLOUR.sub("", str(error))).strip().split("\n")
+    message, *further_lines = hide(_COLOUR.sub("", str(error))).strip().split("\n")
     if message.endswith(":"):  # it announces the next lines, as gRPC's does with its status
-        message = " ".join([message, *map(str.strip, more[:2])])
+        message = " ".join([message, *map(str.strip, further_lines[:2])])
     trial.outcome = outcome
     trial.error = words.shorten(f"{type(error).__name__}: {message}".removesuffix(": "), 300)
-    own = [it for it in traceback.extract_tb(error.__traceback__) if not it.filename.startswith(_LIBRARIES)]
-    if own:
-        trial.where = f"{Path(own[-1].filename).name}:{own[-1].lineno}: {hide(own[-1].line or '')}"
+    user_frames = [
+        frame
+        for frame in traceback.extract_tb(error.__traceback__)
+        if not frame.filename.startswith(_LIBRARIES)
+    ]
+    if user_frames:
+        frame = user_frames[-1]
+        trial.where = f"{Path(frame.filename).name}:{frame.lineno}: {hide(frame.line or '')}"

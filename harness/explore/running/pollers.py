@@ -23,7 +23,13 @@ _AFTER_RESTART_S = 3.0
 
 @dataclass(slots=True)
 class _Poll:
-    """A statement that came without a request. words: those of its SQL, or None for another protocol"""
+    """A statement that came without a request.
+
+    words:        the words of its SQL, or None for another protocol
+    is_pending:   whether it was sent and has no reply yet
+    has_recurred: whether it has come again, over a second later and again without a request
+    is_overdue:   whether it has stayed away for so long that it is not awaited any more
+    """
 
     label: str
     words: frozenset[str] | None
@@ -34,7 +40,7 @@ class _Poll:
     is_overdue: bool = False
 
     def names(self, tables: Iterable[str]) -> bool:
-        return any(it.rpartition(".")[2].lower() in (self.words or ()) for it in tables)
+        return any(table.rpartition(".")[2].lower() in (self.words or ()) for table in tables)
 
 
 class Pollers:
@@ -42,65 +48,86 @@ class Pollers:
 
     def __init__(self, workers: Collection[str] = ()) -> None:
         self._workers = workers
-        self._polls: dict[str, dict[str, _Poll]] = defaultdict(dict)
-        self._heard_s: dict[str, float] = {}
-        self._asked_s = self._calm_s = self._busy_s = 0.0
-        self._has_looked = False
+        self._polls: dict[str, dict[str, _Poll]] = defaultdict(dict)  # by role and statement
+        self._last_heard_s: dict[str, float] = {}
+        self._last_request_s = 0.0  # the client's last request or reply
+        self._quiet_from_s = 0.0  # from then on, a statement is not the late work of a request or a restart
+        self._busy_until_s = 0.0  # until then, a role may still find or begin a job
+        self._was_left_alone = False
         # The roles that were awaited in vain. Their statements count as polls only when they repeat between requests.
-        self._doubted: set[str] = set()
+        self._unreliable_roles: set[str] = set()
 
-    def see(self, it: Seen, role: str, at_s: float, *, is_idle: bool) -> None:
-        if it.fault in ("crash", "restart"):
-            self._calm_s = at_s + _AFTER_RESTART_S
+    def see(self, record: Seen, role: str, at_s: float, *, is_idle: bool) -> None:
+        """Learn from one message of a role.
+
+        is_idle: whether no request of the client is in flight
+        """
+        if record.fault in ("crash", "restart"):
+            self._quiet_from_s = at_s + _AFTER_RESTART_S
         if role == CLIENT:
-            self._asked_s = at_s
-            self._calm_s = max(self._calm_s, at_s + _AFTER_REPLY_S)
+            self._last_request_s = at_s
+            self._quiet_from_s = max(self._quiet_from_s, at_s + _AFTER_REPLY_S)
             return
-        self._heard_s[role], label = at_s, it.label.partition(" -> ")[0]
-        is_unprompted = is_idle and at_s > self._calm_s and not it.routine
-        if poll := self._polls[role].get(it.statement or label):
-            poll.has_recurred |= is_unprompted and it.side == "request" and at_s > poll.first_s + 1
-            poll.is_overdue &= not (it.side == "request" and self._calm_s < poll.last_s < at_s - _JOB_S)
+
+        self._last_heard_s[role] = at_s
+        label = record.label.partition(" -> ")[0]
+        key = record.statement or label
+        is_request = record.side == "request"
+        is_unprompted = is_idle and at_s > self._quiet_from_s and not record.routine
+        if poll := self._polls[role].get(key):
+            if is_unprompted and is_request and at_s > poll.first_s + 1:
+                poll.has_recurred = True
+            # A poll that comes twice within one quiet period is alive again.
+            if is_request and self._quiet_from_s < poll.last_s < at_s - _JOB_S:
+                poll.is_overdue = False
             # A request may send the same text as a role's start has.
             if is_unprompted or poll.has_recurred:
                 poll.last_s = at_s
-            poll.is_pending = it.side == "request"
-        elif is_unprompted and it.harmless:
-            words = frozenset(re.findall(r"\w+", f"{label} {it.statement}".lower()))
-            is_sql = it.protocol in ("postgres", "mysql")
-            poll = _Poll(label, words if is_sql else None, at_s, at_s, is_overdue=role in self._doubted)
-            self._polls[role][it.statement or label] = poll
+            poll.is_pending = is_request
+        elif is_unprompted and record.harmless:
+            is_sql = record.protocol in ("postgres", "mysql")
+            words = frozenset(re.findall(r"\w+", f"{label} {record.statement}".lower())) if is_sql else None
+            self._polls[role][key] = _Poll(
+                label, words, at_s, at_s, is_overdue=role in self._unreliable_roles
+            )
 
     def note_restart(self) -> None:
-        self._calm_s = time.monotonic() + _AFTER_RESTART_S
+        self._quiet_from_s = time.monotonic() + _AFTER_RESTART_S
 
     def are_due(self, tables: Collection[str], since_s: float) -> bool:
         """Tell whether a role may yet find a job in these tables, which have last changed at `since_s`."""
         now_s = time.monotonic()
-        self._has_looked |= now_s > self._asked_s + _FIRST_LOOK_S
-        if not (tables and self._has_looked):
-            return bool(tables)
-        for role, polls in self._fitting(tables):
-            if not polls or any(poll.is_pending or poll.last_s > since_s for poll in polls):
+        self._was_left_alone |= now_s > self._last_request_s + _FIRST_LOOK_S
+        if not tables:
+            return False
+        if not self._was_left_alone:  # there may be a poll that is not known yet
+            return True
+
+        for role, polls in self._relevant_polls(tables):
+            has_polled_since = any(poll.is_pending or poll.last_s > since_s for poll in polls)
+            if not polls or has_polled_since:
                 continue
-            if any(now_s < poll.last_s + SLOWEST_S for poll in polls):
-                self._busy_s = now_s + _JOB_S
+            may_still_poll = any(now_s < poll.last_s + SLOWEST_S for poll in polls)
+            if may_still_poll:
+                self._busy_until_s = now_s + _JOB_S
                 continue
+            # The role was awaited in vain.
             if role not in self._workers:
-                self._doubted.add(role)
-            for it in self._polls[role].values():
-                it.is_overdue |= now_s > it.last_s + SLOWEST_S
-        return now_s < self._busy_s
+                self._unreliable_roles.add(role)
+            for poll in self._polls[role].values():
+                poll.is_overdue |= now_s > poll.last_s + SLOWEST_S
+        return now_s < self._busy_until_s
 
     def have_looked(self, tables: Collection[str], since_s: float) -> bool:
-        return any(poll.last_s > since_s for _, polls in self._fitting(tables) for poll in polls)
+        return any(poll.last_s > since_s for _, polls in self._relevant_polls(tables) for poll in polls)
 
-    def _fitting(self, tables: Collection[str]) -> Iterator[tuple[str, list[_Poll]]]:
+    def _relevant_polls(self, tables: Collection[str]) -> Iterator[tuple[str, list[_Poll]]]:
         """Yield the polls of each role that may read these tables. A script or a function hides what it reads."""
         for role, polls in self._polls.items():
-            alive = [poll for poll in polls.values() if not poll.is_overdue]
-            hidden = [it for it in alive if it.words is None or role in self._workers]
-            yield role, [it for it in alive if it.names(tables)] or hidden
+            live_polls = [poll for poll in polls.values() if not poll.is_overdue]
+            naming_polls = [poll for poll in live_polls if poll.names(tables)]
+            opaque_polls = [poll for poll in live_polls if poll.words is None or role in self._workers]
+            yield role, naming_polls or opaque_polls
 
     def of(self, tables: Collection[str], since_s: float | None = None) -> set[str]:
         """Return the polls that name one of these tables: those that recur, or those that came after `since_s`."""
@@ -115,4 +142,4 @@ class Pollers:
     def are_asleep(self) -> bool:
         """Tell whether all roles without a port have been heard, but too long ago to act within any wait."""
         now_s = time.monotonic()
-        return all(now_s > self._heard_s.get(it, now_s) + 2 * SLOWEST_S for it in self._workers)
+        return all(now_s > self._last_heard_s.get(worker, now_s) + 2 * SLOWEST_S for worker in self._workers)

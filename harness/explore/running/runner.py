@@ -69,18 +69,18 @@ class Runner:
         self._watch_s = watch_s
         self.cluster = Cluster(self._standby.cluster, late_s)
         self.recover_s = recover_s
-        # The names seen after the scenario had returned, but for idle polls; and when it last returned.
-        self._late: set[Name] = set()
-        self._returned_s = 0.0
-        self._polls: set[Name] = set()
-        # The same names, but also those of first runs. None: no run has been watched yet.
-        self._ever_late: set[Name] | None = None
+        # The names seen after the scenario had returned, apart from idle polls.
+        self._late_names: set[Name] = set()
+        self._returned_s = 0.0  # when the scenario last returned
+        self._idle_polls: set[Name] = set()
+        # The late names, including those of first runs. None: no run has been watched yet.
+        self._all_late_names: set[Name] | None = None
         self.faulted: list[Message] = []
         self.next_run: list[Message] = []
         self.runs = 0
         self.regular: set[Call] = set()
         # {a regular call that has stopped after a fault: whether a fresh cluster keeps making it}
-        self._lasts: dict[Call, bool] = {}
+        self._is_lasting: dict[Call, bool] = {}
         # {the symptom of a confirmed failure: whether a cluster may still work after it}
         self._is_survived: dict[object, bool] = {}
 
@@ -94,7 +94,7 @@ class Runner:
         if not self.cluster.is_running:
             self.cluster.start()
             # Where no watched run had a late exchange, the first run has none to wait for.
-            self._watch(for_late=self._ever_late != set())
+            self._watch(for_late=self._all_late_names != set())
 
     def close(self) -> None:
         """Stop the current cluster, and cancel the early start of the next one."""
@@ -104,11 +104,20 @@ class Runner:
     @property
     def knowledge(self) -> Knowledge:
         """Return the data learned from runs without faults. A runner in another process needs this data for trials."""
-        return {**self.cluster.labels}, self._late, self._ever_late, self.recover_s, self.regular, self._polls
+        return (
+            dict(self.cluster.labels),
+            self._late_names,
+            self._all_late_names,
+            self.recover_s,
+            self.regular,
+            self._idle_polls,
+        )
 
     @knowledge.setter
-    def knowledge(self, known: Knowledge) -> None:
-        labels, self._late, self._ever_late, self.recover_s, self.regular, self._polls = known
+    def knowledge(self, knowledge: Knowledge) -> None:
+        labels, self._late_names, self._all_late_names, self.recover_s, self.regular, self._idle_polls = (
+            knowledge
+        )
         self.cluster.labels |= labels
 
     @property
@@ -137,7 +146,7 @@ class Runner:
 
     def survey(self) -> list[Trial]:
         """Run the scenario twice without faults. Two runs are needed, since timers may add exchanges to only one."""
-        self._late = set()
+        self._late_names = set()
         runs = [self._watch(), self._watch()]
         self.cluster.look_for_strangers(closely=False)
         # A timer that both runs have met fires at least once in such a time.
@@ -150,18 +159,23 @@ class Runner:
         Wait for them only if an earlier run had messages that arrived after the scenario had returned.
         """
         self.cluster.traffic.read()
-        again: list[Message] = []
+        messages: list[Message] = []
+
+        def is_classified(name: Name) -> bool:
+            """A poll is known as one when it repeats. A name that has come three times without that is no poll."""
+            occurrences = [message for message in messages if name_of(message) == name]
+            return len(occurrences) >= 3 or any(message.is_repeat for message in occurrences)
+
         until_s = time.monotonic() + self.patience_s
-        # A poll is known as one when it repeats. A name that has come three times without that is none.
-        while time.monotonic() < until_s and any(
-            sum(3 if it.is_repeat else 1 for it in again if name_of(it) == name) < 3 for name in self._late
-        ):
+        while time.monotonic() < until_s and not all(map(is_classified, self._late_names)):
             time.sleep(CALM_S)
-            again += self.cluster.traffic.read()
-        self._polls = polls = {name_of(it) for it in again if it.is_repeat}
-        self._late -= polls
-        self._ever_late = self._ever_late and self._ever_late - polls
-        return again
+            messages += self.cluster.traffic.read()
+
+        self._idle_polls = {name_of(message) for message in messages if message.is_repeat}
+        self._late_names -= self._idle_polls
+        if self._all_late_names:
+            self._all_late_names = self._all_late_names - self._idle_polls
+        return messages
 
     def _watch(self, *, for_late: bool = True) -> Trial:
         """Run the scenario without a fault. Raises FailsWithoutFault."""
@@ -170,9 +184,11 @@ class Runner:
             self.cluster.traffic.read()
             if for_late:
                 time.sleep(self._watch_s)
-                self._late |= {name_of(it) for it in self.cluster.traffic.read() if not it.routine}
-                self._ever_late = self._late.union(self._ever_late or ())
-            self._calm()
+                self._late_names |= {
+                    name_of(message) for message in self.cluster.traffic.read() if not message.routine
+                }
+                self._all_late_names = self._late_names.union(self._all_late_names or ())
+            self._await_quiet()
         if trial.error:
             raise FailsWithoutFault(trial)
         return trial
@@ -194,29 +210,44 @@ class Runner:
             self.ensure_cluster()
         if plan.repeats and self.cluster.was_hit:
             self.cluster.end()
-        expected = {it for it in self.regular if self._lasts.get(it, True)}
+
+        expected_calls = {call for call in self.regular if self._is_lasting.get(call, True)}
         name = plan.point.source, plan.point.target, *plan.point.message
+        # A poll that comes neither late nor when idle belongs to a loop within the scenario's run.
         is_in_loop = plan.assumption == SAME_POLL and not (
-            plan.point.first_run or name in self._late | self._polls
+            plan.point.first_run or name in self._late_names | self._idle_polls
         )
-        tries = _LOOP_RUNS if is_in_loop else 1 if plan.assumption else 2
-        trial = self.trial(plan.point, run_again=True, expected=expected, tries=tries, waits=not is_in_loop)
-        made = Attempt(trial, self.faulted, self.next_run, self.messages, self.runs)
-        if trial.outcome is Outcome.FAIL and self.cluster.is_running:
-            with contextlib.suppress(Crashed):  # the next run reports that
-                self._calm()
-            is_sound = not self.failure_after(Trial(None), expected, self.recover_s)
-            self._is_survived |= dict.fromkeys(symptoms_of(trial), is_sound)
-        elif trial.outcome is Outcome.FAIL and plan.repeats:
-            self._is_survived = (
-                dict.fromkeys(symptoms_of(trial), not trial.broke_next_run) | self._is_survived
-            )
-        if doubted := set(trial.vanished) - self._lasts.keys():
-            lasting = self.lasting(doubted)
-            self._lasts |= {it: it in lasting for it in doubted}
-            if doubted - lasting:
+        if is_in_loop:
+            tries = _LOOP_RUNS
+        elif plan.assumption:
+            tries = 1
+        else:
+            tries = 2
+        trial = self.trial(
+            plan.point, run_again=True, expected=expected_calls, tries=tries, waits=not is_in_loop
+        )
+        attempt = Attempt(trial, self.faulted, self.next_run, self.messages, self.runs)
+        if trial.outcome is Outcome.FAIL:
+            self._learn_survival(plan, trial, expected_calls)
+
+        # If a call that has stopped also stops without faults, repeat the trial without expecting it.
+        if unchecked_calls := set(trial.vanished) - self._is_lasting.keys():
+            lasting_calls = self.lasting(unchecked_calls)
+            self._is_lasting |= {call: call in lasting_calls for call in unchecked_calls}
+            if unchecked_calls - lasting_calls:
                 return self.run(plan)
-        return made
+        return attempt
+
+    def _learn_survival(self, plan: Plan, trial: Trial, expected_calls: Collection[Call]) -> None:
+        """Learn whether a cluster still works after a failure with this trial's symptoms."""
+        if self.cluster.is_running:
+            with contextlib.suppress(Crashed):  # the next run reports that
+                self._await_quiet()
+            still_works = not self.failure_after(Trial(None), expected_calls, self.recover_s)
+            self._is_survived |= dict.fromkeys(symptoms_of(trial), still_works)
+        elif plan.repeats:
+            for symptom in symptoms_of(trial):
+                self._is_survived.setdefault(symptom, not trial.broke_next_run)
 
     def trial(
         self,
@@ -229,25 +260,30 @@ class Runner:
     ) -> Trial:
         """Run the scenario with the fault at `point`. Retry if the fault hits nothing.
 
-        run_again: also check the next run, which has no fault. expected: the calls that must recur after the fault
+        run_again: also check the next run, which has no fault
+        expected: the calls that must recur after the fault
         waits: whether the exchange may come after the scenario has returned. If not, further tries get that time
         """
         wait_s = self.patience_s if waits and not point.later else 2 * CALM_S
         if not point.first_run:
             self.ensure_cluster()
         self.cluster.expect_roles(point)
+
         until_s = math.inf if waits or point.later else time.monotonic() + self.patience_s
-        for attempt in later_runs(2 * self.recover_s, 2 * LATER_RUNS) if point.later else range(tries):
+        attempts = later_runs(2 * self.recover_s, 2 * LATER_RUNS) if point.later else range(tries)
+        for attempt in attempts:
+            is_retry = attempt > 0
             if point.first_run:
                 self.cluster.start()
             else:
                 self._await_stragglers(point)
             with self._recording(Trial(point)) as trial:
-                self._inject(point, trial, run_again, wait_s, idles=bool(point.distinct) and attempt > 0)
+                self._inject(point, trial, run_again, wait_s, awaits_poll=bool(point.distinct) and is_retry)
                 if expected and trial.hit:
-                    since = calls_in(self.messages[len(self.faulted) :])
-                    self._expect(trial, set(expected) - since, self.recover_s)
-            if trial.outcome is not Outcome.NOT_HIT or (trial.hit and attempt) or time.monotonic() > until_s:
+                    calls_since_fault = calls_in(self.messages[len(self.faulted) :])
+                    self._expect(trial, set(expected) - calls_since_fault, self.recover_s)
+            # Of a pair of faults, the first may hit while the second does not. That gets only one retry.
+            if trial.outcome is not Outcome.NOT_HIT or (trial.hit and is_retry) or time.monotonic() > until_s:
                 break
         return trial
 
@@ -269,28 +305,35 @@ class Runner:
             self._expect(trial, set(expected) - calls_in(self.cluster.traffic.messages), within_s)
         return trial if trial.error else None
 
-    def _inject(self, point: Point, trial: Trial, run_again: bool, wait_s: float, *, idles: bool) -> None:
+    def _inject(
+        self, point: Point, trial: Trial, run_again: bool, wait_s: float, *, awaits_poll: bool
+    ) -> None:
+        """Run the scenario with the point's faults armed, and then wait for the recovery.
+
+        An error is raised again unless it only says that a fault had no effect, or that the client saw the fault.
+        """
         faults: list[Block] = []
-        returned = False
+        has_returned = False
         try:
             with self.cluster.faults(trial, wait_s) as faults:
-                if idles:
+                if awaits_poll:
                     self._await_poll(point)
                 for _ in range(point.runs):
                     self._run(lambda: _release(faults))
-                returned = True
+                has_returned = True
                 self.cluster.traffic.read()
-                late = sum(bool(message.fault) for message in self.cluster.traffic.messages) < len(faults)
-            if late:
+                hits_so_far = sum(bool(message.fault) for message in self.cluster.traffic.messages)
+            # The end of the block has waited for the faults that had not hit yet.
+            if hits_so_far < len(faults):
                 trial.after_checks = True
                 trial.notes.append("hit after the scenario's checks")
         except Exception as error:
             self.cluster.traffic.read()
-            if returned and isinstance(error, NoEffect):
+            if has_returned and isinstance(error, NoEffect):
                 trial.outcome = Outcome.WAITED if any(fault.waited for fault in faults) else Outcome.NOT_HIT
-            elif not returned and any(
-                fault.hit and reached_client(each, fault.error, error, self.cluster.traffic.messages)
-                for each, fault in zip(point.faults, faults, strict=False)
+            elif not has_returned and any(
+                fault.hit and reached_client(fault_point, fault.error, error, self.cluster.traffic.messages)
+                for fault_point, fault in zip(point.faults, faults, strict=False)
             ):
                 describe(trial, Outcome.CLIENT_ERROR, error, self.cluster.hide)
                 trial.saw_fault = True
@@ -301,16 +344,16 @@ class Runner:
 
     def _recover(self, point: Point, trial: Trial, faults: list[Block], run_again: bool) -> None:
         """Wait for the recovery from faults that have hit, and check it by a run without a fault."""
-        self._calm()
+        self._await_quiet()
         self.faulted = list(self.cluster.traffic.messages)
-        for each, fault in zip(point.faults, faults, strict=True):
-            if trial.saw_fault and (each.fault, each.source) == ("hang", CLIENT):
+        for fault_point, fault in zip(point.faults, faults, strict=True):
+            if trial.saw_fault and (fault_point.fault, fault_point.source) == ("hang", CLIENT):
                 fault.release()
         # The system must work while a connection stays silent, and also after its end.
-        if any(it.is_silent() for it in faults):
+        if any(fault.is_silent() for fault in faults):
             self._run_again(trial)
             _release(faults)
-            self._calm()
+            self._await_quiet()
         if run_again or trial.saw_fault:
             self._run_again(trial)
 
@@ -322,53 +365,56 @@ class Runner:
             self._returned_s = time.monotonic()
 
     def _run_again(self, trial: Trial) -> None:
+        """Run the scenario without a fault. If that raises an error, the trial stays marked as having broken it."""
         trial.broke_next_run = trial.hit
-        since = len(self.messages)
+        first_index = len(self.messages)
         self._run()
-        self._calm()
-        self.next_run = self.messages[since:]
+        self._await_quiet()
+        self.next_run = self.messages[first_index:]
         trial.broke_next_run = False
 
     def _expect(self, trial: Trial, calls: Collection[Call], within_s: float) -> None:
         """Raise NotInTime unless each of these calls occurs from now on."""
-        trial.broke_next_run = True
+        trial.broke_next_run = True  # this stays set if one of the runs below raises an error
         trial.vanished = self._await_calls(calls, within_s)
         trial.broke_next_run = False
         if trial.vanished:
-            listed = "; ".join(f"{source} -> {target}: {label}" for source, target, label in trial.vanished)
+            call_names = "; ".join(
+                f"{source} -> {target}: {label}" for source, target, label in trial.vanished
+            )
             raise NotInTime(
-                f"a regular (periodic) exchange was not seen again within {within_s:g} s (recover_s): {listed}"
+                f"a regular (periodic) exchange was not seen again within {within_s:g} s (recover_s): {call_names}"
             )
 
     def _await_calls(self, calls: Collection[Call], within_s: float) -> list[Call]:
         """Run the scenario periodically until all `calls` have occurred. Return the calls still missing at timeout."""
-        missing = set(calls)
-        run_s = time.monotonic() + self._watch_s
+        missing_calls = set(calls)
+        next_run_s = time.monotonic() + self._watch_s
         until_s = time.monotonic() + within_s
-        while missing and time.monotonic() < until_s:
-            if time.monotonic() >= run_s:
+        while missing_calls and time.monotonic() < until_s:
+            if time.monotonic() >= next_run_s:
                 self._run()
-                run_s = time.monotonic() + self.patience_s
+                next_run_s = time.monotonic() + self.patience_s
             time.sleep(CALM_S)
-            missing -= calls_in(self.cluster.traffic.read())
-        return sorted(missing)
+            missing_calls -= calls_in(self.cluster.traffic.read())
+        return sorted(missing_calls)
 
     def _await_poll(self, point: Point) -> None:
         """Wait until an idle caller has polled twice. The scenario's polls are then numbered after these two."""
         name = (point.source, point.target, *point.message)
         until_s = time.monotonic() + self.patience_s
         self.cluster.traffic.read()  # these may have come before the fault was set
-        polls = 0
-        while polls < 2 and time.monotonic() < until_s:
+        poll_count = 0
+        while poll_count < 2 and time.monotonic() < until_s:
             time.sleep(CALM_S / 5)
-            polls += sum(name_of(it) == name for it in self.cluster.traffic.read())
+            poll_count += sum(name_of(message) == name for message in self.cluster.traffic.read())
 
     def await_late_work(self) -> None:
         """Wait for the exchanges that arrive after the scenario has returned, and add them to the last run.
 
         Otherwise they would count as part of the next run. If runs have had no such exchanges, return at once.
         """
-        if self._late:
+        if self._late_names:
             time.sleep(max(0, self._returned_s + self._watch_s - time.monotonic()))
             self.cluster.traffic.read()
 
@@ -378,28 +424,31 @@ class Runner:
         Otherwise a late exchange of the previous run could trigger the fault that is meant for the next run.
         """
         name = (point.source, point.target, *point.message)
-        if name in self._late:
+        if name in self._late_names:
             time.sleep(max(0, self._returned_s + self._watch_s - time.monotonic()))
 
-    def _calm(self) -> None:
+    def _await_quiet(self) -> None:
         """Wait until the roles have restarted and reconnected, and only repeated polls remain in the traffic."""
         self.cluster.app.settle()
         self.cluster.traffic.read()
-        seen: set[Name] = set()
+        seen_names: set[Name] = set()
         for _ in range(MOST_CALM_ROUNDS):
             time.sleep(CALM_S)
             names = set(map(name_of, self.cluster.traffic.read()))
-            if names <= seen:
+            if names <= seen_names:
                 break
-            seen |= names
+            seen_names |= names
         self.cluster.app.settle()
 
     @contextlib.contextmanager
     def _recording(self, trial: Trial, *, brief: bool = False) -> Iterator[Trial]:
-        """Record the block as a trial. If it fails, end the cluster. brief: keep no evidence of a pass"""
+        """Record the block as a trial. If it fails, end the cluster.
+
+        brief: keep no evidence of a pass
+        """
         app = self.cluster.app
-        began_s = time.monotonic()
-        restarts = len(self.cluster.app.restarts)
+        started_s = time.monotonic()
+        earlier_restart_count = len(self.cluster.app.restarts)
         self.cluster.traffic.begin()
         self.faulted = []
         self.next_run = []
@@ -409,20 +458,20 @@ class Runner:
             raise
         except FAILURES as error:
             describe(trial, Outcome.FAIL, error, self.cluster.hide)
-        trial.seconds = time.monotonic() - began_s
+
+        trial.seconds = time.monotonic() - started_s
         trial.notes += dict.fromkeys(
-            f"{restart['node']} exited and was restarted" for restart in app.restarts[restarts:]
+            f"{restart['node']} exited and was restarted" for restart in app.restarts[earlier_restart_count:]
         )
         if trial.broke_next_run:
             trial.notes.append("in the next run after the fault")
         if trial.outcome is Outcome.FAIL or (trial.point is None and not brief):
             self.cluster.traffic.read()
             trial.messages = list(self.cluster.traffic.messages)
-            trial.notes += {
-                message.problem: None
-                for message in trial.messages
-                if message.protocol == "tls" and message.problem
-            }
+            tls_problems = [
+                message.problem for message in trial.messages if message.protocol == "tls" and message.problem
+            ]
+            trial.notes += dict.fromkeys(tls_problems)
             trial.logs = self.cluster.logs(app.names)
         if trial.outcome is Outcome.FAIL and not self._may_go_on_after(trial):
             with contextlib.suppress(Crashed):  # the trial has failed already
@@ -440,7 +489,9 @@ def later_runs(seconds: float, at_least: int = LATER_RUNS) -> Iterator[int]:
     Both limits are needed, since an exchange may occur only after a number of runs, or only after some time.
     """
     until_s = time.monotonic() + seconds
-    return itertools.takewhile(lambda it: it < at_least or time.monotonic() < until_s, itertools.count())
+    return itertools.takewhile(
+        lambda number: number < at_least or time.monotonic() < until_s, itertools.count()
+    )
 
 
 def _release(faults: list[Block]) -> None:

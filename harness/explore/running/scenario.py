@@ -67,8 +67,8 @@ class Scenario:
         self._call("check", partial(self._check, app, key, finished), bool)
 
     def _call(self, name: str, function: Callable[[], object], unblock: Callable[[], object]) -> None:
-        self._too_late = f"the {name} did not return within {self._timeout_s:g} s (timeout_s)"
-        with self._limit(unblock):
+        self._timeout_message = f"the {name} did not return within {self._timeout_s:g} s (timeout_s)"
+        with self._time_limit(unblock):
             returned = function()
             if inspect.iscoroutine(returned):
                 returned = self._await(returned)
@@ -88,25 +88,25 @@ class Scenario:
         try:
             self._thread.submit(self._loop.run, asyncio.wait([task], timeout=self._timeout_s)).result()
             if not task.done():
-                raise Stuck(self._too_late)
+                raise Stuck(self._timeout_message)
             return task.result()
         finally:
             loop.call_soon_threadsafe(task.cancel)
 
     @contextlib.contextmanager
-    def _limit(self, unblock: Callable[[], object]) -> Iterator[None]:
+    def _time_limit(self, unblock: Callable[[], object]) -> Iterator[None]:
         """Enforce the scenario's time limit on a `with` block: at the limit, call `unblock` and raise Stuck.
 
         Only the main thread can be interrupted, since that takes a signal. SIGALRM is left free for pytest-timeout.
         """
         thread = threading.current_thread()
-        running = True
+        is_running = True
         expired = threading.Event()
         is_main = thread is threading.main_thread()
 
         def interrupt(*_: object) -> None:
-            if running:
-                raise Stuck(self._too_late)
+            if is_running:
+                raise Stuck(self._timeout_message)
 
         def expire() -> None:
             expired.set()
@@ -114,7 +114,7 @@ class Scenario:
                 signal.pthread_kill(thread.ident, signal.SIGUSR2)
             unblock()
 
-        before = signal.signal(signal.SIGUSR2, interrupt) if is_main else None
+        previous_handler = signal.signal(signal.SIGUSR2, interrupt) if is_main else None
         timer = threading.Timer(self._timeout_s, expire)
         timer.start()
         try:
@@ -123,13 +123,13 @@ class Scenario:
             if not expired.is_set():
                 raise
         finally:
-            running = False
+            is_running = False
             timer.cancel()
             timer.join()
             if is_main:
-                signal.signal(signal.SIGUSR2, before or signal.SIG_DFL)
+                signal.signal(signal.SIGUSR2, previous_handler or signal.SIG_DFL)
         if expired.is_set():
-            raise Stuck(self._too_late)
+            raise Stuck(self._timeout_message)
 
 
 def expect_function(name: str, function: Callable[..., object], count: str, *arguments: str) -> None:
@@ -147,14 +147,16 @@ def is_connection_error(error: BaseException, *, or_timeout: bool, depth: int = 
     """Tell whether a client library raised this because its connection broke."""
     if isinstance(error, AssertionError) or not isinstance(error, Exception) or not depth:
         return False
-    names = " ".join(kind.__name__ for kind in type(error).__mro__)
-    if _CONNECTION.search(names) or (or_timeout and "Timeout" in names):
+    class_names = " ".join(kind.__name__ for kind in type(error).__mro__)
+    if _CONNECTION.search(class_names) or (or_timeout and "Timeout" in class_names):
         return True
-    if "RpcError" in names:  # gRPC has one class for all its codes
+    if "RpcError" in class_names:  # gRPC has one class for all its codes
         code = re.search(r"StatusCode\.(\w+)", str(error))
-        return code is not None and code[1] in ("UNAVAILABLE", *["DEADLINE_EXCEEDED"] * or_timeout)
+        return code is not None and (
+            code[1] == "UNAVAILABLE" or (or_timeout and code[1] == "DEADLINE_EXCEEDED")
+        )
     # DB-API drivers raise this class also for errors that the server sent, which have a code.
-    if "OperationalError" in names and _DATABASE_CONNECTION.search(str(error)):
+    if "OperationalError" in class_names and _DATABASE_CONNECTION.search(str(error)):
         return not (getattr(error, "sqlstate", None) or getattr(error, "pgcode", None))
-    causes = (it for it in (error.__cause__, *error.args) if isinstance(it, BaseException))
-    return any(is_connection_error(it, or_timeout=or_timeout, depth=depth - 1) for it in causes)
+    causes = (cause for cause in (error.__cause__, *error.args) if isinstance(cause, BaseException))
+    return any(is_connection_error(cause, or_timeout=or_timeout, depth=depth - 1) for cause in causes)

@@ -28,12 +28,12 @@ class Standby:
     def __init__(self, new_app: Callable[[], App]) -> None:
         self._new_app = new_app
         self._next: App | None = None
-        self._kept = contextlib.ExitStack()
+        self._cleanup = contextlib.ExitStack()
 
     @contextlib.contextmanager
     def cluster(self) -> Iterator[App]:
         """Start a fresh cluster, yield it, and stop it when the `with` block ends."""
-        self._kept.enter_context(holders.keeping())  # only now, since jobs fork before their first cluster
+        self._cleanup.enter_context(holders.keeping())  # only now, since jobs fork before their first cluster
         app = self._next or self._new_app()
         self._next = None
         with app:
@@ -44,7 +44,7 @@ class Standby:
     def close(self) -> None:
         app = self._next
         self._next = None
-        with self._kept:
+        with self._cleanup:
             if app:
                 cancel_early_start(app)
 
@@ -54,24 +54,29 @@ def early_roles(given: object, system: object) -> list[str]:
 
     given: the argument of `start` from which `system` was made
     """
-    said = Description.of(system)
-    classes = [part.kind for part in said.parts.values() if part.source is part.kind]
-    classes += [said.kind] if given is not system and said.kind is not SimpleNamespace else []
-    if said.external or any("__init__" in vars(base) for it in classes for base in it.__mro__[:-1]):
+    description = Description.of(system)
+    # A constructor of the user's would run early too, so a class that has one rules out an early start.
+    classes = [part.kind for part in description.parts.values() if part.source is part.kind]
+    if given is not system and description.kind is not SimpleNamespace:
+        classes.append(description.kind)
+    has_constructor = any("__init__" in vars(base) for kind in classes for base in kind.__mro__[:-1])
+    if description.external or has_constructor:
         return []
-    roles = list(itertools.takewhile(lambda role: _is_plain_server(said.parts[role]), said.parts))
+
+    parts = description.parts
+    roles = list(itertools.takewhile(lambda role: _is_plain_server(parts[role]), parts))
     # One early start is always wasted. Redis alone starts too quickly to be worth that.
-    return roles if any(not isinstance(said.parts[it].source, Redis) for it in roles) else []
+    return roles if any(not isinstance(parts[role].source, Redis) for role in roles) else []
 
 
 def _is_plain_server(role: Description) -> bool:
     server = role.source
     if not isinstance(server, (Postgres, MySQL, Redis)) or role.versions:
         return False
-    is_ours = all(
+    has_builtin_hooks = all(
         role.owner(hook) in (Postgres, MySQL, Redis) and not role.is_set_on_object(hook)
         for hook in ("start", "ready")
     )
-    return is_ours and not _SHARED.search(
+    return has_builtin_hooks and not _SHARED.search(
         repr(server.arguments if isinstance(server, Redis) else server.settings)
     )

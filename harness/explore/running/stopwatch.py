@@ -17,16 +17,17 @@ def timed(activity: str, seconds: dict[str, float] | None = None) -> Iterator[No
 
     seconds: where to add the times up. Only the outermost block gives it; without one, nothing is counted
     """
-    outer = ""
+    outer_activity = ""
     if seconds is None:
-        seconds, outer = _current.get() or ({}, "")
+        seconds, outer_activity = _current.get() or ({}, "")
     seconds.setdefault(activity, 0.0)
-    began_s = time.monotonic()
+    started_s = time.monotonic()
     token = _current.set((seconds, activity))
     try:
         yield
     finally:
         _current.reset(token)
-        seconds[activity] += (took_s := time.monotonic() - began_s)
-        if outer:
-            seconds[outer] -= took_s
+        elapsed_s = time.monotonic() - started_s
+        seconds[activity] += elapsed_s
+        if outer_activity:
+            seconds[outer_activity] -= elapsed_s

@@ -22,10 +22,13 @@ def survey(runner: Runner, result: Exploration, progress: Progress, *, twice: bo
     Return the warm-up run and, with `twice`, two more runs.
     """
     progress.doing("running the scenario without faults")
-    runs = [runner.start(), *(runner.survey() if twice else [])]
-    result.baseline = result.baseline if result.baseline.order else runs[-1]
+    runs = [runner.start()]
+    if twice:
+        runs += runner.survey()
+    if not result.baseline.order:
+        result.baseline = runs[-1]
     result.recover_s = runner.recover_s
-    note_unseen(runner.cluster, result, [it for run in runs for it in run.messages])
+    note_unseen(runner.cluster, result, [message for run in runs for message in run.messages])
     return runs
 
 
@@ -57,5 +60,5 @@ def note_strangers(runner: HasCluster, result: Exploration, other_remedy: str = 
             remedy = "make it one with crosswind.External, and reach it by TCP"
         elif runner.cluster.is_in_containers:
             remedy = "add a service in its place in a second Compose file, or allow this gap"
-        said = f"{role} calls {address}, which is no role, so no fault reaches that link; {other_remedy or remedy}"
-        result.note_gap(role, address, said)
+        sentence = f"{role} calls {address}, which is no role, so no fault reaches that link; {other_remedy or remedy}"
+        result.note_gap(role, address, sentence)

@@ -13,7 +13,9 @@ from crosswind.reports.exploration.result import Message
 
 def workers_of(app: App) -> set[str]:
     """Return the roles without a port."""
-    return {role for it, role in app.roles.items() if role not in app.external and not app.node(it).address}
+    return {
+        role for node, role in app.roles.items() if role not in app.external and not app.node(node).address
+    }
 
 
 class Traffic:
@@ -62,15 +64,15 @@ class Traffic:
         self.background.watch(records, roles)
         if self._zero_s is None:
             self._zero_s = records[0].time_s
-        shown = {label: self._hide(label) for label in {record.label for record in records}}
-        self._labels |= {text: label for label, text in shown.items()}
-        new = [
+        displayed_labels = {label: self._hide(label) for label in {record.label for record in records}}
+        self._labels |= {text: label for label, text in displayed_labels.items()}
+        new_messages = [
             Message(
                 round(record.time_s - self._zero_s, 4),
                 roles.get(record.source) or record.source,
                 roles.get(record.target) or record.target,
                 record.side,
-                shown[record.label],
+                displayed_labels[record.label],
                 record.number,
                 record.protocol,
                 record.routine,
@@ -90,5 +92,5 @@ class Traffic:
             )
             for record in records
         ]
-        self.messages += new
-        return new
+        self.messages += new_messages
+        return new_messages

@@ -39,15 +39,14 @@ def links_of(allow_gaps: object) -> list[str]:
 
 def local_system(system: Any) -> Any:
     """Return the object that describes the system. Raises PlanError if no proxy can watch its traffic."""
-    described = system_of(system, {})
-    if isinstance(described, str) or not (
-        Description.of(described).is_local or Description.of(described).way == "compose"
-    ):
+    system_object = system_of(system, {})
+    description = None if isinstance(system_object, str) else Description.of(system_object)
+    if description is None or not (description.is_local or description.way == "compose"):
         raise PlanError(
             "explore needs local roles or a Compose file; for a server that is already running,"
             " use crosswind.External"
         )
-    return described
+    return system_object
 
 
 def print_services(system: Any) -> None:
@@ -58,15 +57,17 @@ def print_services(system: Any) -> None:
 
 def network_of(system: Any, given: str | None) -> str | None:
     """Return the `network` argument for `start`. A Compose system uses proxies by default, even if it has `nodes`."""
-    said = Description.of(system)
-    return (
-        SIDE_CONTAINER if said.way == "compose" and said.nodes and given in (None, AUTO, PROXIES) else given
-    )
+    description = Description.of(system)
+    if description.way == "compose" and description.nodes and given in (None, AUTO, PROXIES):
+        return SIDE_CONTAINER
+    return given
 
 
 def why_one_cluster(system: Any) -> str:
     """Return the reason why only one cluster of this system can run at a time, or "" if several can."""
-    said = Description.of(system)
-    if said.way == "compose" and said.keep_ports:
+    description = Description.of(system)
+    if description.way == "compose" and description.keep_ports:
         return "only one cluster at a time can have the published ports"
-    return f"all clusters would share the External server {', '.join(said.external)}" if said.external else ""
+    if description.external:
+        return f"all clusters would share the External server {', '.join(description.external)}"
+    return ""

@@ -9,6 +9,7 @@ from __future__ import annotations
 import heapq
 from collections import Counter, defaultdict
 from random import Random
+from typing import NamedTuple
 
 from crosswind.harness.explore.running.attempt import Plan
 from crosswind.harness.explore.search.options import Options
@@ -20,6 +21,12 @@ from crosswind.reports.exploration.grouping import symptoms_of
 from crosswind.reports.exploration.result import ASSUMED, WITHOUT_EFFECT, Exploration, Outcome, Trial
 
 
+class _WaitingTrial(NamedTuple):
+    rank: int
+    tie_breaker: float  # random, so that a sample is spread over the trials of one rank
+    plan: Plan
+
+
 class LastRound:
     """The assumed repeats of one source. All sources share the time for them."""
 
@@ -28,11 +35,12 @@ class LastRound:
         self._progress = progress
         self._options = options
         self._budget = progress.limits.last_round
-        self._draws = Random(f"{options.seed}/{result.scenario!a}/assumed")
-        # {an assumption: a heap of its trials}, and {the name of a trial that has not ended yet: its assumption}.
-        self._waiting: dict[str, list[tuple[int, float, Plan]]] = defaultdict(list)
-        self._open: dict[str, str] = {}
-        # {a key of `_likenesses`: how the trials of earlier rounds with that key have ended}
+        self._random = Random(f"{options.seed}/{result.scenario!a}/assumed")
+        # {an assumption: a heap of its trials}
+        self._waiting: dict[str, list[_WaitingTrial]] = defaultdict(list)
+        # {the name of a trial that has not ended yet: its assumption}
+        self._unfinished: dict[str, str] = {}
+        # {a key of `_similarity_keys`: how the trials of earlier rounds with that key have ended}
         self._endings: dict[object, set[object]] = defaultdict(set)
 
     def __bool__(self) -> bool:
@@ -40,37 +48,46 @@ class LastRound:
 
     def add(self, plan: Plan, rank: int) -> None:
         """Add a trial. Lower ranks go first within its kind, and those up to 0 go before the turns of the kinds."""
-        if self._options.trial or plan.name in self._open:
+        if self._options.trial or plan.name in self._unfinished:
             return
-        self._open[plan.name] = plan.assumption
+        self._unfinished[plan.name] = plan.assumption
         self._result.account.leave_out(ASSUMED, plan.name, plan.assumption, Effect.NONE)
         if self._options.assumed != "none":
-            heapq.heappush(self._waiting[plan.assumption], (rank, self._draws.random(), plan))
+            heapq.heappush(self._waiting[plan.assumption], _WaitingTrial(rank, self._random.random(), plan))
             self._budget.waiting[plan.assumption] += 1
 
     def due(self) -> int | None:
-        ranks = [heap[0][0] for heap in self._waiting.values()]
-        return Round.ASSUMED + (min(ranks) > 0) if ranks else None
+        """Return the round of the next trial, or None. Trials with a rank above 0 come one round later."""
+        if not self._waiting:
+            return None
+        best_rank = min(heap[0].rank for heap in self._waiting.values())
+        return Round.ASSUMED + 1 if best_rank > 0 else Round.ASSUMED
 
     def take(self) -> Plan | None:
         """Return the next trial, or None if the time for the rest is used up."""
         budget = self._budget
         waiting = self._waiting
         budget.end_trial()
-        kinds = [it for it in waiting if budget.allows(it) or self._options.assumed == "all"]
+        kinds = [kind for kind in waiting if budget.allows(kind) or self._options.assumed == "all"]
         if not kinds:
             waiting.clear()
             return None
-        kind = min(kinds, key=lambda it: (waiting[it][0][0] > 0, budget.taken[it], waiting[it][0][1]))
+
+        def priority(kind: str) -> tuple[bool, int, float]:
+            """Put ranks up to 0 first. After these, the kinds take turns."""
+            next_trial = waiting[kind][0]
+            return next_trial.rank > 0, budget.taken[kind], next_trial.tie_breaker
+
+        kind = min(kinds, key=priority)
         budget.begin_trial(kind)
-        *_, plan = heapq.heappop(waiting[kind])
+        plan = heapq.heappop(waiting[kind]).plan
         if not waiting[kind]:
             del waiting[kind]
         return plan
 
     def note(self, trial: Trial) -> None:
         """Remember how a trial of an earlier round has ended."""
-        for key in _likenesses(trial):
+        for key in _similarity_keys(trial):
             self._endings[key] |= _ending(trial)
 
     def learn(self, plan: Plan, trial: Trial, *, differs: bool = False) -> None:
@@ -78,17 +95,21 @@ class LastRound:
 
         differs: whether the program has reacted in another way than in the trial that this one was to repeat
         """
-        del self._open[plan.name]
-        same, *similar = (self._endings[it] for it in _likenesses(trial))
-        is_like = trial.outcome is Outcome.OK or _ending(trial) <= (same or set().union(*similar))
+        del self._unfinished[plan.name]
+        # The trial is compared with those that had its fault and its name, or else with those that had either.
+        exact_endings, *similar_endings = (self._endings[key] for key in _similarity_keys(trial))
+        expected_endings = exact_endings or set().union(*similar_endings)
+        ended_as_assumed = trial.outcome is Outcome.OK or _ending(trial) <= expected_endings
         if trial.outcome in (Outcome.NOT_HIT, Outcome.WAITED):
-            is_like = True
+            ended_as_assumed = True
             self._result.account.leave_out(ASSUMED, plan.name, WITHOUT_EFFECT, Effect.NONE)
         else:
             self._result.account.tried(ASSUMED, plan.name)
-            if differs or not is_like:
+            if differs or not ended_as_assumed:
                 self._budget.refuted.setdefault(plan.assumption, plan.name)
-        trial.is_assumed = is_like and (trial.is_repeat or trial.outcome not in (Outcome.FAIL, Outcome.FLAKY))
+
+        is_new_failure = trial.outcome in (Outcome.FAIL, Outcome.FLAKY) and not trial.is_repeat
+        trial.is_assumed = ended_as_assumed and not is_new_failure
         if trial.is_assumed:
             self._progress.list_trial(f"[assumed repeat] {text.line(trial)}")
         else:
@@ -98,13 +119,13 @@ class LastRound:
         """Make a gap of each untried trial whose assumption is refuted."""
         # A source may end early. Its trials must not make the round look longer to the other sources.
         self._budget.waiting -= Counter({kind: len(heap) for kind, heap in self._waiting.items()})
-        for name, kind in self._open.items():
-            if proof := self._budget.refuted.get(kind):
-                reason = f'it was assumed to repeat another trial, but {proof} did not; pass assumed="all"'
+        for name, kind in self._unfinished.items():
+            if refuting_trial := self._budget.refuted.get(kind):
+                reason = f'it was assumed to repeat another trial, but {refuting_trial} did not; pass assumed="all"'
                 self._result.account.leave_out(ASSUMED, name, reason)
 
 
-def _likenesses(trial: Trial) -> list[object]:
+def _similarity_keys(trial: Trial) -> list[object]:
     """Return keys for the trials that may stand for this one: with its fault and its name, and with either of them."""
     if not trial.point:
         return [None]

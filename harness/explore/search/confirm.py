@@ -19,7 +19,7 @@ from crosswind.harness.explore.running.attempt import Attempt
 from crosswind.harness.explore.running.runner import FailsWithoutFault
 from crosswind.reports.exploration.result import BLIND_SPOTS, Exploration, Outcome, Trial
 
-_TRIES = 3
+_MAX_REPETITIONS = 3
 _NO_CULPRIT = "this regular exchange stopped on a cluster, but after no fault alone"
 
 
@@ -29,35 +29,41 @@ def confirm(first: Attempt, repeat: Callable[[], Attempt], fresh: str, result: E
     fresh: where the repetition runs, such as "on a fresh cluster"
     """
     trial = first.trial
-    for _ in range(_TRIES):
-        again = repeat()
-        is_doubted = bool(again.stall_s) and again.is_late
-        if not is_doubted and (again.trial.outcome is Outcome.FAIL or not again.has_deviated):
+    for _ in range(_MAX_REPETITIONS):
+        repetition = repeat()
+        is_inconclusive = bool(repetition.stall_s) and repetition.is_late
+        if not is_inconclusive and (repetition.trial.outcome is Outcome.FAIL or not repetition.has_deviated):
             break
-    if is_doubted:
+    if is_inconclusive:
         trial.outcome = Outcome.FLAKY
-        trial.notes.append(f"not confirmed, since each repetition missed a deadline {again.doubt}")
+        trial.notes.append(
+            f"not confirmed, since each repetition missed a deadline {repetition.host_problem}"
+        )
         return first
-    # A difference that looks harmless does not confirm a finding.
-    one = trial.finding
-    other = again.trial.finding
-    if again.trial.outcome is Outcome.FAIL and not (one and other and other.guess and not one.guess):
-        if trial.point and not (again.trial.hit or trial.order):
-            raise FailsWithoutFault(replace(again.trial, point=None))
-        _note_first_failure(trial, again.trial)
-        return again
-    if first.doubt:
-        note = f"failed once {first.doubt}, but not when it was repeated: {trial.error}"
-        again.trial.notes.append(note)
+
+    # A difference that looks harmless, and so is only a guess, does not confirm a finding that is certain.
+    first_finding = trial.finding
+    repeated_finding = repetition.trial.finding
+    is_weaker = first_finding and repeated_finding and repeated_finding.guess and not first_finding.guess
+    if repetition.trial.outcome is Outcome.FAIL and not is_weaker:
+        if trial.point and not (repetition.trial.hit or trial.order):
+            raise FailsWithoutFault(replace(repetition.trial, point=None))
+        _note_first_failure(trial, repetition.trial)
+        return repetition
+
+    # The failure did not come back.
+    if first.host_problem:
+        note = f"failed once {first.host_problem}, but not when it was repeated: {trial.error}"
+        repetition.trial.notes.append(note)
         if not (first.stall_s and first.is_late):  # the machine may be to blame, but nothing shows that
             result.account.leave_out(BLIND_SPOTS, trial.name, note)
-        return again
+        return repetition
     for source, target, label in trial.vanished:
         result.note_gap(source, target, f"{source} -> {target}: {label}: {_NO_CULPRIT}")
     if trial.vanished:
-        return again
+        return repetition
     trial.outcome = Outcome.FLAKY
-    trial.notes.append(f"did not come back {fresh}: {again.trial.outcome}")
+    trial.notes.append(f"did not come back {fresh}: {repetition.trial.outcome}")
     if first.was_hit:
         trial.notes.append("earlier faults may have left damage that adds up or shows late")
     return first

@@ -32,21 +32,23 @@ def search_within(
         with limits.interrupting():
             search()
     except KeyboardInterrupt as stop:
-        result.finished = isinstance(stop, Stopped)
+        is_at_limit = isinstance(stop, Stopped)
+        result.finished = is_at_limit
         # The last round is a sample in any case, so a time limit within it leaves no gap.
-        if not (result.finished and limits.last_round.taken) or result.failed:
-            note_stop(result, str(stop) if result.finished else AT_CTRL_C)
+        is_in_last_round = is_at_limit and limits.last_round.taken
+        if not is_in_last_round or result.failed:
+            note_stop(result, str(stop) if is_at_limit else AT_CTRL_C)
         with suppress(Crashed, NoEffect):  # the trial that was cut short may have left its fault behind
             close()
-        if not result.finished:
+        if not is_at_limit:
             raise
 
 
 @contextmanager
 def reporting(result: Exploration, summary: Callable[[], str]) -> Iterator[None]:
     """Write the report when the `with` block ends, even after an error. After Ctrl-C, also print the summary."""
-    began_s = time.monotonic()
-    parent = Path.cwd() / EXPLORATIONS
+    started_s = time.monotonic()
+    reports_folder = Path.cwd() / EXPLORATIONS
     has_failed = False
     # The report's directory is made only at the end, so the log begins elsewhere.
     log_directory = temporary()
@@ -59,10 +61,10 @@ def reporting(result: Exploration, summary: Callable[[], str]) -> Iterator[None]
         has_failed = True
         raise
     finally:
-        result.seconds = time.monotonic() - began_s
+        result.seconds = time.monotonic() - started_s
         if result.finished or result.stopped or result.trials or result.baseline.error:
             try:
-                result.report = write_report(result, parent)
+                result.report = write_report(result, reports_folder)
                 for log_file in Path(log_directory.name).iterdir():
                     shutil.copy(log_file, result.report.parent)
             except OSError as error:
@@ -71,7 +73,7 @@ def reporting(result: Exploration, summary: Callable[[], str]) -> Iterator[None]
         if has_failed and result.failures:  # a late error must not hide what was found
             print(summary(), flush=True)
         if result.stopped == AT_CTRL_C:
-            said = summary()
-            print(said, flush=True)
+            summary_text = summary()
+            print(summary_text, flush=True)
             if "test" in SESSION:
-                SESSION["interrupted"] = said
+                SESSION["interrupted"] = summary_text

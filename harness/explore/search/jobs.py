@@ -36,8 +36,8 @@ def count_jobs(jobs: object) -> int:
     """Return the number that the argument `jobs` stands for. Raises PlanError."""
     if jobs == "auto":
         machine = read_machine()
-        fitting = min(MOST_PER_CORE * machine.cores, machine.free_bytes / CLUSTER_BYTES - 2)
-        return max(1, min(MOST_AUTOMATIC, int(fitting)))
+        cluster_count = min(MOST_PER_CORE * machine.cores, machine.free_bytes / CLUSTER_BYTES - 2)
+        return max(1, min(MOST_AUTOMATIC, int(cluster_count)))
     if type(jobs) is not int or not 1 <= jobs <= MOST_JOBS:
         raise PlanError(f'jobs={jobs!r}: expected "auto" or a whole number from 1 to {MOST_JOBS}')
     return jobs
@@ -66,13 +66,15 @@ class Jobs:
             self.finish()
         finally:
             self.close()
-            warnings += [f"a job has ended early: {it}" for it in dict.fromkeys(self.problems)]
+            warnings += [f"a job has ended early: {problem}" for problem in dict.fromkeys(self.problems)]
 
     def start(self, count: int) -> None:
         """Start the processes. Each starts its cluster when it gets its first trial."""
+        if count <= 1:
+            return
         parent = os.getpid()
-        for _ in range(count if count > 1 else 0):
-            ours, theirs = Pipe()
+        for _ in range(count):
+            parent_end, job_end = Pipe()
             sys.stdout.flush()
             sys.stderr.flush()
             try:
@@ -80,15 +82,15 @@ class Jobs:
                 with warnings.catch_warnings(action="ignore", category=DeprecationWarning):
                     pid = os.fork()
                 if not pid:
-                    _serve(self._runners, theirs, parent)
+                    _serve(self._runners, job_end, parent)
             finally:
                 # The SIGINT of `close` can come just as a job begins or ends. The job must not return into the
                 # test's code then, where it would run the test's cleanups and remove its files.
                 if os.getpid() != parent:
                     os._exit(1)
-            theirs.close()
-            self._pids[ours] = pid
-            self._idle.append(ours)
+            job_end.close()
+            self._pids[parent_end] = pid
+            self._idle.append(parent_end)
 
     @property
     def has_room(self) -> bool:
@@ -100,30 +102,31 @@ class Jobs:
 
     def begin(self, plan: Plan) -> None:
         """Give a trial to an idle process."""
-        self._busy[pipe := self._idle.pop()] = plan
+        pipe = self._idle.pop()
+        self._busy[pipe] = plan
         with contextlib.suppress(OSError):  # `collect` finds that it has ended
             pipe.send((self._runners[plan.runner].knowledge, plan))
 
     def collect(self) -> list[tuple[Plan, Attempt | None]]:
         """Wait briefly, and return the finished attempts. An attempt is None if its process failed and has ended."""
-        ready = wait(list(self._busy), _POLL_S)
-        ended = list[tuple[Plan, Attempt | None]]()
-        for pipe in [it for it in self._busy if it in ready]:
+        ready_pipes = wait(list(self._busy), _POLL_S)
+        results = list[tuple[Plan, Attempt | None]]()
+        for pipe in [pipe for pipe in self._busy if pipe in ready_pipes]:
             try:
-                answer: tuple[Attempt, dict[Pair, None]] | str = pipe.recv()
+                reply: tuple[Attempt, dict[Pair, None]] | str = pipe.recv()
             except (EOFError, OSError):
-                answer = "its process has died"
-            if isinstance(answer, str):
-                self.problems.append(answer)
-                ended.append((self._busy.pop(pipe), None))
+                reply = "its process has died"
+            if isinstance(reply, str):  # the reason why the process has ended
+                self.problems.append(reply)
+                results.append((self._busy.pop(pipe), None))
                 continue
-            made, strangers = answer
-            made.is_crowded = True
-            made.seconds = made.seconds / len(self._pids)
+            job_attempt, strangers = reply
+            job_attempt.is_crowded = True
+            job_attempt.seconds = job_attempt.seconds / len(self._pids)
             self._runners[0].cluster.strangers |= strangers
             self._idle.append(pipe)
-            ended.append((self._busy.pop(pipe), made))
-        return ended
+            results.append((self._busy.pop(pipe), job_attempt))
+        return results
 
     def finish(self) -> None:
         """Let the idle processes stop their clusters. That may reveal a call to an unknown server. Raises Crashed."""
@@ -132,13 +135,13 @@ class Jobs:
                 pipe.send(None)
         while self._idle:
             with contextlib.suppress(EOFError, OSError):
-                answer = self._idle.pop().recv()
-                if isinstance(answer, str):
-                    self.problems.append(answer)
-                elif isinstance(answer, Crashed):
-                    raise answer
+                reply = self._idle.pop().recv()
+                if isinstance(reply, str):
+                    self.problems.append(reply)
+                elif isinstance(reply, Crashed):
+                    raise reply
                 else:
-                    self._runners[0].cluster.strangers |= answer
+                    self._runners[0].cluster.strangers |= reply
 
     def close(self) -> None:
         """End all processes and their clusters."""
@@ -176,7 +179,10 @@ def _serve(runners: Sequence[TrialRunner], pipe: Connection, parent: int) -> NoR
     except BaseException as error:
         # No trial is left that the search could repeat, so a late crash must fail it as it does with one job.
         is_late_crash = is_ending and isinstance(error, Crashed)
-        pipe.send(error if is_late_crash else str(error).partition("\n")[0] or type(error).__name__)
+        if is_late_crash:
+            pipe.send(error)
+        else:
+            pipe.send(str(error).partition("\n")[0] or type(error).__name__)
     finally:
         with contextlib.suppress(BaseException):
             sys.stdout.flush()

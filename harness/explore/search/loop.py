@@ -14,7 +14,7 @@ from crosswind.reports.exploration.result import Outcome
 from crosswind.reports.exploration.text import REPEAT, UNCONFIRMED
 
 
-class Search:
+class TrialSearch:
     """One search through the trials of some sources.
 
     Jobs make only first attempts. Everything else runs in this process while they are idle.
@@ -26,11 +26,11 @@ class Search:
         self._queue = Queue(sources, seed)
         self._progress = progress
         self._jobs = jobs or Jobs([])
-        self._confirmed: set[object] = set()
-        self._at_jobs: dict[Plan, Source] = {}
+        self._confirmed_symptoms: set[object] = set()
+        self._plans_at_jobs: dict[Plan, Source] = {}
         # The trials that this process has yet to finish, and the latest attempt at each.
         self._unsettled: deque[tuple[Source, Plan]] = deque()
-        self._made: dict[Plan, Attempt] = {}
+        self._attempts: dict[Plan, Attempt] = {}
 
     def run(self, before: float = math.inf) -> None:
         """Return when no source has a trial left before this round. Raises Stopped at a limit."""
@@ -42,13 +42,14 @@ class Search:
             raise
 
     def _step(self, before: float) -> bool:
+        """Do the next piece of work. Return False if none is left."""
         jobs = self._jobs
-        has_room = not self._unsettled and (jobs.has_room or not jobs.are_busy)
-        if any(
-            not at_job.assumption for at_job in self._at_jobs
-        ):  # these may reveal trials of earlier rounds
+        # A trial that a job is running may reveal trials of earlier rounds, so the last round must wait for it.
+        if any(not plan.assumption for plan in self._plans_at_jobs):
             before = min(before, Round.ASSUMED)
-        if has_room and (source := self._queue.take(before)):
+        has_room = not self._unsettled and (jobs.has_room or not jobs.are_busy)
+        source = self._queue.take(before) if has_room else None
+        if source:
             self._begin(source)
         elif jobs.are_busy:
             self._progress.doing("trying faults side by side")
@@ -61,52 +62,56 @@ class Search:
         return True
 
     def _begin(self, source: Source) -> None:
+        """Give the source's next trial to a job, or else keep it for this process."""
         with source.working():
             plan = source.next()
             if plan and plan.is_for_jobs and self._jobs.has_room:
                 self._progress.doing(plan.name)
-                self._at_jobs[plan] = source
+                self._plans_at_jobs[plan] = source
                 self._jobs.begin(plan)
             elif plan:
                 self._unsettled.append((source, plan))
-                return
+                return  # `_settle` puts the source back
         self._queue.put(source)
 
-    def _collect(self, ended: Iterable[tuple[Plan, Attempt | None]]) -> None:
-        for plan, made in ended:
-            source = self._at_jobs.pop(plan)
-            if made:
-                self._made[plan] = made
-            if made and (not made.needs_another or self._is_repeat(source, made)):
+    def _collect(self, results: Iterable[tuple[Plan, Attempt | None]]) -> None:
+        for plan, attempt in results:
+            source = self._plans_at_jobs.pop(plan)
+            if attempt:
+                self._attempts[plan] = attempt
+            if attempt and (not attempt.needs_another or self._is_repeat(source, attempt)):
                 self._settle(source, plan)
             else:
                 self._unsettled.append((source, plan))
 
     def _settle(self, source: Source, plan: Plan) -> None:
+        """Finish a trial: make its attempt unless a job has, confirm a new failure, and record it."""
         with source.working():
-            made = self._made[plan] = source.attempt(plan, self._made.get(plan))
-            if self._is_repeat(source, made):
-                made.trial.is_repeat = True
-                made.trial.notes.append(REPEAT)
-            elif made.trial.outcome is Outcome.FAIL:
-                made = source.confirm(plan, made)
-            if made.trial.outcome is Outcome.FAIL:
-                self._confirmed |= source.symptoms(made.trial)
-            del self._made[plan]
-            source.learn(plan, made)
+            attempt = source.attempt(plan, self._attempts.get(plan))
+            self._attempts[plan] = attempt
+            if self._is_repeat(source, attempt):
+                attempt.trial.is_repeat = True
+                attempt.trial.notes.append(REPEAT)
+            elif attempt.trial.outcome is Outcome.FAIL:
+                attempt = source.confirm(plan, attempt)
+            if attempt.trial.outcome is Outcome.FAIL:
+                self._confirmed_symptoms |= source.symptoms(attempt.trial)
+            del self._attempts[plan]
+            source.learn(plan, attempt)
         self._queue.put(source)
 
-    def _is_repeat(self, source: Source, made: Attempt) -> bool:
-        if made.trial.outcome is not Outcome.FAIL or made.doubt:
+    def _is_repeat(self, source: Source, attempt: Attempt) -> bool:
+        """Tell whether a trial has failed only with symptoms that are confirmed already."""
+        if attempt.trial.outcome is not Outcome.FAIL or attempt.host_problem:
             return False
-        symptoms = source.symptoms(made.trial)
-        return bool(symptoms) and symptoms <= self._confirmed
+        symptoms = source.symptoms(attempt.trial)
+        return bool(symptoms) and symptoms <= self._confirmed_symptoms
 
     def _keep_unconfirmed(self) -> None:
         """Record the failures that the search had no time to confirm."""
         for source, plan in self._unsettled:
-            made = self._made.get(plan)
-            if made and made.trial.outcome is Outcome.FAIL and not made.doubt:
-                made.trial.outcome = Outcome.FLAKY
-                made.trial.notes.append(UNCONFIRMED)
-                source.learn(plan, made)
+            attempt = self._attempts.get(plan)
+            if attempt and attempt.trial.outcome is Outcome.FAIL and not attempt.host_problem:
+                attempt.trial.outcome = Outcome.FLAKY
+                attempt.trial.notes.append(UNCONFIRMED)
+                source.learn(plan, attempt)

@@ -1,4 +1,4 @@
-"""The options of a search. Each entrance fills in its own defaults."""
+"""The options of a search. Each entry point fills in its own defaults."""
 
 from __future__ import annotations
 
@@ -59,35 +59,33 @@ class Options:
             raise PlanError(f"depth={self.depth!r}: expected 1 or 2")
         if type(self.switches) is not int or self.switches < 0:
             raise PlanError(f"switches={self.switches!r}: expected a whole number of at least 0")
-        for name, value in {
-            "fail_fast": self.fail_fast,
-            "require_first_round": self.require_first_round,
-        }.items():
+        for name, value in (("fail_fast", self.fail_fast), ("require_first_round", self.require_first_round)):
             if value not in (None, True, False):
                 raise PlanError(f"{name}={value!r}: expected True or False")
         if self.assumed not in ("sample", "all", "none"):
             raise PlanError(f'assumed={self.assumed!r:.40}: expected "sample", "all" or "none"')
-        self._part()
+        self._parse_shard()
 
-    def _part(self) -> tuple[int, int]:
-        found = re.fullmatch(r"([0-9]{1,4})/([0-9]{1,4})", str(self.shard) or "1/1")
-        if not found or not 1 <= int(found[1]) <= int(found[2]) <= MOST_SHARDS:
+    def _parse_shard(self) -> tuple[int, int]:
+        """Return the number of this shard, from 1, and the number of shards. Raises PlanError."""
+        match = re.fullmatch(r"([0-9]{1,4})/([0-9]{1,4})", str(self.shard) or "1/1")
+        if not match or not 1 <= int(match[1]) <= int(match[2]) <= MOST_SHARDS:
             raise PlanError(
                 f"the shard {self.shard!r:.40} is not valid; expected a part from 1 up and the number of parts,"
                 f" such as 2/4, with at most {MOST_SHARDS:,} parts"
             )
-        return int(found[1]), int(found[2])
+        return int(match[1]), int(match[2])
 
     def is_in_shard(self, name: str) -> bool:
         """Tell whether this shard has the trial or the race of this name.
 
         Only the name decides. So machines agree although their seeds, their speeds and their other cases differ.
         """
-        part, parts = self._part()
+        part, parts = self._parse_shard()
         return bool(self.trial) or int(Random(ascii(name)).random() * parts) == part - 1
 
     def draws(self, name: str) -> Random | None:
-        """Return the chance that orders a source's later rounds, or None if there is time for all of them."""
+        """Return the generator that shuffles a source's later rounds, or None if there is time for all of them."""
         return Random(f"{self.seed}/{name!a}") if self.time_limit_s else None
 
     @property

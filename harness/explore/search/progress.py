@@ -38,10 +38,11 @@ class Progress:
         self.limits = limits or Limits(False, None)
         self._lists_trials = lists_trials
         self._line = StatusLine(sys.stdout, is_on=not lists_trials and sys.stdout.isatty())
-        self._doing = "starting"
+        self._activity = "starting"
         self._began_s = time.monotonic()
         self._closed = threading.Event()
         self._terminal: TextIO | None = None
+        # While pytest captures the output, the status goes straight to the terminal.
         if "test" in SESSION and not sys.stdout.isatty() and os.environ.get("TERM", "dumb") != "dumb":
             with contextlib.suppress(OSError):
                 self._terminal = os.fdopen(
@@ -53,12 +54,13 @@ class Progress:
             threading.Thread(target=self._break_silences, name="progress", daemon=True).start()
 
     def _break_silences(self) -> None:
+        """Print what the search is doing whenever it has printed nothing for SILENT_S."""
         with contextlib.suppress(OSError, ValueError):  # the search reports a closed pipe
             while not self._closed.wait(self._printed_s + SILENT_S - time.monotonic()):
                 now_s = time.monotonic()
                 if now_s >= self._printed_s + SILENT_S:
                     trials = count(len(self._result.trials), "trial")
-                    self.say(f"[{now_s - self._began_s:.0f} s, {trials}] {self._doing}")
+                    self.say(f"[{now_s - self._began_s:.0f} s, {trials}] {self._activity}")
 
     def say(self, line: str) -> None:
         self._line.clear()
@@ -75,11 +77,11 @@ class Progress:
 
     def show(self, what: str) -> None:
         """Show the work under way, whatever the limits are."""
-        self._doing = f"{self.case}: {what}" if self.case else what
-        log.info("%s", self._doing)
+        self._activity = f"{self.case}: {what}" if self.case else what
+        log.info("%s", self._activity)
         counts = f"{len(self._result.trials)}/{self.total}, {len(self._result.failures)} failed: "
-        status = f"{counts if self.total else ''}{visible(self._doing)}"
-        self._show(f" {status}")
+        status = f"{counts if self.total else ''}{visible(self._activity)}"
+        self._show_on_terminal(f" {status}")
         if self.case:  # before the first case, the user's command may have the terminal
             self._line.show(status)
 
@@ -92,26 +94,28 @@ class Progress:
         log.info("trial ended: %s", text.line(trial))
         if not self._lists_trials:
             return
-        self.say(line := f"[{len(self._result.trials)}/{self.total}] {text.line(trial)}")
+        line = f"[{len(self._result.trials)}/{self.total}] {text.line(trial)}"
+        self.say(line)
         if trial.outcome is Outcome.FAIL and self._has_terminal():
-            self._show("")
+            self._show_on_terminal("")
             with contextlib.suppress(OSError):
                 print(f"\n{visible(line)}", file=self._terminal, flush=True)
 
     def close(self) -> None:
         self._closed.set()
         self._line.clear()
-        self._show("")
+        self._show_on_terminal("")
         if self._terminal is not None:
             with contextlib.suppress(OSError):  # it may have hung up
                 self._terminal.close()
 
-    def _show(self, line: str) -> None:
+    def _show_on_terminal(self, line: str) -> None:
         with contextlib.suppress(OSError):
             if self._has_terminal():
                 self._status.show(line)
 
     def _has_terminal(self) -> bool:
+        """Tell whether there is a terminal, and this process is in its foreground."""
         with contextlib.suppress(OSError):
             return self._terminal is not None and os.tcgetpgrp(self._terminal.fileno()) == os.getpgrp()
         return False

@@ -47,8 +47,8 @@ class Source(Protocol):
     def next(self) -> Plan | None:
         """Take the next trial. Return None after other work, such as the first runs without faults."""
 
-    def attempt(self, plan: Plan, made: Attempt | None) -> Attempt:
-        """Make the first attempt at a trial. made: the attempt of a job, if there was one"""
+    def attempt(self, plan: Plan, job_attempt: Attempt | None) -> Attempt:
+        """Make the first attempt at a trial, unless a job has made it already."""
 
     def confirm(self, plan: Plan, failed: Attempt) -> Attempt:
         """Repeat a failed trial by means of `confirm.confirm`, and return the attempt that counts."""
@@ -56,7 +56,7 @@ class Source(Protocol):
     def symptoms(self, trial: Trial) -> set[object]:
         """Return what marks a failure. It is not repeated if all its symptoms have been confirmed before."""
 
-    def learn(self, plan: Plan, made: Attempt) -> None:
+    def learn(self, plan: Plan, attempt: Attempt) -> None:
         """Record a trial, and plan those that it reveals."""
 
     def working(self) -> AbstractContextManager[None]:
@@ -69,36 +69,40 @@ class Queue:
     def __init__(self, sources: Sequence[Source], seed: int) -> None:
         self._sources = sources
         self._seed = seed
-        self._places = {id(it): place for place, it in enumerate(sources)}
-        self._taken = Counter[tuple[int, int]]()
-        self._heap: list[tuple[int, int, float, int]] = []
-        self._waiting: set[int] = set()
+        self._indices = {id(source): index for index, source in enumerate(sources)}
+        self._taken = Counter[tuple[int, int]]()  # {(a source's index, a round): the trials taken}
+        self._heap: list[tuple[int, int, float, int]] = []  # the keys of `_key`
+        self._waiting: set[int] = set()  # the indices of the sources in the heap
         for source in sources:
             self.put(source)
 
     def put(self, source: Source) -> None:
         """Add a source if it has a trial, and is not in the queue yet."""
-        place = self._places[id(source)]
-        if place not in self._waiting and (key := self._key(place)):
-            self._waiting.add(place)
+        index = self._indices[id(source)]
+        if index in self._waiting:
+            return
+        if key := self._key(index):
+            self._waiting.add(index)
             heapq.heappush(self._heap, key)
 
     def take(self, before: float = math.inf) -> Source | None:
         """Remove and return the source that is due first, if that is before the given round."""
         while self._heap and self._heap[0][0] < before:
             key = heapq.heappop(self._heap)
-            self._waiting.remove(place := key[-1])
-            if key == self._key(place):
-                self._taken[place, key[0]] += 1
-                return self._sources[place]
-            self.put(self._sources[place])  # another source has measured a cost since
+            round_number, _, _, index = key
+            self._waiting.remove(index)
+            if key == self._key(index):
+                self._taken[index, round_number] += 1
+                return self._sources[index]
+            self.put(self._sources[index])  # another source has measured a cost since
         return None
 
-    def _key(self, place: int) -> tuple[int, int, float, int] | None:
-        number = self._sources[place].due()
-        if number is None:
+    def _key(self, index: int) -> tuple[int, int, float, int] | None:
+        """Return a source's round, its turn in that round, a random tie breaker and its index; or None if not due."""
+        round_number = self._sources[index].due()
+        if round_number is None:
             return None
-        if number == Round.FIRST:
-            return number, 0, 0.0, place
-        turn = self._taken[place, number] // (TURN if number < Round.ASSUMED else 1)
-        return number, turn, Random(f"{self._seed}/{number:d}/{place}").random(), place
+        if round_number == Round.FIRST:
+            return round_number, 0, 0.0, index
+        turn = self._taken[index, round_number] // (TURN if round_number < Round.ASSUMED else 1)
+        return round_number, turn, Random(f"{self._seed}/{round_number:d}/{index}").random(), index

@@ -14,8 +14,9 @@ from crosswind.reports.account import NOT_REACHED
 from crosswind.reports.exploration.result import AT_FAILURE, BLIND_SPOTS, Exploration
 
 AT_CTRL_C = "the search was interrupted"
-# The time for the last round, as a share of the time before it; and the least time for a refuted assumption.
+# The time for the last round, as a share of the time before it.
 _SAMPLE_SHARE = 0.2
+# The minimum time for the trials of an assumption that was refuted.
 _REFUTED_S = 30.0
 # A last round that takes less than this is run in full. A sample would save little time, and may miss a bug.
 WHOLE_ROUND_S = 60.0
@@ -37,8 +38,8 @@ class SampleBudget:
         self.taken = Counter[str]()
         self.refuted = dict[str, str]()
         self.waiting = Counter[str]()
-        self._began_s = time.monotonic()
-        self._rest_s = 0.0
+        self._started_s = time.monotonic()
+        self._earlier_rounds_s = 0.0
         self._until_s = until_s
         # How long the trials of each kind took. A trial lasts until the next one is asked for.
         self._durations_s: dict[str, list[float]] = defaultdict(list)
@@ -52,16 +53,20 @@ class SampleBudget:
     def end_trial(self) -> None:
         """Record the duration of the trial that began last, unless that is already done."""
         if self._running:
-            kind, began_s = self._running
-            self._durations_s[kind].append(time.monotonic() - began_s)
+            kind, started_s = self._running
+            self._durations_s[kind].append(time.monotonic() - started_s)
             self._running = None
 
     def allows(self, kind: str) -> bool:
         """Tell whether another trial of this kind may begin. The round begins with the first call."""
-        elapsed_s = time.monotonic() - self._began_s
-        rest_s = self._rest_s = self._rest_s or elapsed_s
-        budget_s = max(rest_s, _REFUTED_S) if kind in self.refuted else _SAMPLE_SHARE * rest_s
-        return not self.taken[kind] or elapsed_s < rest_s + budget_s or self._can_run_all()
+        elapsed_s = time.monotonic() - self._started_s
+        if not self._earlier_rounds_s:
+            self._earlier_rounds_s = elapsed_s
+        if kind in self.refuted:
+            budget_s = max(self._earlier_rounds_s, _REFUTED_S)
+        else:
+            budget_s = _SAMPLE_SHARE * self._earlier_rounds_s
+        return not self.taken[kind] or elapsed_s < self._earlier_rounds_s + budget_s or self._can_run_all()
 
     def _can_run_all(self) -> bool:
         """Tell whether the whole round may still end within WHOLE_ROUND_S, and before the time limit.
@@ -77,7 +82,7 @@ class SampleBudget:
                 slowest_s = max(slowest_s, *durations_s)
 
         now_s = time.monotonic()
-        spent_s = now_s - self._began_s - self._rest_s
+        spent_s = now_s - self._started_s - self._earlier_rounds_s
         is_short = spent_s + remaining_s < WHOLE_ROUND_S
         return is_short and now_s + max(remaining_s, slowest_s) < self._until_s
 
@@ -122,9 +127,9 @@ class Limits:
             if is_running and self._until_s > -math.inf:
                 raise self._time_is_up()
 
-        before = signal.signal(signal.SIGUSR1, interrupt)
-        left_s = min(self._until_s + self.grace_s - time.monotonic(), threading.TIMEOUT_MAX)
-        timer = threading.Timer(left_s, signal.pthread_kill, (threading.get_ident(), signal.SIGUSR1))
+        previous_handler = signal.signal(signal.SIGUSR1, interrupt)
+        remaining_s = min(self._until_s + self.grace_s - time.monotonic(), threading.TIMEOUT_MAX)
+        timer = threading.Timer(remaining_s, signal.pthread_kill, (threading.get_ident(), signal.SIGUSR1))
         try:
             timer.start()
             yield
@@ -132,13 +137,14 @@ class Limits:
             is_running = False
             timer.cancel()
             timer.join()
-            signal.signal(signal.SIGUSR1, before or signal.SIG_DFL)
+            signal.signal(signal.SIGUSR1, previous_handler or signal.SIG_DFL)
 
 
 def note_stop(result: Exploration, reason: str) -> None:
     """Record in the result why the search stopped, and which cases it did not try."""
     result.stopped = reason
-    for it in [it for it in result.account if it.reason == NOT_REACHED]:
-        result.account.leave_out(it.unit, it.case, reason, it.effect)
+    unreached_entries = [entry for entry in result.account if entry.reason == NOT_REACHED]
+    for entry in unreached_entries:
+        result.account.leave_out(entry.unit, entry.case, reason, entry.effect)
     # Trials reveal further cases, so the search is incomplete even if it has tried all that it knew of.
     result.account.leave_out(BLIND_SPOTS, "the cases that further trials would have revealed", reason)

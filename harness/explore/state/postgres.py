@@ -506,7 +506,8 @@ class Database:
     def _rewrite_sql(self, name: str, target: Delta) -> str:
         """Return SQL that fills a table from the snapshot, past its checks, rules and triggers, including ours."""
         self._logged.discard(name)
-        rows = f"""(select spelled, sum(copies) copies from (select spelled, copies from {_rows_sql(by_table(target)[name])}
+        delta_rows = _rows_sql(by_table(target)[name])
+        rows = f"""(select spelled, sum(copies) copies from (select spelled, copies from {delta_rows}
             union all select spelled, copies from {_SNAPSHOT} where name = {_text(name)}) parts group by 1) v"""
         disabling, enabling = zip(*self._sql(_OBSTACLES.format(_text(name))), strict=True)
         steps = *reversed(disabling), f"delete from only {name}", self._insert_sql(name, rows), *enabling
@@ -525,11 +526,13 @@ class Database:
             return False
         record = self.tables[name].record
         in_snapshot = f"from {_SNAPSHOT} s where name = {_text(name)}"
-        position = f"(select min(position) {in_snapshot} and hashtextextended(s.spelled, 0) = hashtextextended(v.spelled, 0))"
+        is_same_row = "hashtextextended(s.spelled, 0) = hashtextextended(v.spelled, 0)"
+        position = f"(select min(position) {in_snapshot} and {is_same_row})"
+        new_position = f"(select count(*) {in_snapshot}) + row_number() over ()"
         # A row that is newer than the snapshot gets its position once, so that all resets agree on it.
         # The SELECT then returns a row if any row is stored after one with a later position.
         is_out_of_order = size > 1 and self._sql(f"""
-            insert into {_SNAPSHOT} select {_text(name)}, spelled, 0, (select count(*) {in_snapshot}) + row_number() over ()
+            insert into {_SNAPSHOT} select {_text(name)}, spelled, 0, {new_position}
             from {_rows_sql(delta)} where {position} is null;
             select from (select at < lag(at) over (order by place) is_early from (select place, {position} at
                 from (select ctid place, {record}::text collate "C" spelled from only {name} t) v offset 0) found) pairs
