@@ -142,6 +142,7 @@ MOVED = {
         }.items()
         for old in names.split()
     },
+    "harness.explore.disk.search:Search": "harness.explore.disk.search:CrashStates",
     "harness.hunt.capacity:CGROUP": "clusters.machine.usage:CGROUP",
     "harness.plugin.live:CLEAR": "harness.status_line:CLEAR",
     "harness.search.kill_score:Search": "harness.search.kill_score:BugSearch",

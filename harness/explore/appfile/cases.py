@@ -33,13 +33,13 @@ from crosswind.reports.exploration.result import BLIND_SPOTS
 REQUESTS = "requests"
 PAIRS = "pairs of requests"
 # How many requests with one name and the same statements are explored. A test may send hundreds.
-MOST_EXAMPLES = 4
+MAX_EXAMPLES = 4
 # Of each kind, only this many of the first and of the last requests may be partners in a race.
 _PARTNERS_PER_END = 9
 # A lookup may lie this many requests before its write.
 _MAX_LOOKUP_DISTANCE = 4
 # How many pairs race beside the best partners. Their number grows with the square of the kinds, and these take hours.
-MOST_RACES = 1000
+MAX_RACES = 1000
 
 
 class Chooser:
@@ -240,11 +240,11 @@ class Chooser:
         kept_pairs = [
             pair
             for index, pair in enumerate(ranked_pairs)
-            if is_named or index < MOST_RACES or pair in likely_pairs
+            if is_named or index < MAX_RACES or pair in likely_pairs
         ]
         if dropped_count := len(ranked_pairs) - len(kept_pairs):
             reason = (
-                f"only the best partners and the {MOST_RACES:,} likeliest pairs race; name others as in a+b"
+                f"only the best partners and the {MAX_RACES:,} likeliest pairs race; name others as in a+b"
             )
             self._account.leave_out(PAIRS, "the least likely pairs", reason, size=dropped_count)
         for pair in kept_pairs:
@@ -321,7 +321,7 @@ def _distinct(kind: list[Example]) -> list[Example]:
     first_by_words = {frozenset(filter(str.isalpha, example.words)): example for example in reversed(kind)}
     preferred_examples = set(first_by_words.values())
     examples = heapq.nsmallest(
-        MOST_EXAMPLES,
+        MAX_EXAMPLES,
         first_by_content.values(),
         key=lambda example: (example not in preferred_examples, example.index),
     )
@@ -342,7 +342,7 @@ def _candidate_pairs(kinds: list[list[Example]]) -> dict[Pair, list[Pair]]:
         if _writes(kind) or _writes(other_kind)
     }
     for index, pair in enumerate(sorted(kinds_by_first_pair, key=rank, reverse=True)):
-        races[pair] = _best_pairs(*kinds_by_first_pair[pair]) if index < MOST_RACES else [pair]
+        races[pair] = _best_pairs(*kinds_by_first_pair[pair]) if index < MAX_RACES else [pair]
     return races
 
 
@@ -353,7 +353,7 @@ def _best_pairs(kind: list[Example], other_kind: list[Example]) -> list[Pair]:
     if kind is other_kind:
         # A copy is a partner only if it did something else, as when it was refused at a limit.
         pairs = [(a, b) for a, b in pairs if a.content != b.content]
-    return heapq.nlargest(partners.MOST_PAIRS + 1, pairs, key=rank)
+    return heapq.nlargest(partners.MAX_PAIRS + 1, pairs, key=rank)
 
 
 def _first_and_last(kind: list[Example]) -> list[Example]:

@@ -17,7 +17,7 @@ from crosswind.harness.explore.judgement.actions import Rules
 from crosswind.reports.toml_file import parse_toml
 
 STORES = ("postgres", "mysql", "redis", "mongodb", "s3", "rabbitmq", "smtp", "stub")
-MOST_BYTES = 1_000_000
+MAX_FILE_BYTES = 1_000_000
 LOAD_A_DUMP = (
     "Crosswind resets the stores before each trial, so it uses only those that it has started. To use your data,"
     ' load a dump: roles.db = { store = "postgres", dump = "dump.sql" }'
@@ -237,9 +237,9 @@ def read(path: Path) -> AppFile:
 def _table(path: Path) -> dict[str, Any]:
     try:
         with path.open("rb") as file:
-            data = file.read(MOST_BYTES + 1)
-        if len(data) > MOST_BYTES:
-            raise PlanError(f"expected a TOML file of at most {MOST_BYTES:,} bytes")
+            data = file.read(MAX_FILE_BYTES + 1)
+        if len(data) > MAX_FILE_BYTES:
+            raise PlanError(f"expected a TOML file of at most {MAX_FILE_BYTES:,} bytes")
         return parse_toml(data)
     except OSError as error:
         raise PlanError(f"{error.strerror}; `crosswind new app.toml` writes an example") from None

@@ -20,7 +20,7 @@ from crosswind.harness.explore.appfile.recorder import Fetched, Recorder
 from crosswind.harness.explore.appfile.replay import BROKEN, Request
 from crosswind.harness.scripted import App
 
-MOST_BODY_BYTES = 64 * 2**20
+MAX_BODY_BYTES = 64 * 2**20
 _MAX_LINE_BYTES = 2**16
 WEBSOCKET = "it opens a WebSocket, whose messages were passed on and cannot be replayed"
 NO_ANSWER = "the application did not answer it during the recording"
@@ -180,9 +180,9 @@ def _read_body(request: Request, reader: BufferedReader) -> bytes:
         if not re.fullmatch("[0-9]{1,20}" if base == 10 else "[0-9a-fA-F]+", length):
             raise _Refusal(400, "the length of its body is no number")
         size = int(length, base)
-        if len(body) + size > MOST_BODY_BYTES:
+        if len(body) + size > MAX_BODY_BYTES:
             raise _Refusal(
-                413, f"its body has more than {MOST_BODY_BYTES >> 20} MB, so the recorder answered 413"
+                413, f"its body has more than {MAX_BODY_BYTES >> 20} MB, so the recorder answered 413"
             )
         data = reader.read(size)
         body.extend(data)

@@ -21,7 +21,8 @@ _PACKAGE_FOLDERS = {"node_modules", "site-packages", "vendor"}
 def keep_outputs(view: View, files: Mapping[Path, bool], tops: Collection[Path]) -> list[Path]:
     """Copy those files that are new, and return the others. No file of the user's is ever replaced.
 
-    files: {a file that the command has written: whether it is new}. tops: the folders that get them
+    files: {a file that the command has written: whether it is new}
+    tops: the folders that get them
     """
     files = {
         path: is_new

@@ -17,7 +17,7 @@ from crosswind.harness.explore.state import Fact, Snapshot
 from crosswind.reports.account import Effect
 
 # How many pairs of examples are replayed in search of a state in which two requests work.
-MOST_PAIRS = 16
+MAX_PAIRS = 16
 _WORD = re.compile(r"[\w-]+")
 
 
@@ -117,7 +117,8 @@ def turn(examples: Sequence[Example]) -> tuple[bool, bool]:
 class Partners:
     """Finds the starts of a race between two kinds. Its methods raise LeftOut.
 
-    pairs: examples of the two, the likeliest first. examples: all of the recording
+    pairs: examples of the two, the likeliest first
+    examples: all of the recording
     """
 
     pairs: Sequence[Pair]
@@ -160,7 +161,7 @@ class Partners:
             None  # the fallback: a start from which the second request works only after the first
         )
         has_yielded = False
-        for first, second in self.pairs[:MOST_PAIRS]:
+        for first, second in self.pairs[:MAX_PAIRS]:
             actions = first.action, second.action
             if first.action.name != race.actions[0].name:
                 actions = second.action, first.action
@@ -188,8 +189,8 @@ class Partners:
 
         if sequential_case:
             yield 0, sequential_case
-        elif len(self.pairs) > MOST_PAIRS:
-            raise LeftOut(f"of their examples, {MOST_PAIRS} pairs were tried, and none works from one state")
+        elif len(self.pairs) > MAX_PAIRS:
+            raise LeftOut(f"of their examples, {MAX_PAIRS} pairs were tried, and none works from one state")
         else:
             raise LeftOut("the recording has no state in which both work", Effect.NONE)
 

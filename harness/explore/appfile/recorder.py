@@ -24,9 +24,9 @@ from crosswind.nemesis.nemesis import CLIENT
 # A GET that has changed nothing after this long may be a long poll, so other requests may overtake it.
 LONG_POLL_S = 2.0
 # Any other request holds them up for this long at most.
-MOST_WAIT_S = 60.0
+MAX_WAIT_S = 60.0
 # How long the stores may go on changing after a request.
-MOST_SETTLING_S = 5.0
+MAX_SETTLING_S = 5.0
 _POLL_S = 0.05
 # Replies are kept only to recognise a lookup that found nothing, and such a reply is short.
 _MAX_KEPT_BYTES = 4096
@@ -39,7 +39,8 @@ Fetched = tuple[HTTPResponse, bytes | None]
 class Recorded:
     """A request, and what it did.
 
-    status:     the response's status, as returned by `status_of`. text: its body, or None if that is long
+    status:     the response's status, as returned by `status_of`
+    text: its body, or None if that is long
     statements: the queries and calls that the application made for it, without their values
     tokens:     the values of the response that may be credentials
     """
@@ -98,7 +99,7 @@ def work(changes: State) -> list[Fact]:
 
 def settled(stores: Stores, since: Snapshot, quiet_s: float) -> State:
     """Wait until the stores have not changed for `quiet_s`, and return their changes since a snapshot."""
-    until_s = time.monotonic() + quiet_s + MOST_SETTLING_S
+    until_s = time.monotonic() + quiet_s + MAX_SETTLING_S
     previous_changes = stores.read(since=since)
     while True:
         time.sleep(quiet_s)
@@ -191,7 +192,7 @@ class Recorder:
         """Return how long a request that has changed nothing may hold up the others."""
         # A browser that asks for a page does not poll, however slow the page is.
         if request.method not in READS or request.header("accept").startswith("text/html"):
-            return MOST_WAIT_S
+            return MAX_WAIT_S
         if request.path in self._long_poll_paths:
             return 0
         # The first requests of an application are often slow, and are no polls.

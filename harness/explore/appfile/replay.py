@@ -17,7 +17,7 @@ from crosswind.harness.scripted import App
 
 Headers = Sequence[tuple[str, str]]
 READS = ("GET", "HEAD", "OPTIONS")
-MOST_REPLY_BYTES = 1_000_000
+MAX_REPLY_BYTES = 1_000_000
 
 
 @dataclass(frozen=True, slots=True, repr=False)
@@ -111,12 +111,12 @@ def replay(request: Request, recorded_status: str, timeout_s: float, app: App) -
             socket.create_connection((address.host, address.port), timeout_s) as connection,
             request.send(connection) as response,
         ):
-            body = response.read(MOST_REPLY_BYTES)
+            body = response.read(MAX_REPLY_BYTES)
     except TimeoutError:
         return Reply(Answer.NONE)
     except BROKEN:
         return Reply(Answer.ERROR, "with a broken connection")
-    is_cut_off = response.length and len(body) < MOST_REPLY_BYTES  # `length` counts the bytes still to come
+    is_cut_off = response.length and len(body) < MAX_REPLY_BYTES  # `length` counts the bytes still to come
     if is_cut_off:
         return Reply(Answer.ERROR, "with a broken connection")
 

@@ -27,7 +27,7 @@ from crosswind.harness.explore.judgement.actions import Action, Answer, Reply, f
 from crosswind.harness.scripted import App
 from crosswind.system.interface import Address
 
-MOST_OUTPUT_BYTES = 1_000_000
+MAX_OUTPUT_BYTES = 1_000_000
 # Files up to this size are copied into the commands' folder, since a command may write them, as it does a cookie jar.
 _MAX_COPIED_BYTES = 64 * 1024
 # The first process waits on a pipe from Crosswind. However Crosswind ends, that pipe closes, and the group ends too.
@@ -229,7 +229,7 @@ def _mirror(source: Path, target: Path, mirror: Path) -> None:
 
 def _text(file: IO[bytes]) -> str:
     file.seek(0)
-    return file.read(MOST_OUTPUT_BYTES).decode(errors="replace").strip()
+    return file.read(MAX_OUTPUT_BYTES).decode(errors="replace").strip()
 
 
 def _last_lines(errors: str) -> str:

@@ -103,7 +103,10 @@ class Subject(Protocol):
     def output(self, name: str) -> str: ...
 
     def calls(self, wait_s: float) -> dict[str, list[str]]:
-        """Return the disk calls that each node made before the fault. wait_s: how long to wait for late calls"""
+        """Return the disk calls that each node made before the fault.
+
+        wait_s: how long to wait for late calls
+        """
 
     def crashing(self, crash: Crash | None, wait_s: float) -> AbstractContextManager[None]:
         """Return a context manager that injects the crash while the scenario runs inside it.

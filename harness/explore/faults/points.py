@@ -59,8 +59,8 @@ NEW_TEXT, LAST_OF_SERIES, ANY, IRREGULAR = range(1, 5)
 
 def fault_names(faults: str | Sequence[str]) -> list[str]:
     """Return the names in the argument `faults`."""
-    words = faults if isinstance(faults, (list, tuple, set)) else str(faults).split(",")
-    return [str(word).strip() for word in words]
+    names = faults if isinstance(faults, (list, tuple, set)) else str(faults).split(",")
+    return [str(name).strip() for name in names]
 
 
 class Selection:

@@ -41,7 +41,8 @@ def locate(
     """Set the `excerpt` of each failed trial. A statement whose line is not found says why, and nothing is raised.
 
     running: returns the cluster of the runners. It is ended afterwards, since its roles have hooks
-    folder:  the user's project. of_test: whether the client is the user's code, in this process
+    folder:  the user's project
+    of_test: whether the client is the user's code, in this process
     """
     trials = [trial for trial in trials if excerpt_of(trial)]
     if not trials:

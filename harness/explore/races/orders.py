@@ -80,7 +80,8 @@ class Order:
     rank: a sort key. It is lower if the switches occur at conflicting steps
     seen: the steps of the earlier trial from which this order was derived, as (turn, label) pairs
     at, actor: this order repeats the first `at` of those steps, and then gives the turn to `actor`
-    is_likely: whether it belongs to the first round. assumption: why it belongs to the last round, if it does
+    is_likely: whether it belongs to the first round
+    assumption: why it belongs to the last round, if it does
     """
 
     switches: int = 0
@@ -132,7 +133,8 @@ class _QueueEntry(NamedTuple):
 class Orders:
     """The queue of untried orders. Each order is added to the coverage account as soon as it is discovered.
 
-    by_rounds: whether likely orders go before those with fewer switches. draws: shuffles the rounds after the first
+    by_rounds: whether likely orders go before those with fewer switches
+    draws: shuffles the rounds after the first
     has_files: whether the actors change files, which they may do after any step
     assumed: the orders for the last round, until the source takes them
     """

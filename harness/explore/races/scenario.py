@@ -32,7 +32,8 @@ from crosswind.reports.exploration.result import (
 class OrderedScenario(Scenario):
     """A scenario whose requests run in the sequence `order`, or in any sequence if that is None. Raises PlanError.
 
-    trial: the value of CROSSWIND_TRIAL. single: the order and the fault that CROSSWIND_TRIAL names
+    trial: the value of CROSSWIND_TRIAL
+    single: the order and the fault that CROSSWIND_TRIAL names
     traces: the traces of the scenario's runs, kept until the caller clears the list
     pause_s, background: as in `Stage`; what runs without an order have shown
     """

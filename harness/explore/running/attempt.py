@@ -50,10 +50,13 @@ class Attempt:
     """A trial, and what its runner has seen. The attempt may have run in another process.
 
     faulted, next_run, messages: the messages of the run with the fault, of the next run, and of the whole trial
-    runs:    how often the runner has run its scenario. trace: the steps of an order
-    was_hit: whether an earlier fault had hit the cluster. is_crowded: whether other clusters ran at the same time
+    runs:    how often the runner has run its scenario
+    trace: the steps of an order
+    was_hit: whether an earlier fault had hit the cluster
+    is_crowded: whether other clusters ran at the same time
     has_deviated: whether the run took another course than planned, so that a pass says nothing about the plan
-    seconds: its share of the search's time. stall_s: the longest stall of the machine during the attempt, or 0
+    seconds: its share of the search's time
+    stall_s: the longest stall of the machine during the attempt, or 0
     assumption: why the runner has skipped or shortened the trial, which then comes again in the last round
     leftovers: if an action answered success despite the fault, the kinds of changes that runs without faults lack
     may_be_disturbed: whether late work of another trial may have landed in this one
@@ -98,7 +101,8 @@ class Attempt:
 class TrialRunner(Protocol):
     """Makes trials: with assertions and fresh clusters, or with the stores as the judge and resets.
 
-    number: its place among the runners of a search. knowledge: what its copy in a job must know before a trial
+    number: its place among the runners of a search
+    knowledge: what its copy in a job must know before a trial
     """
 
     cluster: Cluster

@@ -27,7 +27,8 @@ class Cluster:
     labels:    {displayed label: real label} of all exchanges so far
     strangers: (calling role, address) for each call to a server that is not one of the system's roles
     stack:     what must end with the current copy
-    was_hit:   whether a fault has hit the current copy. start_s: how long its start took
+    was_hit:   whether a fault has hit the current copy
+    start_s: how long its start took
     """
 
     app: App

@@ -50,7 +50,8 @@ class Runner:
     """Runs a scenario. A cluster is reused until a run on it fails, and a new cluster is started on demand.
 
     faulted:   the messages of the last run with a fault, including the recovery
-    next_run:  the messages of the following run. runs: how often the scenario has run
+    next_run:  the messages of the following run
+    runs: how often the scenario has run
     regular:   the calls that every run makes. A trial ends only when each has occurred again
     """
 
@@ -288,7 +289,10 @@ class Runner:
         return trial
 
     def plain_trial(self, *, brief: bool) -> Trial:
-        """Run the scenario without a fault. brief: keep its evidence only if it fails"""
+        """Run the scenario without a fault.
+
+        brief: keep its evidence only if it fails
+        """
         with self._recording(Trial(None), brief=brief) as trial:
             self._run()
         return trial

@@ -21,7 +21,8 @@ def workers_of(app: App) -> set[str]:
 class Traffic:
     """The exchanges of one cluster, with nodes named by role and with secrets hidden.
 
-    messages: the current run's messages that were read so far. overflowed: whether the log dropped unread exchanges
+    messages: the current run's messages that were read so far
+    overflowed: whether the log dropped unread exchanges
     labels:   {displayed label: real label}, filled in by this class. The two differ if a label contains a secret
     """
 

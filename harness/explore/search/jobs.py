@@ -26,7 +26,7 @@ from crosswind.harness.explore.running.attempt import Attempt, Plan, TrialRunner
 from crosswind.harness.scripted import Crashed
 
 MOST_JOBS = 32
-MOST_AUTOMATIC = 8
+MAX_AUTOMATIC_JOBS = 8
 # How long a process may take to end its cluster. After that it is killed, and the cluster's supervisor cleans up.
 _END_S = 10.0
 _POLL_S = 0.05
@@ -37,7 +37,7 @@ def count_jobs(jobs: object) -> int:
     if jobs == "auto":
         machine = read_machine()
         cluster_count = min(MOST_PER_CORE * machine.cores, machine.free_bytes / CLUSTER_BYTES - 2)
-        return max(1, min(MOST_AUTOMATIC, int(cluster_count)))
+        return max(1, min(MAX_AUTOMATIC_JOBS, int(cluster_count)))
     if type(jobs) is not int or not 1 <= jobs <= MOST_JOBS:
         raise PlanError(f'jobs={jobs!r}: expected "auto" or a whole number from 1 to {MOST_JOBS}')
     return jobs

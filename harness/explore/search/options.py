@@ -14,14 +14,16 @@ from crosswind.harness.explore.search.arguments import check_times
 from crosswind.reports.exploration.result import TRIAL_VARIABLE
 
 IN_ANOTHER_SHARD = "another shard has it"
-MOST_SHARDS = 1000
+MAX_SHARDS = 1000
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Options:
     """The arguments of `explore` that steer the search, with the meanings that they have there. Raises PlanError.
 
-    A time that is None was not given, and the runner chooses it. trial: the one trial to make, if any
+    A time that is None was not given, and the runner chooses it.
+
+    trial: the one trial to make, if any
     """
 
     seed: int
@@ -69,10 +71,10 @@ class Options:
     def _parse_shard(self) -> tuple[int, int]:
         """Return the number of this shard, from 1, and the number of shards. Raises PlanError."""
         match = re.fullmatch(r"([0-9]{1,4})/([0-9]{1,4})", str(self.shard) or "1/1")
-        if not match or not 1 <= int(match[1]) <= int(match[2]) <= MOST_SHARDS:
+        if not match or not 1 <= int(match[1]) <= int(match[2]) <= MAX_SHARDS:
             raise PlanError(
                 f"the shard {self.shard!r:.40} is not valid; expected a part from 1 up and the number of parts,"
-                f" such as 2/4, with at most {MOST_SHARDS:,} parts"
+                f" such as 2/4, with at most {MAX_SHARDS:,} parts"
             )
         return int(match[1]), int(match[2])
 

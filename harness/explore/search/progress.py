@@ -26,7 +26,8 @@ class Progress:
     """The output of a running search.
 
     lists_trials: whether each trial gets a line. If not, a terminal gets a status line
-    total: the number of trials that are planned so far. case: the name of the case whose turn it is, if there are cases
+    total: the number of trials that are planned so far
+    case: the name of the case whose turn it is, if there are cases
     """
 
     def __init__(

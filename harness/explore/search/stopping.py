@@ -29,7 +29,8 @@ class Stopped(KeyboardInterrupt):
 class SampleBudget:
     """The time for the last round (assumed.py). Each kind of assumption gets one trial, however short that time is.
 
-    taken: the number of trials of each kind. refuted: {a kind: the trial that has shown it to be wrong}
+    taken: the number of trials of each kind
+    refuted: {a kind: the trial that has shown it to be wrong}
     waiting: the number of trials of each kind that have not begun, in all sources
     until_s: when the search reaches its time limit
     """

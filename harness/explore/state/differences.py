@@ -26,7 +26,8 @@ _FIELD = re.compile(r"[^\W\d]+(?:-[^\W\d]+)*")
 class Difference:
     """One difference between the actual and the expected rows of a table.
 
-    count: the number of rows with this difference. paths: the columns that differ, if the kind is "different"
+    count: the number of rows with this difference
+    paths: the columns that differ, if the kind is "different"
     kind:  "link" is a row that refers to another new row than expected; "offset" are new rows that sum to zero
     """
 
@@ -170,7 +171,8 @@ def differences(got: View, wanted: View) -> list[Difference]:
 def show(fact: Fact, first: Collection[str] = (), beside: Fact | None = None) -> str:
     """Format a row change as one line without secrets, such as "update id=1, balance=90 (was 100)".
 
-    first: the columns or JSON paths to show first. beside: long values are shown where they differ from this row's
+    first: the columns or JSON paths to show first
+    beside: long values are shown where they differ from this row's
     """
     change = fact.change
     other_row = dict(leaves(beside.change.new)) if beside else {}

@@ -28,7 +28,8 @@ class Files:
 
     A separate process, the keeper, reads and restores the files. A file's row is the pair (table, key) of its changes.
 
-    restart: restarts the programs. ignore: regular expressions for the tables that are left alone
+    restart: restarts the programs
+    ignore: regular expressions for the tables that are left alone
     has_open_files: whether a program had a file open for writing at the start, as it has a log
     """
 
@@ -164,7 +165,9 @@ class Files:
             tree, path = file
             old = old_versions.get(file)
             new = new_versions.get(file)
-            is_written_by_commands = any(each in command_paths for each in (Path(path), *Path(path).parents))
+            is_written_by_commands = any(
+                ancestor in command_paths for ancestor in (Path(path), *Path(path).parents)
+            )
             is_database = any(version and version.kind == "sqlite" for version in (old, new))
             if is_written_by_commands and not is_database:
                 table, _ = self._row_of(file)

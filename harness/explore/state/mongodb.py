@@ -175,7 +175,7 @@ class Documents:
 
     def _load(self, name: str) -> bool:
         """Read a collection, and return whether it has changed."""
-        rows = []
+        rows: list[bytes] = []
         if name in self._present:
             for batch in self._collection(name).find_raw_batches():
                 rows += _split_documents(batch)

@@ -90,7 +90,7 @@ class _Key:
         else:
             plain_value = _plain(kind, value)
             counters = ""
-        row = {kind: plain_value}
+        row: dict[str, Any] = {kind: plain_value}
         # As with other times, the boundary between two days lies 17 hours from now, since few things last that long.
         days = int(ttl_ms / _DAY_MS + 0.3)
         if days:

@@ -23,7 +23,10 @@ _SETTINGS = {
 
 @dataclass(frozen=True)
 class _Bucket:
-    """A bucket at the start. versions: None if it keeps none"""
+    """A bucket at the start.
+
+    versions: None if it keeps none
+    """
 
     settings: dict[str, object]
     versions: set[tuple[str, str]] | None
@@ -33,7 +36,8 @@ class _Bucket:
 class BucketGaps:
     """Compares the buckets with those at the start, and records a gap for each difference.
 
-    client: a client of boto3, whose errors the methods pass on. store: the name of the server
+    client: a client of boto3, whose errors the methods pass on
+    store: the name of the server
     """
 
     def __init__(self, client: Any, store: str, buckets: Collection[str], remarks: Remarks) -> None:

@@ -231,7 +231,8 @@ class Stores:
 
     folders: directories that are reset with the stores, but are not included in a state
     files:   opens the tracker of the application's files
-    gaps:    data that cannot be read or reset. notes: other remarks for the user. Both grow while tracking
+    gaps:    data that cannot be read or reset
+    notes: other remarks for the user. Both grow while tracking
     """
 
     def __init__(

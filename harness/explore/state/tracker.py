@@ -37,7 +37,8 @@ class StoreError(Exception):
 class Store:
     """A data store that Crosswind has started. Its address is a direct one that bypasses the proxies.
 
-    database: the database to log in to; all databases of the server are read. file: the call log of a stub
+    database: the database to log in to; all databases of the server are read
+    file: the call log of a stub
     tracker: makes the tracker of data that has no address
     """
 
@@ -55,7 +56,9 @@ class Store:
 class Change:
     """A change to one row. `old` or `new` is None if the row did not exist. Print it only with `show`, to hide secrets.
 
-    key: the row's primary key values. store: the kind of store. expires: whether the row is a key with a time to live
+    key: the row's primary key values
+    store: the kind of store
+    expires: whether the row is a key with a time to live
     """
 
     table: str

@@ -4,7 +4,7 @@ import pytest
 
 from crosswind import Rules
 from crosswind.harness.errors import PlanError
-from crosswind.harness.explore.appfile.cases import MOST_EXAMPLES, Chooser
+from crosswind.harness.explore.appfile.cases import MAX_EXAMPLES, Chooser
 from crosswind.harness.explore.appfile.recorder import Recorded, Recording
 from crosswind.harness.explore.appfile.replay import Request
 from crosswind.harness.explore.judgement.actions import Action
@@ -68,7 +68,7 @@ def test_only_requests_with_the_same_statements_are_merged_and_the_account_says_
     last = sent("POST /a n=all", ROW), sent("POST /a n=0", ROW, statements=["SELECT votes", "INSERT votes"])
     titles = singles(cases_of(*many, *last, account=(account := Account())))
     assert (titles["POST /a, example 21"], titles["POST /a, example 22"]) == (False, True)
-    assert [(it.case, it.size) for it in account] == [("POST /a, its repeats", 21 - MOST_EXAMPLES)]
+    assert [(it.case, it.size) for it in account] == [("POST /a, its repeats", 21 - MAX_EXAMPLES)]
 
 
 def test_a_guess_only_postpones_a_request():

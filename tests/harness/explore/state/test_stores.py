@@ -289,7 +289,7 @@ def test_an_update_has_its_key_and_both_rows_and_sequences_run_on(app, db):
 
 def test_writers_do_not_wait_for_each_other_and_an_open_transaction_is_ended(app, db, monkeypatch):
     monkeypatch.setattr(
-        f"crosswind.harness.explore.state.{'postgres' if db.name == 'pg' else 'mysql'}.PATIENCE_S", 1
+        f"crosswind.harness.explore.state.{'postgres' if db.name == 'pg' else 'mysql'}.LOCK_TIMEOUT_S", 1
     )
     before = db.dump()
     with only(app, db.name) as stores, closing(type(db)(app)) as slow:
