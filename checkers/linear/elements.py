@@ -98,6 +98,7 @@ class ElementSearch(ResumableSearch):
         self._fewest_left = self._total
 
     def run(self, limits: Limits, max_configurations: int) -> Decision:
+        """Search until all completed removals are linearized, no move is left, or a limit is reached."""
         elements = self._elements
         steps = 0
         while self._fewest_left:

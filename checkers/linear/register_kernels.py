@@ -17,17 +17,17 @@ def search_register(kind: Any, a: Any, b: Any, invoked: Any, returned: Any, valu
 
     The columns are as in zones_kernels.Calls, with kind 3 for a failed compare-and-set. Value 0 is the initial value.
     """
-    class_of, kinds, first, second = register_classes(kind, a, b, returned, values)
-    events, operations, classes, table, now, spare, here, enough = tables(
-        class_of, kinds, first, second, invoked, returned, values
+    class_of, kinds, class_values, class_new_values = register_classes(kind, a, b, returned, values)
+    events, operations, classes, table, search, guard_bits, current, has_enough_slots = tables(
+        class_of, kinds, class_values, class_new_values, invoked, returned, values
     )
-    if not enough:
+    if not has_enough_slots:
         return CROWDED
-    now[LIMIT] = limit
-    rows, heads = room(64 + kind.size, spare.size)
+    search[LIMIT] = limit
+    rows, heads = room(64 + kind.size, guard_bits.size)
     status = FULL
     while status == FULL:
-        status = run(events, operations, classes, table, now, spare, here, rows, heads)
+        status = run(events, operations, classes, table, search, guard_bits, current, rows, heads)
         if status == FULL:
-            rows, heads = more_room(rows, now[ROW_COUNT])
+            rows, heads = more_room(rows, search[ROW_COUNT])
     return int(status)

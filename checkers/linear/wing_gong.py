@@ -137,6 +137,7 @@ class WingGong(ResumableSearch):
         self._untried = [self._choices()]
 
     def run(self, limits: Limits, max_configurations: int) -> Decision:
+        """Search until all completed operations are linearized, no choice is left, or a limit is reached."""
         if self._linearized_count == self._completed_count:
             return Decision(Validity.YES, self.algorithm, order=())
         choices = self._untried

@@ -19,6 +19,7 @@ class NodeLog:
         self.last_index = 0
 
     def take(self, event: dict[str, Any]) -> None:
+        """Apply the node's next event to this copy of its log."""
         kind = event["event"]
         if kind == "append":
             for index, term, _, digest in event["entries"]:

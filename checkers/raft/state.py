@@ -139,6 +139,7 @@ class State:
         return ""
 
     def _rows(self) -> Iterator[tuple[Any, ...]]:
+        """Yield the rows of a snapshot of this state."""
         yield "ticks", self._ticks
         for key, values in self._lists.items():
             for start in range(0, len(values), PIECE):

@@ -101,9 +101,10 @@ def failing_while_mixed(history: History, faults: Sequence[FaultWindow], calls: 
     }
 
     for when, spans in baselines.items():
-        for what, now, usual in _collapsed(mixed_calls, calls.kinds_within(spans)):
+        for group, while_mixed, usual in _collapsed(mixed_calls, calls.kinds_within(spans)):
             warning = (
-                f"while the versions were mixed and no fault was active, only {now.ok} of {now.total} {what}"
+                "while the versions were mixed and no fault was active,"
+                f" only {while_mixed.ok} of {while_mixed.total} {group}"
                 f" succeeded, against {usual.ok} of {usual.total} {when}: the versions may not work together."
                 " The report shows the errors"
             )

@@ -110,6 +110,7 @@ class _Observer:
         self.last_written: dict[tuple[int, int], int] = {}
 
     def run(self) -> Facts:
+        """Index all writes, judge all reads, and return the facts."""
         for transaction in range(self.columns.transactions):
             for op in self.columns.micro_ops(transaction):
                 if self.f[op] == WRITE:
@@ -201,6 +202,7 @@ class _Observer:
 
 class _RegisterObserver(_Observer):
     def read_all(self, transaction: int) -> None:
+        """Judge each read of a transaction against its own writes, its earlier reads, and the writes of others."""
         own_writes: dict[int, int] = {}
         first_reads: dict[int, int] = {}
         for op in self.columns.micro_ops(transaction):
@@ -262,6 +264,7 @@ class _ListObserver(_Observer):
     """
 
     def prepare(self, acknowledged: Sequence[int]) -> None:
+        """Find the transaction that appended each element, and the longest read of each list."""
         # Where reads may see what never committed, only committed elements are compared.
         counted_statuses = {OK} if self.allows_dirty_reads else {OK, INFO}
         self.appender: dict[int, int] = {}
@@ -290,6 +293,7 @@ class _ListObserver(_Observer):
         return [version for version in elements if version not in self.hidden] if self.hidden else elements
 
     def read_all(self, transaction: int) -> None:
+        """Judge each read of a transaction against the longest read, its own appends, and its earlier reads."""
         appends_by_key: dict[int, list[int]] = defaultdict(list)
         last_reads: dict[int, list[int]] = {}  # by key
         for op in self.columns.micro_ops(transaction):

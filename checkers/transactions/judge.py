@@ -90,6 +90,7 @@ class _TransactionJudge:
     prove: bool
 
     def run(self) -> None:
+        """Try the fast check, then look for anomalies in single reads, and then search for an order."""
         if self._is_decided_quickly() or not self._fits(_BYTES_PER_TRANSACTION):
             return
 

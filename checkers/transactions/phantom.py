@@ -101,6 +101,7 @@ class _GroupJudge:
         self._allows_phantoms = ALIASES.get(consistency, consistency) == "repeatable-read"
 
     def run(self) -> Outcome:
+        """Return the group's first anomaly, or an outcome without one if its absent rows can be explained."""
         anomaly = next(self._wrong_rows(), None) or next(self._changed_ranges(), None)
         if anomaly:
             return Outcome([anomaly])

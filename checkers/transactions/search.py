@@ -132,8 +132,16 @@ class OrderSearch:
         Each point is a pair of lists: the transactions that returned just before it, and those invoked just after it.
         """
         committed = self.facts.committed
-        events = [(self.invoked[t], True, t) for t in committed if self.invoked[t] >= 0]
-        events += [(self.returned[t], False, t) for t in committed if self.returned[t] != NEVER]
+        events = [
+            (self.invoked[transaction], True, transaction)
+            for transaction in committed
+            if self.invoked[transaction] >= 0
+        ]
+        events += [
+            (self.returned[transaction], False, transaction)
+            for transaction in committed
+            if self.returned[transaction] != NEVER
+        ]
 
         moments: list[tuple[list[int], list[int]]] = []
         # The two lists of the latest point. Invocations before the first return belong to no point.

@@ -116,11 +116,11 @@ def _longer(one: Operation, two: Operation) -> Operation:
 def _diverging(reads: Sequence[Operation]) -> Iterator[Explanation]:
     """Yield a contradiction if one read is no prefix of a longer one, or if a later read is shorter."""
     ordered = sorted(reads, key=lambda op: len(_elements(op)))
-    for short, long in pairwise(ordered):
-        if _elements(long)[: len(_elements(short))] != _elements(short):
+    for shorter_read, longer_read in pairwise(ordered):
+        if _elements(longer_read)[: len(_elements(shorter_read))] != _elements(shorter_read):
             yield Explanation(
                 "reads-diverge",
-                f"{outcome(short)}, and {outcome(long)}: neither is the beginning of the other",
+                f"{outcome(shorter_read)}, and {outcome(longer_read)}: neither is the beginning of the other",
             )
 
     by_return = sorted(reads, key=lambda op: op.returned)
@@ -313,14 +313,14 @@ def _only_appended(scene: Scene) -> Iterator[Explanation]:
                 )
 
     for first, second in combinations(gets, 2):
-        short, long = sorted((first, second), key=lambda op: len(op.result or ""))
-        if not (long.result or "").startswith(short.result or ""):
+        shorter_get, longer_get = sorted((first, second), key=lambda op: len(op.result or ""))
+        if not (longer_get.result or "").startswith(shorter_get.result or ""):
             yield Explanation(
                 "reads-diverge",
-                f"{outcome(short)}, and {outcome(long)}: neither is the beginning of the other",
+                f"{outcome(shorter_get)}, and {outcome(longer_get)}: neither is the beginning of the other",
             )
-        elif precedes(long, short) and long.result != short.result:
+        elif precedes(longer_get, shorter_get) and longer_get.result != shorter_get.result:
             yield Explanation(
                 "reads-go-back",
-                f"{outcome(short)}, but {outcome(long)} before it started, and there were only appends",
+                f"{outcome(shorter_get)}, but {outcome(longer_get)} before it started, and there were only appends",
             )

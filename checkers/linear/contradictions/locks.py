@@ -26,13 +26,13 @@ def mutex(scene: Scene) -> Iterator[Explanation]:
     """Yield the contradictions in the history of a plain lock, which any process may release."""
     releases = [op for op in scene.operations if op.f == "release"]
     acquires = scene.returned("acquire")
-    for one, two in combinations(acquires, 2):
-        start = min(one.invoked, two.invoked)
-        end = max(one.returned, two.returned)
+    for acquire, other in combinations(acquires, 2):
+        start = min(acquire.invoked, other.invoked)
+        end = max(acquire.returned, other.returned)
         if not any(release.returned > start and release.invoked < end for release in releases):
             yield Explanation(
                 "two-holders",
-                f"{with_process(one)} and {with_process(two)} both completed,"
+                f"{with_process(acquire)} and {with_process(other)} both completed,"
                 " and no release was in progress between the start"
                 " of the first and the end of the last, so both held the lock at the same time",
             )
@@ -78,12 +78,13 @@ def _describe_holder(scene: Scene, late: Operation) -> str:
 def fenced_mutex(scene: Scene) -> Iterator[Explanation]:
     """Yield the contradictions in the history of a lock whose holders get growing tokens."""
     acquires = scene.returned("acquire")
-    for one, two in combinations(acquires, 2):
-        early, late = (one, two) if one.returned < two.returned else (two, one)
-        if one.result == two.result:
+    for acquire, other in combinations(acquires, 2):
+        early, late = (acquire, other) if acquire.returned < other.returned else (other, acquire)
+        if acquire.result == other.result:
             yield Explanation(
                 "token-not-growing",
-                f"{with_process(one)} and {with_process(two)} were both given the token {value_text(one.result)}",
+                f"{with_process(acquire)} and {with_process(other)} were both given the token"
+                f" {value_text(acquire.result)}",
             )
         elif precedes(early, late) and late.result < early.result:
             yield Explanation(
@@ -105,17 +106,17 @@ def reentrant_mutex(scene: Scene) -> Iterator[Explanation]:
 def _across_processes(scene: Scene, acquires: list[Operation]) -> Iterator[Explanation]:
     """Yield the contradictions between acquires of different processes: they overlap, or their tokens do not grow."""
     held_until = _held_until(scene)
-    for one, two in permutations(acquires, 2):
-        if one.process == two.process:
+    for acquire, other in permutations(acquires, 2):
+        if acquire.process == other.process:
             continue
-        if overlaps := list(_two_holders(one, two, held_until)):
+        if overlaps := list(_two_holders(acquire, other, held_until)):
             yield from overlaps
-        elif two.result <= one.result and one.returned < held_until(two):
+        elif other.result <= acquire.result and acquire.returned < held_until(other):
             yield Explanation(
                 "token-not-growing",
-                f"{outcome(two)}, but {with_process(one)}, which returned {value_text(one.result)},"
+                f"{outcome(other)}, but {with_process(acquire)}, which returned {value_text(acquire.result)},"
                 " completed before process"
-                f" {two.process} started to release the lock, so it came first: tokens grow",
+                f" {other.process} started to release the lock, so it came first: tokens grow",
             )
 
 

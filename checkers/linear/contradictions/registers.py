@@ -186,10 +186,11 @@ def _stale(values: Values, observer: Operation, writes: list[Operation]) -> Iter
         return
     message = f"{outcome(observer)}, but {with_process(overwriter)} completed before it started"
     if writes:
-        each = named(writes[0]) if len(writes) == 1 else f"each of {all_named(writes)}"
+        write_names = named(writes[0]) if len(writes) == 1 else f"each of {all_named(writes)}"
         f = overwriter.called or overwriter.f
         message += (
-            f", and {each} completed before {f} #{overwriter.index} started, so {value_text(value)} was gone"
+            f", and {write_names} completed before {f} #{overwriter.index} started,"
+            f" so {value_text(value)} was gone"
         )
     elif value is not None:
         message += f", and no write of {value_text(value)} had started"
@@ -212,9 +213,11 @@ def _going_back(values: Values) -> Iterator[Explanation]:
 
             message = f"{outcome(early)}, and later {outcome(late)}"
             if old_writes:
-                each = named(old_writes[0]) if len(old_writes) == 1 else f"each of {all_named(old_writes)}"
+                write_names = (
+                    named(old_writes[0]) if len(old_writes) == 1 else f"each of {all_named(old_writes)}"
+                )
                 message += (
-                    f", though {each} completed before {named(new_writes[0])} started,"
+                    f", though {write_names} completed before {named(new_writes[0])} started,"
                     f" so {value_text(old)} was gone"
                 )
             elif old is not None:
