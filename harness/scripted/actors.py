@@ -10,11 +10,19 @@ from concurrent.futures import Future
 from pathlib import Path
 from queue import SimpleQueue
 from threading import Thread
+from typing import NamedTuple
 
 from crosswind.clusters.proxies.threads import Threads
 from crosswind.harness.scripted.loop import Loop
 
 Function = Callable[[], object]
+
+
+class _ActorThread(NamedTuple):
+    """A thread, and the queue of the calls that it runs. None in the queue ends the thread."""
+
+    thread: Thread
+    calls: SimpleQueue[Callable[[], None] | None]
 
 
 class Actors:
@@ -25,48 +33,49 @@ class Actors:
     """
 
     def __init__(self) -> None:
-        self._threads: dict[int, tuple[Thread, SimpleQueue[Callable[[], None] | None]]] = {}
+        self._threads: dict[int, _ActorThread] = {}
         self._loop = Loop(lambda: asyncio.sleep(0))
 
     def start(self, place: int, function: Function, loop: asyncio.AbstractEventLoop | None) -> Future[object]:
+        """Run a function in the thread for argument position `place`, and return the future of its result."""
         future: Future[object] = Future()
 
         def run() -> None:
             try:
                 result = function()
                 if inspect.isawaitable(result):
-                    work = _awaited(result)
-                    result = (
-                        asyncio.run_coroutine_threadsafe(work, loop).result() if loop else self._loop.do(work)
-                    )
+                    coroutine = _awaited(result)
+                    if loop:
+                        result = asyncio.run_coroutine_threadsafe(coroutine, loop).result()
+                    else:
+                        result = self._loop.do(coroutine)
                 future.set_result(result)
             except BaseException as error:
                 future.set_exception(error)
 
         if place not in self._threads:
             calls: SimpleQueue[Callable[[], None] | None] = SimpleQueue()
-            self._threads[place] = Thread(target=_serve, args=(calls,), name="actor", daemon=True), calls
-            self._threads[place][0].start()
-        self._threads[place][1].put(run)
+            thread = Thread(target=_serve, args=(calls,), name="actor", daemon=True)
+            self._threads[place] = _ActorThread(thread, calls)
+            thread.start()
+        self._threads[place].calls.put(run)
         return future
 
     def is_in_sleep(self, place: int) -> bool:
         """Return whether the sync function at position `place` is in `time.sleep`, and so will continue by itself."""
+        task = Path(f"/proc/self/task/{self._threads[place].thread.native_id}")
         try:
-            return (
-                "nanosleep" in Path(f"/proc/self/task/{self._threads[place][0].native_id}/wchan").read_text()
-            )
+            return "nanosleep" in (task / "wchan").read_text()
         except OSError:
             return False
 
     def computes(self, place: int) -> bool:
         """Return whether the function at position `place`, or a child process of it, is busy. False without /proc."""
-        task = Path(f"/proc/self/task/{self._threads[place][0].native_id}")
+        task = Path(f"/proc/self/task/{self._threads[place].thread.native_id}")
         try:
-            state, children = (
-                (task / "stat").read_bytes().rpartition(b") ")[2],
-                (task / "children").read_text(),
-            )
+            # The state follows the thread's name, which is in parentheses. R is running, and D waits for a disk.
+            _, _, state = (task / "stat").read_bytes().rpartition(b") ")
+            children = (task / "children").read_text()
         except OSError:
             return False
         with contextlib.closing(Threads(*map(int, children.split()))) as programs:

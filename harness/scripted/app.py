@@ -64,18 +64,13 @@ def start(
     cluster, object_store: where the orchestrator runs, and whether it has MinIO
     """
     __tracebackhide__ = True
-    described = system_of(system, roles)
+    description = system_of(system, roles)
     seed = seed_of_test() if seed is None else seed
-    links = links_to_decrypt(decrypt, described)
-    return App(
-        described,
-        seed,
-        maker(
-            described, seed, nodes, cluster, network=network, disks=disks, store=object_store, decrypt=links
-        ),
-        disks=disks,
-        given=system,
+    links = links_to_decrypt(decrypt, description)
+    make_cluster = maker(
+        description, seed, nodes, cluster, network=network, disks=disks, store=object_store, decrypt=links
     )
+    return App(description, seed, make_cluster, disks=disks, given=system)
 
 
 class App:
@@ -93,9 +88,9 @@ class App:
     def __init__(self, system: Any, seed: int, make: Maker, *, disks: bool, given: object = None) -> None:
         self.system = system
         self.seed = seed
-        self._make = make
+        self._make_cluster = make
         self._disks = disks
-        self._given = given
+        self._system_argument = given
         self._early: Session | None = None
         self._started: tuple[Session, Steps] | None = None
         self._together: Together
@@ -114,8 +109,8 @@ class App:
         __tracebackhide__ = True
         try:
             if self._session.decryption and not isinstance(error, KeyboardInterrupt):
-                for doubt in self._session.loop.do(self._session.decryption.check()):
-                    self._session.tell(doubt)
+                for warning in self._session.loop.do(self._session.decryption.check()):
+                    self._session.tell(warning)
             if error is None:
                 self._session.loop.do(self._session.finish())
             elif not isinstance(error, KeyboardInterrupt):
@@ -143,17 +138,17 @@ class App:
             raise PlanError(
                 "this system is already running; to start another instance, call crosswind.start again"
             )
-        early = self._early
+        early_session = self._early
         try:
-            if early and early.loop.do(early.has_started_early()):
+            if early_session and early_session.loop.do(early_session.has_started_early()):
                 self._early = None
-                return early
+                return early_session
         finally:
             cancel_early_start(self)
         return Session(self.system, self.seed)
 
     async def _start(self, session: Session) -> None:
-        await session.start(self._make)
+        await session.start(self._make_cluster)
         self._together = Together(session)
         self._started = session, Steps(session.cluster, self.seed, disks=self._disks)
 
@@ -217,20 +212,20 @@ class App:
         if isinstance(cluster, Described):
             return cluster.node(name) if direct else cluster.for_clients(name)
         site = cluster.client_sites[0]
-        known = cluster.addresses(site) | cluster.worker_addresses(site)
-        book = {"grpc": Address(known[name])} if name in known else {}
-        return Node(name, self.directory / name, book, book, role=self.roles[name])
+        addresses = cluster.addresses(site) | cluster.worker_addresses(site)
+        ports = {"grpc": Address(addresses[name])} if name in addresses else {}
+        return Node(name, self.directory / name, ports, ports, role=self.roles[name])
 
     def address(self, name: str, port: str | None = None, *, direct: bool = False) -> Address:
         """Return the address at which the test reaches a node. port: the port's name; by default the first port"""
-        book = self.node(name, direct=direct).address
-        port = port or next(iter(book), "")
-        if port not in book:
+        ports = self.node(name, direct=direct).address
+        port = port or next(iter(ports), "")
+        if port not in ports:
             raise PlanError(
                 f"{name} has no port {port}".strip()
-                + f"; its role has these ports: {', '.join(book) or 'none'}"
+                + f"; its role has these ports: {', '.join(ports) or 'none'}"
             )
-        return book[port]
+        return ports[port]
 
     def leader(self, within_s: float = 15.0) -> str:
         """Wait for a leader that no fault has paused or ended, and return its name."""
@@ -254,11 +249,12 @@ class App:
     def bypasses(self) -> list[str]:
         """Return a sentence for each case in which a node's traffic was seen to bypass the proxied links."""
         cluster = self._session.cluster
-        around = self._session.loop.do(cluster.bypasses()) if hasattr(cluster, "bypasses") else []
-        return [
-            *around,
-            *(self._session.loop.do(cluster.unwatched()) if hasattr(cluster, "unwatched") else []),
-        ]
+        sentences: list[str] = []
+        if hasattr(cluster, "bypasses"):
+            sentences += self._session.loop.do(cluster.bypasses())
+        if hasattr(cluster, "unwatched"):
+            sentences += self._session.loop.do(cluster.unwatched())
+        return sentences
 
     def strangers(self, *, closely: bool = False) -> list[tuple[str, str]]:
         """Return (node, address) for each connection that a node made to a server outside the system's roles.
@@ -295,7 +291,7 @@ class App:
         They are the actors A, B, … whose requests `explore(…, "race")` and `in_order` put in order.
         """
         __tracebackhide__ = True
-        self._parts()
+        self._parts()  # This raises if the system has not started.
         return self._together.call(functions)
 
     def in_order(self, order: str = "") -> InOrder:
@@ -305,7 +301,7 @@ class App:
                cannot go on is skipped. After the order, each actor goes on for as long as it can
         """
         __tracebackhide__ = True
-        self._parts()
+        self._parts()  # This raises if the system has not started.
         return InOrder(self._together, order)
 
     # Faults.
@@ -344,11 +340,13 @@ class App:
         if isinstance(kind, str) and ":" in kind and source == "":
             kind, _, source = kind.partition(":")
         ends = " -> ".join(str(end) for end in (source, target) if end)
+        # The fault is aimed at one exchange if any of these arguments differs from its default.
         is_aimed = (at, exact, nth, before, after) != ("", False, 1, False, None)
         if not self._hits_one_exchange(kind, target, options, is_aimed=is_aimed):
             nemesis = self._nemesis(kind)
             steps = self._steps.of(nemesis, source or getattr(kind, "aim", source), target, options)
             return OfSteps(self._session, f"{nemesis.name} {ends}".strip(), steps)
+
         if kind not in (*AT_EXCHANGE, "reset"):
             raise PlanError(
                 f"{kind} is not a fault on one exchange; choose from: {', '.join(AT_EXCHANGE)}, reset"
@@ -359,28 +357,35 @@ class App:
         wait_s = seconds("wait_s", wait_s)
         late_s = seconds("late_s", late_s)
         aim = Aim(kind, links, at, exact, nth, wait_s, distinct, before, after, late_s)
-        for node in {server for _, server in links} & set(self.external) if kind == "restart" else ():
+        external_servers = {server for _, server in links} & set(self.external)
+        if kind == "restart" and external_servers:
             raise PlanError(
-                f"{node} is an external server, so Crosswind cannot restart it;"
+                f"{next(iter(external_servers))} is an external server, so Crosswind cannot restart it;"
                 " make it a role that Crosswind starts"
             )
         return AtExchange(self._session, f"{kind} {ends}", aim, self._steps)
 
     def _hits_one_exchange(self, kind: Any, target: Names, options: Facts, *, is_aimed: bool) -> bool:
-        if kind in ("lose-reply", "close") and not is_aimed:  # these are faults of runs, too
+        """Tell whether a fault hits one exchange, as opposed to being the steps of a nemesis."""
+        if kind in ("lose-reply", "close") and not is_aimed:  # A nemesis has each of these names too.
             return bool(target and not options and getattr(self._session.cluster, "traps", None))
         return is_aimed or kind in tuple(AT_EXCHANGE)
 
     def _nemesis(self, kind: Any) -> Nemesis:
+        """Return the nemesis for a fault's name, or register a user-defined fault. Raises PlanError."""
         if hasattr(kind, "inject") and isinstance(self._session.cluster, Described):
-            own = instance(kind)
-            known = self._session.own_faults
-            name = f"{getattr(own, 'name', type(own).__name__)} #{len(known) + 1}"
-            return known.setdefault(name, OwnFault(name, own))
-        if kind not in (able := self._steps.supported()):
-            able += AT_EXCHANGE if getattr(self._session.cluster, "traps", None) else ()
+            user_fault = instance(kind)
+            user_faults = self._session.own_faults
+            name = f"{getattr(user_fault, 'name', type(user_fault).__name__)} #{len(user_faults) + 1}"
+            user_faults[name] = OwnFault(name, user_fault)
+            return user_faults[name]
+
+        supported_faults = self._steps.supported()
+        if kind not in supported_faults:
+            if getattr(self._session.cluster, "traps", None):
+                supported_faults += AT_EXCHANGE
             raise PlanError(
-                f"this system has no fault {kind!r}; it supports: {', '.join(dict.fromkeys(able))}"
+                f"this system has no fault {kind!r}; it supports: {', '.join(dict.fromkeys(supported_faults))}"
             )
         return NEMESES[kind]
 
@@ -402,11 +407,10 @@ class App:
     def reset(self, a: Names, b: Names) -> int:
         """Reset the connections between `a` and `b` now, and return their number. Raises NoEffect if none opens."""
         __tracebackhide__ = True
-        with OfSteps(
-            self._session, f"reset {a} -> {b}", self._steps.of(self._nemesis("reset"), a, b, {})
-        ) as done:
+        steps = self._steps.of(self._nemesis("reset"), a, b, {})
+        with OfSteps(self._session, f"reset {a} -> {b}", steps) as block:
             pass
-        return sum(each.facts["reset_connections"] for each in done.evidence)
+        return sum(evidence.facts["reset_connections"] for evidence in block.evidence)
 
 
 def start_early(
@@ -422,27 +426,28 @@ def start_early(
     """
     if type(app._session.cluster) is not SystemCluster or app._session.decryption or app._disks:
         return None
-    roles = choose(app._given, app.system)
+    roles = choose(app._system_argument, app.system)
     if not roles:
         return None
     successor = make_next()
-    early = successor._early = Session(successor.system, successor.seed)
-    early.loop.do(early.start_early(successor._make, roles))
+    session = Session(successor.system, successor.seed)
+    successor._early = session
+    session.loop.do(session.start_early(successor._make_cluster, roles))
     return successor
 
 
 def without_delay(make_app: Callable[[], App]) -> App:
     """Return an `App` whose links add no delay. A request may have hundreds of statements, and a migration far more."""
     app = make_app()
-    make = app._make
+    make_cluster = app._make_cluster
 
-    def made(directory: Path) -> Any:
-        cluster = make(directory)
+    def make_cluster_without_delay(directory: Path) -> Any:
+        cluster = make_cluster(directory)
         if isinstance(cluster, SystemCluster):
             cluster.delay_s = 0.0
         return cluster
 
-    app._make = made
+    app._make_cluster = make_cluster_without_delay
     return app
 
 

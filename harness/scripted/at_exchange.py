@@ -132,6 +132,7 @@ class AtExchange(Block):
         self._traps = traps_of(session)
         self._aim = aim
         self._steps = steps
+        # The number of this fault's trap in the proxies. It is negative until the block begins.
         self._number = -1
         super().__init__(session, name)
 
@@ -140,13 +141,14 @@ class AtExchange(Block):
         self.hit = None
         self.error = ""
         self.waited = False
-        self._first = first = aim.after if isinstance(aim.after, AtExchange) else None
-        if first and (first._number < 0 or first._session is not self._session):
+        earlier = aim.after if isinstance(aim.after, AtExchange) else None
+        self._earlier_fault = earlier
+        if earlier and (earlier._number < 0 or earlier._session is not self._session):
             raise PlanError(
                 "the fault in `after` has not begun on this system; put this `with` block inside the block of"
                 " that fault"
             )
-        self._number, self._since = await self._traps.set(
+        self._number, self._log_start = await self._traps.set(
             aim.kind,
             aim.links,
             aim.at,
@@ -154,10 +156,10 @@ class AtExchange(Block):
             nth=aim.nth,
             distinct=aim.distinct,
             before=aim.before,
-            after=first._number if first else None,
+            after=earlier._number if earlier else None,
             late_s=aim.late_s,
         )
-        self._struck = asyncio.Event()
+        self._has_hit = asyncio.Event()
         self._following = self._session.loop.spawn(self._follow())
 
     async def _follow(self) -> str:
@@ -167,25 +169,31 @@ class AtExchange(Block):
         hit = await self._traps.hit(self._number)
         if not hit:
             session.tell(f"{self._name} hit nothing")
-            return await self._missed()
+            return await self._explain_miss()
         self.hit = hit["label"]
         self.error = hit["error"]
-        self._struck.set()
-        gives = f" gives {self.error}" if self.error else ""
-        session.tell(f"{kind} {hit['source']} -> {hit['target']}: {self.hit}{gives}")
+        self._has_hit.set()
+        error_note = f" gives {self.error}" if self.error else ""
+        session.tell(f"{kind} {hit['source']} -> {hit['target']}: {self.hit}{error_note}")
+
         if kind in KILLS:
-            return await self._revive((hit["source"], hit["target"])[KILLS[kind]])
-        return await self._await_caller(hit["source"]) if kind == "late-reply" else ""
+            link = hit["source"], hit["target"]
+            killed_node = link[KILLS[kind]]
+            return await self._revive(killed_node)
+        if kind == "late-reply":
+            return await self._await_caller(hit["source"])
+        return ""
 
     async def _revive(self, node: str) -> str:
-        """Prove that the proxy has killed a node, and start it again."""
+        """Prove that the proxy has killed a node, and start it again. Return why the proof failed, or ""."""
         session = self._session
         is_starting = node in session.reviving.values()
         session.reviving[self] = node
         if self._aim.kind == "restart":
             session.restarted_s = math.inf
         try:
-            if is_starting:  # for the nemesis, it is still down from the fault before
+            if is_starting:
+                # The nemesis still counts the node as down from the previous fault, so use the cluster directly.
                 killed = await session.cluster.kill([node], lose_unsynced=False)
                 started = await session.cluster.start_nodes([node])
                 return "; ".join(not_gone(killed, [node]) + not_replaced(killed, started, [node]))
@@ -200,6 +208,7 @@ class AtExchange(Block):
         return "" if evidence.took_effect else evidence.summary
 
     async def _await_caller(self, caller: str) -> str:
+        """Wait for the caller to give up on a late reply. Return why the fault had no effect, or "" if it gave up."""
         self._session.delaying[self] = caller
         self._session.holding[self] = partial(self._traps.is_silent, self._number)
         try:
@@ -212,9 +221,9 @@ class AtExchange(Block):
 
     async def end(self, *, failed: bool) -> str:
         if not failed and not self.hit:
-            if self._first:  # the recovery from it may take longer than wait_s
-                await self._first._await_hit()
-                await self._first._await_revival()
+            if self._earlier_fault:  # The recovery from that fault may take longer than wait_s.
+                await self._earlier_fault._await_hit()
+                await self._earlier_fault._await_revival()
             await self._await_hit()
         await self._traps.remove(self._number)
         # A test that has left the block without its reply has given up.
@@ -227,9 +236,11 @@ class AtExchange(Block):
         return await self._following
 
     async def _await_hit(self) -> None:
-        struck = self._session.loop.spawn(self._struck.wait())
-        await asyncio.wait([struck, self._following], timeout=self._aim.wait_s, return_when="FIRST_COMPLETED")
-        struck.cancel()
+        hit_task = self._session.loop.spawn(self._has_hit.wait())
+        await asyncio.wait(
+            [hit_task, self._following], timeout=self._aim.wait_s, return_when="FIRST_COMPLETED"
+        )
+        hit_task.cancel()
 
     async def _await_revival(self) -> None:
         if self.hit and self._aim.kind in KILLS:
@@ -241,33 +252,50 @@ class AtExchange(Block):
     def is_silent(self) -> bool:
         return self._session.loop.do(self._traps.is_silent(self._number))
 
-    async def _missed(self) -> str:
+    async def _explain_miss(self) -> str:
         """Describe the traffic that was seen when no exchange matched. Omit the text of `at`, which may be a secret."""
         aim = self._aim
-        log = await seen(self._session, self._since)
-        ours = [each for each in log if (each.source, each.target) in aim.links]
-        last = {each.number: each for each in ours or log}  # a reply's label has its request's
-        lines = Counter(f"{each.source} -> {each.target}: {each.label}" for each in last.values())
-        listed = [f"  {line}" + (f" ({times} times)" if times > 1 else "") for line, times in lines.items()]
-        if len(listed) > MOST_LISTED:
-            listed[MOST_LISTED:] = [f"  and {len(listed) - MOST_LISTED} more"]
-        side = "request" if aim.before else SIDES[aim.kind]
-        if not ours:
-            why = "nothing crossed this link; callers must dial app.address(…), or the role's {placeholder}"
-            why += ADVERTISE
-        elif self._first and not self._first.hit:
-            why = "the fault in `after` hit nothing"
-        elif aim.kind == "error-reply":
-            errors = dict.fromkeys(f"{each.label} ({each.error})" for each in ours if each.error)
-            able = ", ".join(list(errors)[:MOST_LISTED]) or "none"
-            why = f"no exchange that matched `at` has a passing error; these have one: {able}"
-        elif tls := next((each for each in ours if each.protocol == "tls"), None):
-            link = " -> ".join(self._steps.roles.get(end, end) for end in (tls.source, tls.target))
-            why = tls.problem or f'the traffic is encrypted; pass decrypt="{link}" to crosswind.start'
-        else:
-            why = (
-                f"no {side} matched `at`" if aim.nth == 1 else f"fewer than {aim.nth} exchanges matched `at`"
-            )
-        return "\n".join(
-            [why + (". Seen:" if listed else ""), *listed, *await self._session.cluster.bypasses()]
+        log = await seen(self._session, self._log_start)
+        on_link = [message for message in log if (message.source, message.target) in aim.links]
+
+        # The label of a reply includes that of its request, so the last message of each exchange is enough.
+        last_messages = {message.number: message for message in on_link or log}
+        counts = Counter(
+            f"{message.source} -> {message.target}: {message.label}" for message in last_messages.values()
         )
+        lines = [f"  {line}" + (f" ({count} times)" if count > 1 else "") for line, count in counts.items()]
+        if len(lines) > MOST_LISTED:
+            lines[MOST_LISTED:] = [f"  and {len(lines) - MOST_LISTED} more"]
+
+        headline = self._reason_for_miss(on_link)
+        if lines:
+            headline += ". Seen:"
+        return "\n".join([headline, *lines, *await self._session.cluster.bypasses()])
+
+    def _reason_for_miss(self, on_link: list[Seen]) -> str:
+        """Return why no exchange matched. on_link: the messages that crossed the links of the fault"""
+        aim = self._aim
+        if not on_link:
+            return (
+                "nothing crossed this link; callers must dial app.address(…), or the role's {placeholder}"
+                + ADVERTISE
+            )
+        if self._earlier_fault and not self._earlier_fault.hit:
+            return "the fault in `after` hit nothing"
+        if aim.kind == "error-reply":
+            errors = dict.fromkeys(
+                f"{message.label} ({message.error})" for message in on_link if message.error
+            )
+            candidates = ", ".join(list(errors)[:MOST_LISTED]) or "none"
+            return f"no exchange that matched `at` has a passing error; these have one: {candidates}"
+
+        encrypted = next((message for message in on_link if message.protocol == "tls"), None)
+        if encrypted:
+            link = " -> ".join(
+                self._steps.roles.get(end, end) for end in (encrypted.source, encrypted.target)
+            )
+            return encrypted.problem or f'the traffic is encrypted; pass decrypt="{link}" to crosswind.start'
+        if aim.nth != 1:
+            return f"fewer than {aim.nth} exchanges matched `at`"
+        side = "request" if aim.before else SIDES[aim.kind]
+        return f"no {side} matched `at`"

@@ -56,16 +56,18 @@ class Block(ABC):
 
     def __exit__(self, kind: object, error: BaseException | None, trace: object) -> None:
         __tracebackhide__ = True
-        if isinstance(error, KeyboardInterrupt):  # mostly, the cluster ends next
+        if isinstance(
+            error, KeyboardInterrupt
+        ):  # The cluster usually stops next, so do not end the fault now.
             self._session.interrupted.append(partial(self.end, failed=True))
             return
-        unproven = self._session.loop.do(self.end(failed=error is not None))
+        why_unproven = self._session.loop.do(self.end(failed=error is not None))
         if error is not None:
             self._session.explain(error)
             return
         self._session.loop.do(self._session.check())
-        if unproven:
-            raise NoEffect(f"{self._name} had no effect: {self._session.secrets.hide(unproven)}")
+        if why_unproven:
+            raise NoEffect(f"{self._name} had no effect: {self._session.secrets.hide(why_unproven)}")
 
     async def __aenter__(self) -> Self:
         entering = asyncio.ensure_future(asyncio.to_thread(self.__enter__))
@@ -97,13 +99,14 @@ class OfSteps(Block):
             self._expect_free(step)
         self._session.active += self._steps
         try:
-            await self._all(self._steps)
+            await self._run_concurrently(self._steps)
         except ClusterError:
             with contextlib.suppress(ClusterError):
                 await self.end(failed=True)
             raise
 
     def _expect_free(self, step: Step) -> None:
+        """Raise PlanError if an active fault already holds the step's node or links. A paused node may be killed."""
         state = in_force(self._session.cluster).silenced.get(step.aim)
         if state and (state, step.nemesis) != ("paused", "kill"):
             raise PlanError(
@@ -123,18 +126,19 @@ class OfSteps(Block):
         self.evidence = []
         for step in self._steps:
             self._session.active.remove(step)
-        for role in dict.fromkeys([*roles.values(), None]):  # in the order in which roles start
+        # Heal the roles in the order in which they start. None stands for the steps that aim at no node.
+        for role in dict.fromkeys([*roles.values(), None]):
             heals = [replace(step, action="heal") for step in self._steps if roles.get(step.aim) == role]
-            self.evidence += await self._all(heals)
-        unproven = "; ".join(each.summary for each in self.evidence if not each.took_effect)
-        self.hit = None if unproven else "; ".join(each.summary for each in self.evidence)
-        return unproven
+            self.evidence += await self._run_concurrently(heals)
+        why_unproven = "; ".join(evidence.summary for evidence in self.evidence if not evidence.took_effect)
+        self.hit = None if why_unproven else "; ".join(evidence.summary for evidence in self.evidence)
+        return why_unproven
 
-    async def _all(self, steps: Sequence[Step]) -> list[Evidence]:
+    async def _run_concurrently(self, steps: Sequence[Step]) -> list[Evidence]:
         """Run the steps concurrently, since a replica may become ready only when the other replicas run too."""
-        acts = [self._session.loop.spawn(self._session.act(step)) for step in steps]
-        await asyncio.gather(*acts, return_exceptions=True)
-        evidence = [act.result() for act in acts]
+        tasks = [self._session.loop.spawn(self._session.act(step)) for step in steps]
+        await asyncio.gather(*tasks, return_exceptions=True)
+        evidence = [task.result() for task in tasks]
         if steps:
             await self._session.recover()
         return evidence

@@ -44,11 +44,11 @@ def system_of(given: Any, roles: Mapping[str, Any]) -> Any:
         system = instance(load(str(given)) if isinstance(given, (str, Path)) else given)
     except LoadError as error:
         raise PlanError(str(error)) from None
-    said = Description.of(system)
-    if said.way is None:
+    description = Description.of(system)
+    if description.way is None:
         raise PlanError(
             f"{type(system).__name__} is not a system: expected a class with one of {', '.join(WAYS)},"
-            f" or roles, as in start(db=crosswind.Redis()){said.hint()}"
+            f" or roles, as in start(db=crosswind.Redis()){description.hint()}"
         )
     return system
 
@@ -78,42 +78,50 @@ def maker(
     if type(nodes) is not int or not 1 <= nodes <= MOST_OF_A_ROLE:
         raise PlanError(f"nodes is {nodes!r}; expected a number from 1 to {MOST_OF_A_ROLE}")
     if system == ORCHESTRATOR:
-        plan = Plan(
-            "register", ("kill", *["power-off"] * disks, *["minio"] * store), seed, cluster, nodes=nodes
-        )
+        # The plan starts the cluster with what these faults need.
+        faults = ["kill"]
+        if disks:
+            faults.append("power-off")
+        if store:
+            faults.append("minio")
+        plan = Plan("register", tuple(faults), seed, cluster, nodes=nodes)
         if plan.cluster == SIMULATOR:
             raise PlanError(
                 'a script needs real time, so it cannot run in the simulator; use cluster="local" or "docker"'
             )
         plan.subject.check_machine(plan)
         return lambda directory: system_under_test(plan).cluster(plan, directory)
+
     if cluster != "local" or store:
         raise PlanError("only the orchestrator has the options `cluster` and `object_store`; leave them out")
-    said = Description.of(system)
-    warn(misspelled(said))
+    description = Description.of(system)
+    warn(misspelled(description))
     # With `nodes`, a script has the faults of a run, which act on packets and disks, unless it asks otherwise.
-    is_stack = said.way == "compose" and (said.nodes is None or network == SIDE_CONTAINER)
-    network = for_script(said, None if is_stack and network == SIDE_CONTAINER else network)
-    backend = StackCluster if is_stack else backend_of(said, network)
-    backend.check(said)
-    check_installed(said)
+    is_stack = description.way == "compose" and (description.nodes is None or network == SIDE_CONTAINER)
+    if is_stack and network == SIDE_CONTAINER:
+        network = None
+    network = for_script(description, network)
+    backend = StackCluster if is_stack else backend_of(description, network)
+    backend.check(description)
+    check_installed(description)
     host.check_limits()
+
     if is_stack:
         if disks:
             raise PlanError(
                 "disks=True needs `nodes` in the system's class, and does not work with"
                 f" network={SIDE_CONTAINER!r}"
             )
-        return partial(_new_stack, said, seed)
-    how: dict[str, Any] = {"scripted": True, "decrypt": decrypt}
+        return partial(_new_stack, description, seed)
+    cluster_options: dict[str, Any] = {"scripted": True, "decrypt": decrypt}
     if disks:
         if not hasattr(backend, "check_disks"):
             raise PlanError(
                 "Crosswind cannot replace the disks of a system that is already running; leave disks=True out"
             )
         backend.check_disks()
-        how["disks"] = True
-    return partial(new_cluster, said, network, seed, nodes, **how)
+        cluster_options["disks"] = True
+    return partial(new_cluster, description, network, seed, nodes, **cluster_options)
 
 
 def _new_stack(system: Description, seed: int, directory: Path) -> StackCluster:

@@ -13,14 +13,15 @@ class LogChecks:
 
     def __init__(self, cluster: object) -> None:
         self._logs = cluster.logs if isinstance(cluster, Described) and cluster.logs.facts() else None
-        self._told: set[int | None] = set()
+        self._reported_times_ns: set[int | None] = set()
 
     async def matches(self, *, ended: bool = False) -> list[str]:
         """Return a message for each node's first log line that matches a pattern. Skip matches returned before."""
         verdict = await self._verdict(ended)
-        new = [it for it in (verdict.anomalies if verdict else ()) if it.time_ns not in self._told]
-        self._told |= {it.time_ns for it in new}
-        return [it.message for it in new]
+        anomalies = verdict.anomalies if verdict else ()
+        new_anomalies = [anomaly for anomaly in anomalies if anomaly.time_ns not in self._reported_times_ns]
+        self._reported_times_ns |= {anomaly.time_ns for anomaly in new_anomalies}
+        return [anomaly.message for anomaly in new_anomalies]
 
     async def doubt(self) -> str:
         """Return why the logs could not be searched, or "" if they could. Emit warnings for smaller problems."""

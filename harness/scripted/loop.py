@@ -14,8 +14,8 @@ from crosswind.harness.scripted.errors import Crashed, NoEffect
 from crosswind.reports.secrets import hide_in
 
 T = TypeVar("T")
-# Their messages say all; a traceback through the loop would only hide them.
-_TOLD = (ClusterError, PlanError, Crashed, NoEffect)
+# The messages of these errors say everything. A traceback through the loop would only hide them.
+_SELF_EXPLANATORY_ERRORS = (ClusterError, PlanError, Crashed, NoEffect)
 
 
 class Loop:
@@ -26,7 +26,7 @@ class Loop:
 
     def __init__(self, last: Callable[[], Awaitable[None]]) -> None:
         self._loop = asyncio.new_event_loop()
-        self._work: set[asyncio.Task[Any]] = set()
+        self._tasks: set[asyncio.Task[Any]] = set()
         self._closing = asyncio.Event()
         self._closed: Future[None] = Future()
         self.is_open = True
@@ -44,15 +44,15 @@ class Loop:
 
         try:
             return asyncio.run_coroutine_threadsafe(tracked(), self._loop).result()
-        except _TOLD as error:
+        except _SELF_EXPLANATORY_ERRORS as error:
             hide_in(error)
             raise error.with_traceback(None) from None
 
     def spawn(self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
         """Start a task that `close` will cancel. Call this method only from the loop's thread."""
         task = asyncio.create_task(work)
-        self._work.add(task)
-        task.add_done_callback(self._work.discard)
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
         return task
 
     def close(self) -> None:
@@ -62,13 +62,13 @@ class Loop:
             self._loop.call_soon_threadsafe(self._closing.set)
         self._closed.result()
 
-    def _run(self, last: Callable[[], Awaitable[None]]) -> None:
+    def _run(self, on_close: Callable[[], Awaitable[None]]) -> None:
         async def serve() -> None:
             await self._closing.wait()
-            for task in self._work:
+            for task in self._tasks:
                 task.cancel()
-            await asyncio.gather(*self._work, return_exceptions=True)
-            await last()
+            await asyncio.gather(*self._tasks, return_exceptions=True)
+            await on_close()
 
         try:
             with asyncio.Runner(loop_factory=lambda: self._loop) as runner:

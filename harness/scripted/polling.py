@@ -22,11 +22,13 @@ from dataclasses import dataclass, field
 from crosswind.clusters.facts import Facts
 from crosswind.reports.exploration.order import Step
 
+# The outcomes of a request that found nothing, or that failed.
 NOTHING = ("empty", "0", "error")
-# The most requests between two of one poll.
-_BETWEEN = 3
-# The most requests of one round with the same name and data. A loop without a pause may differ only in a timestamp.
-_MOST_SIMILAR = 6
+# The maximum number of other requests between two repeats of one poll.
+_MAX_REQUESTS_BETWEEN = 3
+# The maximum number of requests in one round that have the same name and data. There is a limit because the requests
+# of a loop without a pause may differ only in a timestamp.
+_MAX_SIMILAR = 6
 
 
 @dataclass(eq=False, slots=True)
@@ -62,8 +64,8 @@ class Request:
     def is_fruitless(self) -> bool:
         """Tell whether the request only read data, or got an empty answer like that of a failed attempt."""
         facts = self.facts
-        frees = facts["label"].startswith(("COMMIT", "ROLLBACK"))
-        return bool(facts["harmless"] or (facts["outcome"] in NOTHING and not frees))
+        releases_locks = facts["label"].startswith(("COMMIT", "ROLLBACK"))
+        return bool(facts["harmless"] or (facts["outcome"] in NOTHING and not releases_locks))
 
     @property
     def has_changed(self) -> bool:
@@ -88,10 +90,12 @@ def repeated(request: Request, taken: Sequence[Request], *, is_function: bool) -
     Return None if there is no such request, or if any request has succeeded since then.
     """
     slept = request.slept
-    for earlier in itertools.takewhile(lambda it: it.is_fruitless, reversed(taken)):
+    for earlier in itertools.takewhile(lambda earlier: earlier.is_fruitless, reversed(taken)):
         if earlier.actor == request.actor:
-            is_equal = earlier.facts["content"] == request.facts["content"]
-            if slept and (is_equal if is_function else earlier.kind == request.kind):
+            has_same_content = earlier.facts["content"] == request.facts["content"]
+            # A worker's polls may contain timestamps, so only their kind is compared.
+            is_same = has_same_content if is_function else earlier.kind == request.kind
+            if slept and is_same:
                 return earlier
             slept |= earlier.slept
     return None
@@ -102,17 +106,23 @@ def function_polls(request: Request, taken: Sequence[Request], *, is_alone: bool
 
     is_alone: whether no other actor is active. The function is then unlikely to be waiting for another actor
     """
-    same = between = 0
+    equal_requests = 0
+    requests_between = 0
     for earlier in reversed(taken):
-        if earlier.is_news_to(request.actor) or between > _BETWEEN:
+        if earlier.is_news_to(request.actor) or requests_between > _MAX_REQUESTS_BETWEEN:
             break
-        if earlier.actor == request.actor:
-            is_same = earlier.facts["content"] == request.facts["content"]
-            same = same + is_same
-            between = 0 if is_same else between + 1
+        if earlier.actor != request.actor:
+            continue
+        if earlier.facts["content"] == request.facts["content"]:
+            equal_requests += 1
+            requests_between = 0
+        else:
+            requests_between += 1
+
+    # The module's docstring explains these limits. They count the earlier requests, without this one.
     if has_slept(request, taken) and not is_alone:
-        return same >= 2 or _repeats(request, taken) >= 5
-    return same >= 12 or _repeats(request, taken) >= 30
+        return equal_requests >= 2 or _count_similar(request, taken) >= 5
+    return equal_requests >= 12 or _count_similar(request, taken) >= 30
 
 
 def has_slept(request: Request, taken: Sequence[Request]) -> bool:
@@ -120,35 +130,43 @@ def has_slept(request: Request, taken: Sequence[Request]) -> bool:
 
     Equal requests without a sleep between them usually come from different lines of code, and are not a poll.
     """
-    return any(it.slept for it in (*taken[-2 * _BETWEEN :], request) if it.actor == request.actor)
+    recent_requests = (*taken[-2 * _MAX_REQUESTS_BETWEEN :], request)
+    return any(recent.slept for recent in recent_requests if recent.actor == request.actor)
 
 
 def worker_polls(request: Request, taken: Sequence[Request], *, have_ended: bool) -> bool:
     """Tell whether a worker is polling for a job and cannot find one. have_ended: whether the functions have ended"""
-    if not have_ended and not any(it.is_news_to(request.actor) or it.actor == request.actor for it in taken):
+    actor = request.actor
+    # The worker's first request cannot find a job if no step has changed anything yet.
+    if not have_ended and not any(earlier.is_news_to(actor) or earlier.actor == actor for earlier in taken):
         return True
-    same = []
+
+    # Collect the worker's requests with this label since the last change, the latest first.
+    same_requests = []
     for earlier in reversed(taken):
-        is_own = earlier.actor == request.actor
-        if earlier.is_news_to(request.actor) and not (is_own and request.slept):
+        is_by_worker = earlier.actor == actor
+        if earlier.is_news_to(actor) and not (is_by_worker and request.slept):
             break
-        same += [earlier] * (is_own and earlier.facts["label"] == request.facts["label"])
-    if same and request.slept:
+        if is_by_worker and earlier.facts["label"] == request.facts["label"]:
+            same_requests.append(earlier)
+
+    if same_requests and request.slept:
         return True
-    if same and same[0].facts["outcome"] in NOTHING:  # a job, too, may find nothing twice
-        return len(same) > 2 or not have_ended
-    return _repeats(request, taken) >= 20
+    if same_requests and same_requests[0].facts["outcome"] in NOTHING:
+        # A worker that runs a job may also find nothing twice.
+        return len(same_requests) > 2 or not have_ended
+    return _count_similar(request, taken) >= 20
 
 
 def may_go_early(request: Request, taken: Sequence[Request]) -> bool:
     """Tell whether a worker that seems to poll has yet to make this request: its first, or a new one of its round."""
-    own = [it for it in taken if it.actor == request.actor]
-    similar = [it.facts["content"] for it in own if it.kind == request.kind]
-    is_new = request.facts["content"] not in similar and len(similar) < _MOST_SIMILAR
-    return not own or (is_new and not request.slept)
+    own_requests = [earlier for earlier in taken if earlier.actor == request.actor]
+    similar_contents = [earlier.facts["content"] for earlier in own_requests if earlier.kind == request.kind]
+    is_new = request.facts["content"] not in similar_contents and len(similar_contents) < _MAX_SIMILAR
+    return not own_requests or (is_new and not request.slept)
 
 
-def _repeats(request: Request, taken: Sequence[Request]) -> int:
+def _count_similar(request: Request, taken: Sequence[Request]) -> int:
     """Count how often the actor has sent a similar request since another actor last took a step.
 
     This detects polls that look like writes, such as repeated calls of a script.
@@ -158,5 +176,6 @@ def _repeats(request: Request, taken: Sequence[Request]) -> int:
         if earlier.actor != request.actor:
             break
         key = "label" if earlier.slept else "content"
-        count += earlier.facts[key] == request.facts[key]
+        if earlier.facts[key] == request.facts[key]:
+            count += 1
     return count

@@ -66,8 +66,8 @@ MOST_STEPS = 2_000
 MOST_POLLS = 200
 POLLING_S = 4.0
 NAMES = string.ascii_uppercase
-_LOOK_S = 0.01
-# Their clients send the requests of several threads on one connection.
+_POLL_INTERVAL_S = 0.01
+# The clients of these protocols send the requests of several threads on one connection.
 _MULTIPLEXED = ("http2", "grpc", "amqp", "kafka")
 
 
@@ -120,7 +120,10 @@ class Choice:
 
     @property
     def switches(self) -> int:
-        return (self.running not in ("", self.actor)) + (self.mark in (SLOW, SLOW_PUSH, QUEUED))
+        """Return how many forced context switches this choice counts as. A delay counts as one more."""
+        preempts = self.running not in ("", self.actor)
+        delays = self.mark in (SLOW, SLOW_PUSH, QUEUED)
+        return int(preempts) + int(delays)
 
 
 @dataclass(frozen=True, slots=True)
@@ -199,34 +202,46 @@ class Schedule:
         self._stage = stage
         self._order = order
         self._trace = trace
+        # The names of the test's functions as actors, and the futures of those that have started.
         self._functions = list(NAMES[: len(stage.alike)])
         self._started: dict[str, Future[object]] = {}
-        self._open: dict[int, Request] = {}
+        # {number: request} for the requests that have not ended.
+        self._open_requests: dict[int, Request] = {}
+        # The requests that were taken as steps, in order.
         self._taken: list[Request] = []
-        # {node: its name as an actor}. Nodes of one role are numbered as they join, since any may get a job.
-        self._nodes: dict[str, str] = {}
-        self._idle: set[str] = set()
+        # Nodes of one role are numbered as they join, since any of them may get a job.
+        self._actor_of_node: dict[str, str] = {}
+        self._idle_workers: set[str] = set()
         # The workers that wait for a job in a server, and those whose wait has ended.
-        self._waiting: set[str] = set()
-        self._woken: set[str] = set()
-        self._owners: dict[int, str] = {}
-        self._given_up: set[str] = set()
-        self._moved = self._running = ""
-        # The kinds of the workers' polls for a job, the requests answered since the last choice, and the step that
-        # waits for the next.
+        self._waiting_workers: set[str] = set()
+        self._woken_workers: set[str] = set()
+        self._actor_of_connection: dict[int, str] = {}
+        # The actors that were silent for so long that the schedule no longer waits for them.
+        self._stalled_actors: set[str] = set()
+        # The actor that was last let go on, and the actor of the last choice. They differ, for example, when a lock
+        # wait of another actor ends.
+        self._last_moved = ""
+        self._running = ""
+        # The kinds of the requests with which workers poll for a job.
         self._job_polls: set[tuple[object, ...]] = set()
+        # The requests that were answered since the last choice.
         self._answered: list[Request] = []
-        self._joined: list[int] = []
-        self._victim: tuple[Request, str] | None = None
+        # The number of a step that is released together with the next step (the mark AT_ONCE), if there is one.
+        self._joined_numbers: list[int] = []
+        # The request that a server aborted to end a deadlock, and a description of who waited where.
+        self._deadlock_victim: tuple[Request, str] | None = None
+        # When a function was last seen in `time.sleep`.
         self._slept_s = 0.0
         # The requests that an actor had under way at once.
         self._parallel: dict[Request, None] = {}
-        # The numbers of the background's requests, and {connection: whether its transaction has an actor's step}.
-        self._passing: set[int] = set()
-        self._is_actors: dict[int, bool] = {}
+        # The numbers of the background requests, which pass without being steps.
+        self._background_numbers: set[int] = set()
+        # {connection: whether its current transaction contains a step of an actor}
+        self._transaction_has_step: dict[int, bool] = {}
+        # The proxies' latest report on pushes: {node: label} of those that are held, and two running counts.
         self._pushes: Facts = {"held": {}, "pushed": 0, "jobs": 0}
         # The actor whose timer the order has waited for.
-        self._timer = ""
+        self._timer_actor = ""
         self.is_stopped = False
 
     def run(self, unasked: Sequence[Facts] = ()) -> None:
@@ -238,191 +253,281 @@ class Schedule:
         self._note_sleepers(unasked)
         while not self.is_stopped:
             if len(self._trace.choices) >= MOST_STEPS:
-                self._doubt(f"an order had over {MOST_STEPS:,} steps, and the rest ran freely")
+                self._warn(f"an order had over {MOST_STEPS:,} steps, and the rest ran freely")
                 break
-            able = self._able()
+            able_actors = self._able_actors()
             self._note_sharing()
-            ready = [it for it in able if not self._polls(it)]
-            waits = {it.facts["protocol"] for it in self._open.values() if it.state == "waits"}
-            if not ready and self._has_ended() and waits <= {"redis"}:  # that is a wait for work
+            ready_actors = [actor for actor in able_actors if not self._is_polling(actor)]
+            blocked_protocols = {
+                request.facts["protocol"]
+                for request in self._open_requests.values()
+                if request.state == "waits"
+            }
+            # A request that blocks in Redis only waits for work, so it does not keep the schedule from ending.
+            if not ready_actors and self._has_ended() and blocked_protocols <= {"redis"}:
                 break
-            if able:
-                self._choose(ready or [min(able, key=self._last_turn)], able)
-            else:  # for a sleeper, or for the server's verdict on a deadlock
-                self._settle(wait_s=_LOOK_S)
+
+            if ready_actors:
+                self._choose(ready_actors, able_actors)
+            elif able_actors:
+                # All actors poll, so the one that has waited longest goes next.
+                self._choose([min(able_actors, key=self._last_turn)], able_actors)
+            else:
+                # Wait for an actor that sleeps, or for a server to resolve a deadlock.
+                self._settle(wait_s=_POLL_INTERVAL_S)
         self._note_deadlock()
         self._note_parallel()
 
     # Choosing.
 
-    def _able(self) -> list[str]:
+    def _able_actors(self) -> list[str]:
         """Return the actors that can take a step now. The test's functions come before the nodes."""
-        actors = [*self._functions, *sorted(self._nodes.values())]
-        able = [it for it in actors if self._next(it) or (it in self._functions and it not in self._started)]
-        return [*able, *self._deliveries()]
+        actors = [*self._functions, *sorted(self._actor_of_node.values())]
+        able_actors = [actor for actor in actors if self._next_request(actor) or self._is_unstarted(actor)]
+        return [*able_actors, *self._deliveries()]
+
+    def _is_unstarted(self, actor: str) -> bool:
+        return actor in self._functions and actor not in self._started
 
     def _deliveries(self) -> dict[str, str]:
         """Return {an actor such as "to-api": the node that it delivers to next} for the pushes that are held."""
-        return {TO + self._stage.roles.get(it, it): it for it in sorted(self._pushes["held"], reverse=True)}
+        return {
+            TO + self._stage.roles.get(node, node): node
+            for node in sorted(self._pushes["held"], reverse=True)
+        }
 
-    def _next(self, actor: str) -> Request | None:
+    def _next_request(self, actor: str) -> Request | None:
         """Return an actor's oldest held request that is first in line on its connection, or None."""
-        heads: dict[int, Request] = {}
-        for _, request in sorted(self._open.items()):
+        first_in_line: dict[int, Request] = {}
+        for _, request in sorted(self._open_requests.items()):
             if request.state == "held" or request.is_kept:
-                heads.setdefault(request.facts["connection"], request)
-        return next((it for it in self._open.values() if it.actor == actor and it in heads.values()), None)
+                first_in_line.setdefault(request.facts["connection"], request)
+        for request in self._open_requests.values():
+            if request.actor == actor and request in first_in_line.values():
+                return request
+        return None
 
     def _note_sharing(self) -> None:
         """Record a gap if two actors have requests held on the same connection.
 
         One request cannot overtake another on a connection, so some orders cannot be tried.
         """
-        first: dict[int, Request] = {}
-        for request in (it for _, it in sorted(self._open.items()) if it.state == "held"):
-            if first.setdefault(request.facts["connection"], request).actor != request.actor:
-                self._doubt(
+        first_in_line: dict[int, Request] = {}
+        for _, request in sorted(self._open_requests.items()):
+            if request.state != "held":
+                continue
+            first_request = first_in_line.setdefault(request.facts["connection"], request)
+            if first_request.actor != request.actor:
+                self._warn(
                     f"actors share a connection ({self._link(request)}), so no order was tried in which one overtakes"
                     " another there; give each its own"
                 )
 
     def _last_turn(self, actor: str) -> int:
-        if actor in self._deliveries():  # a slow push comes when nothing else can go on
+        """Return the index of an actor's latest step, or -1 if it has taken none."""
+        if actor in self._deliveries():  # A slow push comes only when nothing else can go on.
             return len(self._taken)
-        return max((at for at, it in enumerate(self._taken) if it.actor == actor), default=-1)
+        return max((index for index, request in enumerate(self._taken) if request.actor == actor), default=-1)
 
-    def _polls(self, actor: str) -> bool:
+    def _is_polling(self, actor: str) -> bool:
         """Return whether an actor repeats a request although nothing has changed. If so, other actors run first."""
-        request = self._next(actor)
+        request = self._next_request(actor)
         if request is None or request.is_kept:
             return False
         if actor not in self._functions:
             return worker_polls(request, self._taken, have_ended=self._has_ended())
-        is_alone = all(it == actor or future.done() for it, future in self._started.items())
-        is_alone &= all(self._polls(node) for node in self._nodes.values() if self._next(node))
-        polls = function_polls(request, self._taken, is_alone=is_alone and not self._deliveries())
+
+        other_functions_ended = all(
+            other == actor or future.done() for other, future in self._started.items()
+        )
+        nodes_only_poll = all(
+            self._is_polling(node) for node in self._actor_of_node.values() if self._next_request(node)
+        )
+        is_alone = other_functions_ended and nodes_only_poll and not self._deliveries()
+        polls = function_polls(request, self._taken, is_alone=is_alone)
         self._trace.has_polls |= polls
-        if polls and not has_slept(request, self._taken) and self._able() != [actor]:
-            self._doubt(f"{actor} repeated {self._label(request)} without a pause, and was guessed to poll")
+        if polls and not has_slept(request, self._taken) and self._able_actors() != [actor]:
+            self._warn(f"{actor} repeated {self._label(request)} without a pause, and was guessed to poll")
         return polls
 
-    def _retries(self, actor: str) -> Request | None:
+    def _next_retry(self, actor: str) -> Request | None:
         """Return an actor's next request if it belongs to a retry loop that may give up, or else None.
 
         A worker's poll for a job does not count, since it never gives up.
         """
-        request = self._next(actor)
-        return request if request and request.kind not in self._job_polls and self._polls(actor) else None
-
-    def _choose(self, ready: list[str], able: list[str]) -> None:
-        while self._order and split_turn(self._order[0])[0] not in able:
-            self._trace.left = True
-            self._order.popleft()
-        slow = self._note_replies(ready)
-        ready = [it for it in ready if it not in slow] or ready
-        running = self._running if self._running in ready else ""
-        actor, mark = split_turn(
-            self._order.popleft() if self._order else running or min(ready, key=self._last_turn)
+        request = self._next_request(actor)
+        return (
+            request if request and request.kind not in self._job_polls and self._is_polling(actor) else None
         )
-        fresh = [at for at, it in enumerate(self._functions) if it not in self._started]
-        kinds = self._stage.alike
-        alike = tuple(NAMES[at] for at in fresh if any(kinds[it] == kinds[at] for it in fresh if it < at))
-        choice = Choice(actor, tuple(it for it in ready if it not in alike), running, alike=alike, mark=mark)
-        choice.early = tuple(it for it in able if it not in ready and self._may_go_early(it))
-        if actor in self._functions and actor not in self._started:
-            choice.overtakers = tuple(sorted({*ready, *slow, *choice.early} - {actor}))
-        if not (running or self._deliveries()) and (retry := self._retries(last := self._running)):
-            code = NAMES[kinds[NAMES.index(last)]] if last in self._functions else self._link(retry)
-            choice.poll = last, code, self._label(retry)
-        elif self._running in set(able) - {*ready, *slow, *choice.early, *self._functions}:
-            choice.resting = self._running
-        is_switch = bool(running or slow) and actor != self._running
+
+    def _choose(self, ready_actors: list[str], able_actors: list[str]) -> None:
+        """Choose the actor that goes next, record the choice in the trace, and take its step.
+
+        able_actors: the actors that can take a step. ready_actors: those of them that are preferred, since they
+        do not poll
+        """
+        self._skip_impossible_turns(able_actors)
+        slow_actors = self._note_replies(ready_actors)
+        ready_actors = [actor for actor in ready_actors if actor not in slow_actors] or ready_actors
+        choice = self._next_choice(ready_actors, able_actors, slow_actors)
+        actor = choice.actor
+        is_switch = bool(choice.running or slow_actors) and actor != self._running
+
         self._running = actor
         self._start(actor)
-        choice.request = None if mark == STARTS else self._next(actor)
-        step = self._enter(actor, choice.request)
+        choice.request = None if choice.mark == STARTS else self._next_request(actor)
+        step = self._record_step(actor, choice.request)
         choice.label = step.label
-        step.is_switch = is_switch and not self._joined
+        step.is_switch = is_switch and not self._joined_numbers
         self._trace.choices.append(choice)
-        before = self._pushes
-        self._go(choice, step, able)
+
+        pushes_before = self._pushes
+        self._take_chosen_step(choice, step, able_actors)
         if choice.request and not choice.request.facts["harmless"]:
-            if choice.label.startswith(("PUBLISH", "NOTIFY")) and not (choice.mark or self._joined):
-                self._await_push(before, _PUSH_S)
-            marks = {SLOW_PUSH: "pushed", QUEUED: "jobs"}
-            choice.delays = "".join(mark for mark, it in marks.items() if self._pushes[it] > before[it])
+            self._note_possible_delays(choice, pushes_before)
+
+    def _skip_impossible_turns(self, able_actors: list[str]) -> None:
+        """Drop the order's next turns for as long as their actor cannot take a step."""
+        while self._order and self._upcoming_turn()[0] not in able_actors:
+            self._trace.left = True
+            self._order.popleft()
+
+    def _upcoming_turn(self) -> tuple[str, str]:
+        """Return the actor and the mark of the order's next turn. Both are empty if the order has ended."""
+        return split_turn(self._order[0]) if self._order else ("", "")
+
+    def _next_choice(self, ready_actors: list[str], able_actors: list[str], slow_actors: set[str]) -> Choice:
+        """Take the next turn from the order, and return it as a `Choice` that also lists the alternatives.
+
+        When the order has ended, the previous actor goes on if it is ready, and else the one that has waited longest.
+        """
+        previous = self._running
+        running = previous if previous in ready_actors else ""
+        if self._order:
+            actor, mark = split_turn(self._order.popleft())
+        else:
+            actor, mark = split_turn(running or min(ready_actors, key=self._last_turn))
+
+        duplicates = self._unstarted_duplicates()
+        distinct_actors = tuple(other for other in ready_actors if other not in duplicates)
+        choice = Choice(actor, distinct_actors, running, alike=duplicates, mark=mark)
+        choice.early = tuple(
+            other for other in able_actors if other not in ready_actors and self._may_go_early(other)
+        )
+        candidates = {*ready_actors, *slow_actors, *choice.early}
+        if self._is_unstarted(actor):
+            choice.overtakers = tuple(sorted(candidates - {actor}))
+
+        # If the previous actor has lost its turn, note whether it retries, or is a worker between two rounds.
+        retry = None if running or self._deliveries() else self._next_retry(previous)
+        if retry:
+            if previous in self._functions:
+                code_id = NAMES[self._stage.alike[NAMES.index(previous)]]
+            else:
+                code_id = self._link(retry)
+            choice.poll = previous, code_id, self._label(retry)
+        elif previous in able_actors and previous not in candidates and previous not in self._functions:
+            choice.resting = previous
+        return choice
+
+    def _unstarted_duplicates(self) -> tuple[str, ...]:
+        """Return the functions that have not started, and are identical to an earlier one that has not either."""
+        duplicates = []
+        originals = set()
+        for actor, original in zip(self._functions, self._stage.alike, strict=False):
+            if actor in self._started:
+                continue
+            if original in originals:
+                duplicates.append(actor)
+            originals.add(original)
+        return tuple(duplicates)
+
+    def _note_possible_delays(self, choice: Choice, pushes_before: Facts) -> None:
+        """Record in the choice whether its step caused a push or queued a job, which another order could delay."""
+        if choice.label.startswith(("PUBLISH", "NOTIFY")) and not (choice.mark or self._joined_numbers):
+            self._await_push(pushes_before, _PUSH_S)
+        if self._pushes["pushed"] > pushes_before["pushed"]:
+            choice.delays += SLOW_PUSH
+        if self._pushes["jobs"] > pushes_before["jobs"]:
+            choice.delays += QUEUED
 
     def _may_go_early(self, actor: str) -> bool:
-        request = self._next(actor)
+        request = self._next_request(actor)
         if not request or request.is_kept:
             return False
-        is_periodic = actor == self._timer or request.facts["source"] in self._stage.workers
+        is_periodic = actor == self._timer_actor or request.facts["source"] in self._stage.workers
         return is_periodic and may_go_early(request, self._taken)
 
-    def _note_replies(self, ready: list[str]) -> set[str]:
+    def _note_replies(self, ready_actors: list[str]) -> set[str]:
         """Note which of the latest replies another actor could overtake. Return the actors whose reply is slow."""
         answered = self._answered
         self._answered = []
         for request in answered:
-            request.may_be_slow = not request.is_kept and any(it != request.actor for it in ready)
-        return {it.actor for it in answered if it.is_kept and it.is_slow}
+            request.may_be_slow = not request.is_kept and any(
+                actor != request.actor for actor in ready_actors
+            )
+        return {request.actor for request in answered if request.is_kept and request.is_slow}
 
-    def _go(self, choice: Choice, step: Step, able: list[str]) -> None:
+    def _take_chosen_step(self, choice: Choice, step: Step, able_actors: list[str]) -> None:
         """Take the chosen step. `choice.mark` may ask for a simultaneous step, a slow reply or a whole polling loop."""
-        following = split_turn(self._order[0])[0] if self._order else ""
-        has_partner = following in able and following != choice.actor and not self._joined
+        next_actor, _ = self._upcoming_turn()
+        has_partner = next_actor in able_actors and next_actor != choice.actor and not self._joined_numbers
+        request = choice.request
         if step.is_push:
             self._deliver(choice.actor)
             self._settle()
-        elif not (request := choice.request):
-            joined = self._joined
-            self._joined = []
-            self._settle(joined)
+        elif not request:
+            # The step only starts a function. A step that was waiting for it can go now.
+            joined_numbers = self._joined_numbers
+            self._joined_numbers = []
+            self._settle(joined_numbers)
         elif choice.mark in (SLOW_PUSH, QUEUED):
             step.delays = choice.mark
             self._delay(request, choice.mark)
         elif choice.mark == AT_ONCE and has_partner and not request.is_kept:
-            self._start(following)
-            self._joined = [request.facts["number"]]
+            # Keep this step back, so that it is released together with the next one.
+            self._start(next_actor)
+            self._joined_numbers = [request.facts["number"]]
             step.at_once = True
         else:
             if request.facts["source"] == CLIENT and request.facts["protocol"] in _MULTIPLEXED:
-                self._start(following)  # any later, its first request would queue behind this actor's next
+                # If the next actor started later, its first request would queue behind this actor's next request.
+                self._start(next_actor)
             request.is_slow = choice.mark == SLOW and not request.is_kept
-            self._take(request)
+            self._release(request)
             if choice.mark == TO_ITS_END:
-                self._exhaust(choice)
+                self._poll_to_end(choice)
 
     def _delay(self, request: Request, mark: str) -> None:
         """Take a step, and hold what it makes a server push, or keep its job in the queue."""
-        before = self._pushes
+        pushes_before = self._pushes
         number = request.facts["number"]
         request.is_kept = False
-        self._moved = request.actor
+        self._last_moved = request.actor
         self._stage.steer("catch" if mark == SLOW_PUSH else "withdraw", request.facts["target"])
-        self._rest([number])
-        self._await_push(before, PATIENCE_S)
+        self._advance([number])
+        self._await_push(pushes_before, PATIENCE_S)
         self._stage.steer("pass", "")
-        if mark == QUEUED and self._pushes["jobs"] > before["jobs"]:
-            self._doubt(
+        if mark == QUEUED and self._pushes["jobs"] > pushes_before["jobs"]:
+            self._warn(
                 "a job could not be kept in its queue; that needs CLIENT LIST and CLIENT UNBLOCK of Redis"
             )
-        self._trace.left |= self._pushes == before
+        self._trace.left |= self._pushes == pushes_before
         self._settle()
 
-    def _await_push(self, before: Facts, within_s: float) -> None:
+    def _await_push(self, pushes_before: Facts, within_s: float) -> None:
         until_s = time.monotonic() + within_s
-        while self._pushes == before and not self.is_stopped and time.monotonic() < until_s:
-            self._rest(wait_s=_LOOK_S)
+        while self._pushes == pushes_before and not self.is_stopped and time.monotonic() < until_s:
+            self._advance(wait_s=_POLL_INTERVAL_S)
 
     def _deliver(self, actor: str) -> None:
-        waiting = self._waiting
+        waiting_workers = self._waiting_workers
         self._stage.steer("deliver", self._deliveries()[actor])
-        self._moved = actor
-        self._rest()
-        self._await_jobs(waiting)
+        self._last_moved = actor
+        self._advance()
+        self._await_jobs(waiting_workers)
 
-    def _enter(self, actor: str, request: Request | None) -> Step:
+    def _record_step(self, actor: str, request: Request | None) -> Step:
         """Add the step that an actor is about to take to the trace."""
         if node := self._deliveries().get(actor):
             step = Step(actor, self._stage.hide(self._pushes["held"][node]), is_push=True)
@@ -433,114 +538,150 @@ class Schedule:
             step = Step(actor, f"gets the {reply} to {self._label(request)}", is_slow=request.is_slow)
         else:
             step = request.step = Step(actor, self._label(request), self._link(request))
-            step.has_job = request.facts["source"] in self._woken
+            step.has_job = request.facts["source"] in self._woken_workers
             step.exchange = request.facts["number"]
             request.repeats = repeated(request, self._taken, is_function=actor in self._functions)
             self._taken.append(request)
         self._trace.steps.append(step)
         return step
 
-    def _exhaust(self, choice: Choice) -> None:
+    def _poll_to_end(self, choice: Choice) -> None:
         """Let an actor keep polling until it stops or reaches a limit, to see whether it gives up."""
         until_s = time.monotonic() + POLLING_S
         choice.polls.append(choice.label)
-        # In a long loop, only some requests look like polls. The others are known since they came before.
-        turn = itertools.takewhile(lambda it: it.actor == choice.actor, reversed(self._taken))
-        counts = Counter(it.kind for it in turn if it.kind not in self._job_polls)
+        # In a long loop, only some requests look like polls. The others are recognized because they came before.
+        requests_of_turn = itertools.takewhile(
+            lambda request: request.actor == choice.actor, reversed(self._taken)
+        )
+        counts = Counter(request.kind for request in requests_of_turn if request.kind not in self._job_polls)
         contents: set[int] = set()
-        while not self.is_stopped and (request := self._next(choice.actor)):
-            if counts[request.kind] < 2 and not self._retries(choice.actor):
+        while not self.is_stopped:
+            request = self._next_request(choice.actor)
+            if not request:
+                return
+            if counts[request.kind] < 2 and not self._next_retry(choice.actor):
                 return
             if len(choice.polls) >= MOST_POLLS or time.monotonic() > until_s:
                 choice.is_endless = True
                 return
-            choice.polls.append(self._enter(choice.actor, request).label)
+            choice.polls.append(self._record_step(choice.actor, request).label)
             contents.add(request.facts["content"])
             choice.is_varied = 2 * len(contents) > len(choice.polls)
-            self._take(request)
+            self._release(request)
 
     def _start(self, actor: str) -> None:
         """Run a function up to its first step, unless it has started."""
-        if actor in self._functions and actor not in self._started:
+        if self._is_unstarted(actor):
             self._started[actor] = self._stage.start(NAMES.index(actor))
-            self._moved = actor
+            self._last_moved = actor
             self._settle()
 
-    def _take(self, request: Request) -> None:
+    def _release(self, request: Request) -> None:
+        """Let a held request, or its kept reply, pass, and wait until the actors have settled."""
         actor = request.actor
-        facts = request.facts
+        number = request.facts["number"]
         self._trace.longest_hold_s = max(self._trace.longest_hold_s, time.monotonic() - request.since_s)
-        asking = [it for it in self._open.values() if it.actor == actor and not it.facts["one_way"]]
-        beside = {it.facts["connection"] for it in asking if it.state == "held"}
-        if request.state == "held" and len(beside) > 1:
-            self._parallel |= dict.fromkeys(it for it in asking if it.state == "held")
-        # A worker that gets a job may be faster than the reply to the function that gave it.
-        may_wake = (
-            bool(self._idle) and actor in self._functions and facts["protocol"] in ("redis", "postgres")
+        if request.state == "held":
+            self._collect_parallel_requests(actor)
+
+        # A worker that gets a job may be faster than the reply to the function that queued the job.
+        may_wake_worker = (
+            bool(self._idle_workers)
+            and actor in self._functions
+            and request.facts["protocol"] in ("redis", "postgres")
+            and request.state == "held"
         )
-        keeps = may_wake and request.state == "held"
-        before = self._able()
+        able_before = self._able_actors()
         request.is_kept = False
-        self._moved = actor
-        if self._joined or request.is_slow:
+        self._last_moved = actor
+
+        if self._joined_numbers or request.is_slow:
             # Replies to steps that go at once pass one by one, so that each later request has one owner.
-            numbers = [*self._joined, facts["number"]]
-            self._joined = []
-            self._rest(numbers, keep_reply=True)
+            numbers = [*self._joined_numbers, number]
+            self._joined_numbers = []
+            self._advance(numbers, keep_reply=True)
             self._settle()
-            return
-        if keeps:
-            waiting = self._waiting
-            self._rest([facts["number"]], keep_reply=True)
-            self._await_jobs(waiting)
-            has_woken = any(it not in before and it not in self._functions for it in self._able())
-            request.is_kept = has_woken and request.state == "answered" and not self._next(actor)
-        self._settle([] if (keeps and request.state != "answered") or request.is_kept else [facts["number"]])
+        elif may_wake_worker:
+            # Send the request, but keep its reply. If a worker wakes, the reply becomes a step of its own.
+            waiting_workers = self._waiting_workers
+            self._advance([number], keep_reply=True)
+            self._await_jobs(waiting_workers)
+            has_woken = any(
+                other not in able_before and other not in self._functions for other in self._able_actors()
+            )
+            has_reply = request.state == "answered"
+            request.is_kept = has_woken and has_reply and not self._next_request(actor)
+            self._settle([number] if has_reply and not request.is_kept else [])
+        else:
+            self._settle([number])
+
+    def _collect_parallel_requests(self, actor: str) -> None:
+        """Remember an actor's held requests if they are on several connections, since their order is not varied."""
+        held_requests = [
+            request
+            for request in self._open_requests.values()
+            if request.actor == actor and not request.facts["one_way"] and request.state == "held"
+        ]
+        connections = {request.facts["connection"] for request in held_requests}
+        if len(connections) > 1:
+            self._parallel |= dict.fromkeys(held_requests)
 
     # Waiting.
 
     def _await_workers(self) -> None:
         """Run each worker until it blocks waiting for a job, or is about to poll again."""
-        self._rest()
+        self._advance()
+        # Let the workers' requests pass one by one. The limit ends the loop for a worker that never blocks.
         for _ in range(50):
-            held = [number for number, it in self._open.items() if it.state == "held"]
-            if not held:
+            held_numbers = [
+                number for number, request in self._open_requests.items() if request.state == "held"
+            ]
+            if not held_numbers:
                 break
-            self._note_job_poll(self._open[held[0]])
-            self._rest(held[:1])
+            self._note_job_poll(self._open_requests[held_numbers[0]])
+            self._advance(held_numbers[:1])
+
+        # Wait until each worker is idle or has a request. A worker that has sent nothing in time counts as idle.
         until_s = time.monotonic() + PATIENCE_S
-        while set(self._stage.workers) - self._idle - {it.facts["source"] for it in self._open.values()}:
+        while set(self._stage.workers) - self._idle_workers - self._nodes_with_requests():
             if time.monotonic() > until_s:
-                self._idle |= set(self._stage.workers) - self._nodes.keys()
+                self._idle_workers |= set(self._stage.workers) - self._actor_of_node.keys()
                 break
-            self._rest(wait_s=_LOOK_S)
+            self._advance(wait_s=_POLL_INTERVAL_S)
         self._await_timer()
-        self._nodes = {}
-        for request in self._open.values():
-            request.actor = self._name(request.facts["source"])
+
+        # Number the nodes again, beginning with those that have a request now.
+        self._actor_of_node = {}
+        for request in self._open_requests.values():
+            request.actor = self._register_node(request.facts["source"])
             self._note_job_poll(request)
+
+    def _nodes_with_requests(self) -> set[str]:
+        return {request.facts["source"] for request in self._open_requests.values()}
 
     def _await_timer(self) -> None:
         """Wait for a role's next request, if the order begins with its start. No function is held meanwhile."""
-        actor, mark = split_turn(self._order[0]) if self._order else ("", "")
+        actor, mark = self._upcoming_turn()
         if mark != STARTS or actor in self._functions:
             return
-        self._timer = actor
+        self._timer_actor = actor
         until_s = time.monotonic() + TIMER_S
-        while all(self._spell(it.facts["source"], 1) != actor for it in self._open.values()):
+        while all(self._actor_name(node, 1) != actor for node in self._nodes_with_requests()):
             if self.is_stopped or time.monotonic() > until_s:
                 self._trace.missed_timer = True
                 return
-            self._rest(wait_s=_LOOK_S)
+            self._advance(wait_s=_POLL_INTERVAL_S)
 
-    def _note_sleepers(self, unasked: Sequence[Facts]) -> None:
+    def _note_sleepers(self, unprompted_requests: Sequence[Facts]) -> None:
+        """Record each request that a node has sent by itself before as a `Sleeper`, or as a chore of a worker."""
         trace = self._trace
-        for facts in unasked:
-            if not self._next(actor := self._spell(facts["source"], 1)):
-                is_worker = facts["source"] in self._stage.workers
-                trace.sleepers.append(Sleeper(actor, facts, is_worker, trace.calls, len(trace.choices)))
-            elif facts["source"] in self._stage.workers:
-                trace.chores.append(facts)
+        for report in unprompted_requests:
+            actor = self._actor_name(report["source"], 1)
+            is_worker = report["source"] in self._stage.workers
+            if not self._next_request(actor):
+                trace.sleepers.append(Sleeper(actor, report, is_worker, trace.calls, len(trace.choices)))
+            elif is_worker:
+                trace.chores.append(report)
 
     def _await_jobs(self, workers: set[str]) -> None:
         """Wait until each of the given workers, which have just received a job, sends its first request.
@@ -549,9 +690,9 @@ class Schedule:
         """
         until_s = time.monotonic() + PATIENCE_S
         while not self.is_stopped and time.monotonic() < until_s:
-            if not workers - self._waiting - {it.facts["source"] for it in self._open.values()}:
+            if not workers - self._waiting_workers - self._nodes_with_requests():
                 return
-            self._rest(wait_s=_LOOK_S)
+            self._advance(wait_s=_POLL_INTERVAL_S)
 
     def _note_job_poll(self, request: Request) -> None:
         self._job_polls.add(request.kind)
@@ -559,158 +700,229 @@ class Schedule:
 
     def _settle(self, numbers: Sequence[int] = (), wait_s: float = 0.0) -> None:
         """Release the given requests, and wait until each actor has a new request, waits in a server, or has ended."""
-        self._rest(numbers, wait_s=wait_s)
-        began_s = time.monotonic()
+        self._advance(numbers, wait_s=wait_s)
+        last_progress_s = time.monotonic()
         while not self.is_stopped:
-            if woken := next(
-                (it for it in self._open.values() if it.state == "answered" and not it.is_kept), None
-            ):
-                self._moved = woken.actor
-                if woken.step and woken.step.waited:
-                    self._trace.steps.append(Step(woken.actor, f"{woken.step.label} goes on", is_wake=True))
-                self._rest([woken.facts["number"]])
-                began_s = time.monotonic()
-            elif not (silent := self._silent()):
+            # Deliver the replies that are not steps of their own, one at a time.
+            if answered := self._next_reply_to_deliver():
+                self._last_moved = answered.actor
+                if answered.step and answered.step.waited:
+                    self._trace.steps.append(
+                        Step(answered.actor, f"{answered.step.label} goes on", is_wake=True)
+                    )
+                self._advance([answered.facts["number"]])
+                last_progress_s = time.monotonic()
+                continue
+
+            silent_actors = self._silent_actors()
+            if not silent_actors:
                 return
-            elif time.monotonic() - began_s < self._patience_s(silent):
-                self._rest(wait_s=_LOOK_S)
-            elif self._deliveries() and set(silent) & set(self._functions):  # it may wait for the push
+            silent_functions = set(silent_actors) & set(self._functions)
+            if time.monotonic() - last_progress_s < self._silence_timeout_s(silent_actors):
+                self._advance(wait_s=_POLL_INTERVAL_S)
+            elif self._deliveries() and silent_functions:
+                # The function may be waiting for the push that is held.
                 self._deliver(min(self._deliveries()))
-                began_s = time.monotonic()
+                last_progress_s = time.monotonic()
             else:
-                self._given_up.update(silent)
-                for actor in set(silent) & set(self._functions):
-                    self._doubt(
+                self._stalled_actors.update(silent_actors)
+                for actor in silent_functions:
+                    self._warn(
                         f"{actor} waited for something that Crosswind cannot see, such as a timer or a lock within"
                         " a process, so the owners of later steps are a guess"
                     )
 
-    def _patience_s(self, silent: list[str]) -> float:
-        sleeps = any(self._stage.is_in_sleep(NAMES.index(it)) for it in silent if it in self._functions)
-        if sleeps:
+    def _next_reply_to_deliver(self) -> Request | None:
+        for request in self._open_requests.values():
+            if request.state == "answered" and not request.is_kept:
+                return request
+        return None
+
+    def _silence_timeout_s(self, silent_actors: list[str]) -> float:
+        """Return how long to wait for these actors. The wait is long if a function is in `sleep`, or just was."""
+        silent_functions = [actor for actor in silent_actors if actor in self._functions]
+        if any(self._stage.is_in_sleep(NAMES.index(actor)) for actor in silent_functions):
             self._slept_s = time.monotonic()
         if time.monotonic() - self._slept_s < PATIENCE_S and not self._deliveries():
             return BUSY_S
-        return PATIENCE_S + (2 * self._stage.pause_s if set(silent) & set(self._functions) else 0)
+        if silent_functions:
+            return PATIENCE_S + 2 * self._stage.pause_s
+        return PATIENCE_S
 
-    def _silent(self) -> list[str]:
+    def _silent_actors(self) -> list[str]:
         """Return the actors that are still expected to send a request or to end."""
-        busy = [
+        busy_workers = [
             name
-            for node, name in self._nodes.items()
-            if node in self._stage.workers and node not in self._idle
+            for node, name in self._actor_of_node.items()
+            if node in self._stage.workers and node not in self._idle_workers
         ]
-        return [it for it in (*self._started, *busy) if self._is_free(it) and it not in self._given_up]
+        return [
+            actor
+            for actor in (*self._started, *busy_workers)
+            if self._is_free(actor) and actor not in self._stalled_actors
+        ]
 
     def _is_free(self, actor: str) -> bool:
         """Tell whether an actor runs freely: it has not ended, has no held step, and does not wait in a server."""
         if actor in self._started and self._started[actor].done():
             return False
         # A step may be done and still open, if the actor's next request is heard of at the same time.
-        return all(it.state in ("sent", "done") for it in self._open.values() if it.actor == actor)
+        return all(
+            request.state in ("sent", "done")
+            for request in self._open_requests.values()
+            if request.actor == actor
+        )
 
     def _has_ended(self) -> bool:
-        return len(self._started) == len(self._functions) and all(it.done() for it in self._started.values())
+        return len(self._started) == len(self._functions) and all(
+            future.done() for future in self._started.values()
+        )
 
-    def _rest(self, numbers: Sequence[int] = (), *, keep_reply: bool = False, wait_s: float = 0.0) -> None:
+    def _advance(self, numbers: Sequence[int] = (), *, keep_reply: bool = False, wait_s: float = 0.0) -> None:
         """Release steps, and wait until no thread runs."""
         began_s = time.monotonic()
         slept = bool(wait_s)
         while not self.is_stopped:
-            said = self._stage.advance(list(numbers), keep_reply, wait_s)
-            passing = [it for it in said["steps"] if self._is_background(it)]
-            self._hear([it for it in said["steps"] if it not in passing], slept=slept)
-            numbers = [it["number"] for it in passing if it["state"] in ("held", "answered")]
+            report = self._stage.advance(list(numbers), keep_reply, wait_s)
+            background = [step for step in report["steps"] if self._is_background(step)]
+            self._update_requests([step for step in report["steps"] if step not in background], slept=slept)
+            # The next round releases only the background requests, which are not steps.
+            numbers = [step["number"] for step in background if step["state"] in ("held", "answered")]
             keep_reply = False
-            self._pushes = said.get("pushes", self._pushes)
-            self.is_stopped |= said["lifted"]
-            self._trace.is_lifted |= said["lifted"]
-            if self._trace.hit_at is None and not said["armed"]:
-                self._trace.hit_at = len(self._trace.choices)
-            if said["quiet"] and not numbers:
-                return
             wait_s = 0.0
-            is_awaited = self._silent() or any(it.state == "sent" for it in self._open.values())
-            if time.monotonic() - began_s > (BUSY_S if is_awaited else RESTLESS_S):
-                self._doubt("a thread did not come to rest, so the owners of steps are a guess")
+
+            self._pushes = report.get("pushes", self._pushes)
+            self.is_stopped |= report["lifted"]
+            self._trace.is_lifted |= report["lifted"]
+            if self._trace.hit_at is None and not report["armed"]:
+                self._trace.hit_at = len(self._trace.choices)
+            if report["quiet"] and not numbers:
                 return
 
-    # Whose step it is.
-
-    def _is_background(self, facts: Facts) -> bool:
-        """Tell whether a request is a known background statement of a service, or ends a transaction of only such."""
-        number = facts["number"]
-        connection = facts["connection"]
-        stage = self._stage
-        is_new = facts["is_step"] and number not in self._open and number not in self._passing
-        if is_new and stage.background and facts["source"] not in stage.workers:
-            role = stage.roles.get(facts["source"], "")
-            if facts["label"].startswith(("COMMIT", "ROLLBACK")):
-                if not self._is_actors.pop(connection, True):
-                    self._passing.add(number)
-            elif (role, facts["statement"]) in stage.background:
-                self._passing.add(number)
-                self._is_actors.setdefault(connection, False)
-                self._trace.passed.add((role, stage.hide(facts["label"])))
-            else:
-                self._is_actors[connection] = True
-        return number in self._passing
-
-    def _hear(self, steps: list[Facts], *, slept: bool) -> None:
-        waits = {step["source"] for step in steps if not step["is_step"]}
-        self._woken = (self._woken | self._waiting) - waits
-        self._waiting = waits
-        self._idle = waits | {it for it in self._idle if it not in self._nodes}
-        new = []
-        earlier = [it for it in self._open.values() if it.step and it.state != "answered"]
-        for facts in (step for step in steps if step["is_step"]):
-            if request := self._open.get(facts["number"]):
-                request.facts = facts
-            else:
-                new.append(facts)
-        for facts in sorted(new, key=_precedence):
-            actor = self._owners[facts["connection"]] = self._owner(facts)
-            self._open[facts["number"]] = Request(facts, actor, slept)
-            self._given_up.discard(actor)
-        for number, request in list(self._open.items()):
-            self._note(request, earlier)
-            if request.state == "done":
-                del self._open[number]
-
-    def _owner(self, facts: Facts) -> str:
-        source = facts["source"]
-        if source == CLIENT and facts["one_way"] and self._moved in self._started and not self._given_up:
-            return self._moved  # it may have ended since
-        if self._moved == self._timer == self._nodes.get(source):
-            return self._timer
-        if source == CLIENT:
-            callers = (
-                [it for it, future in self._started.items() if not future.done()]
-                or list(self._started)
-                or ["A"]
+            is_awaited = self._silent_actors() or any(
+                request.state == "sent" for request in self._open_requests.values()
             )
-        else:
-            sent = [it for it in self._open.values() if it.state == "sent"]
-            callers = [it.actor for it in sent if it.facts["target"] == source]
-            # A function may have called the role past the proxies, or may still read its reply.
-            if not callers and source not in self._stage.workers and self._moved in self._started:
-                callers = [self._moved] * self._is_free(self._moved)
-        if not callers:
-            return self._name(source)
-        free = [it for it in callers if self._is_free(it)] or callers
-        last = self._owners.get(facts["connection"], "")
-        likely = (last, self._moved) if self._given_up else (self._moved, last)
-        return next((it for it in likely if it in free), free[0])
+            if time.monotonic() - began_s > (BUSY_S if is_awaited else RESTLESS_S):
+                self._warn("a thread did not come to rest, so the owners of steps are a guess")
+                return
 
-    def _name(self, node: str) -> str:
-        if node not in self._nodes:
+    # Finding the actor that a request belongs to.
+
+    def _is_background(self, report: Facts) -> bool:
+        """Tell whether a request is a known background statement of a service, or ends a transaction of only such."""
+        number = report["number"]
+        connection = report["connection"]
+        stage = self._stage
+        is_new = (
+            report["is_step"] and number not in self._open_requests and number not in self._background_numbers
+        )
+        if is_new and stage.background and report["source"] not in stage.workers:
+            role = stage.roles.get(report["source"], "")
+            if report["label"].startswith(("COMMIT", "ROLLBACK")):
+                has_step = self._transaction_has_step.pop(connection, True)
+                if not has_step:
+                    self._background_numbers.add(number)
+            elif (role, report["statement"]) in stage.background:
+                self._background_numbers.add(number)
+                self._transaction_has_step.setdefault(connection, False)
+                self._trace.passed.add((role, stage.hide(report["label"])))
+            else:
+                self._transaction_has_step[connection] = True
+        return number in self._background_numbers
+
+    def _update_requests(self, reports: list[Facts], *, slept: bool) -> None:
+        """Update the workers' states and the open requests from the proxies' reports, one for each request.
+
+        slept: whether the schedule had to wait for these reports, so that a new request has followed a pause
+        """
+        # A request that is not a step is a worker's wait for a job.
+        waiting_workers = {report["source"] for report in reports if not report["is_step"]}
+        self._woken_workers = (self._woken_workers | self._waiting_workers) - waiting_workers
+        self._waiting_workers = waiting_workers
+        never_active = {worker for worker in self._idle_workers if worker not in self._actor_of_node}
+        self._idle_workers = waiting_workers | never_active
+
+        unanswered = [
+            request
+            for request in self._open_requests.values()
+            if request.step and request.state != "answered"
+        ]
+        new_reports = []
+        for report in reports:
+            if not report["is_step"]:
+                continue
+            if request := self._open_requests.get(report["number"]):
+                request.facts = report
+            else:
+                new_reports.append(report)
+
+        for report in sorted(new_reports, key=_arrival_key):
+            actor = self._owner(report)
+            self._actor_of_connection[report["connection"]] = actor
+            self._open_requests[report["number"]] = Request(report, actor, slept)
+            self._stalled_actors.discard(actor)
+
+        for number, request in list(self._open_requests.items()):
+            self._note_state(request, unanswered)
+            if request.state == "done":
+                del self._open_requests[number]
+
+    def _owner(self, report: Facts) -> str:
+        """Return the actor that a new request most likely belongs to."""
+        source = report["source"]
+        last_moved = self._last_moved
+        if (
+            source == CLIENT
+            and report["one_way"]
+            and last_moved in self._started
+            and not self._stalled_actors
+        ):
+            # A function does not wait for a one-way request, so it may have ended since.
+            return last_moved
+        if last_moved == self._timer_actor == self._actor_of_node.get(source):
+            return self._timer_actor
+
+        callers = self._possible_callers(source)
+        if not callers:
+            # The node acts by itself, so it is an actor of its own.
+            return self._register_node(source)
+
+        candidates = [actor for actor in callers if self._is_free(actor)] or callers
+        last_on_connection = self._actor_of_connection.get(report["connection"], "")
+        guesses = [last_moved, last_on_connection]
+        if self._stalled_actors:
+            # A stalled actor may go on at any time, so the connection is a better hint than who moved last.
+            guesses.reverse()
+        return next((actor for actor in guesses if actor in candidates), candidates[0])
+
+    def _possible_callers(self, source: str) -> list[str]:
+        """Return the actors on whose behalf the test or a node may have sent a request."""
+        if source == CLIENT:
+            running_functions = [actor for actor, future in self._started.items() if not future.done()]
+            return running_functions or list(self._started) or ["A"]
+
+        callers = [
+            request.actor
+            for request in self._open_requests.values()
+            if request.state == "sent" and request.facts["target"] == source
+        ]
+        if callers or source in self._stage.workers:
+            return callers
+        # A function may have called the role past the proxies, or may still read its reply.
+        if self._last_moved in self._started and self._is_free(self._last_moved):
+            return [self._last_moved]
+        return []
+
+    def _register_node(self, node: str) -> str:
+        """Return a node's name as an actor. A new node gets the next number of its role."""
+        if node not in self._actor_of_node:
             roles = self._stage.roles
             role = roles.get(node, node)
-            number = 1 + sum(roles.get(it) == role for it in self._nodes)
-            self._nodes[node] = self._spell(node, number)
-        return self._nodes[node]
+            number = 1 + sum(roles.get(other) == role for other in self._actor_of_node)
+            self._actor_of_node[node] = self._actor_name(node, number)
+        return self._actor_of_node[node]
 
-    def _spell(self, node: str, number: int) -> str:
+    def _actor_name(self, node: str, number: int) -> str:
         role = self._stage.roles.get(node, node)
         return f"{role}-{number}" if role != node or role in self._functions else role
 
@@ -719,48 +931,61 @@ class Schedule:
 
     def _link(self, request: Request) -> str:
         return " -> ".join(
-            self._stage.roles.get(it, it) for it in (request.facts["source"], request.facts["target"])
+            self._stage.roles.get(end, end) for end in (request.facts["source"], request.facts["target"])
         )
 
-    def _note(self, request: Request, waiting: list[Request]) -> None:
+    def _note_state(self, request: Request, unanswered: list[Request]) -> None:
         """Update the trace with the state that the proxy has reported for a request.
 
-        waiting: the requests that had no reply before this report
+        unanswered: the requests that had no reply before this report
         """
-        facts = request.facts
-        if facts["doubt"]:
-            self._doubt(f"{self._label(request)} of {request.actor} is a guess: {facts['doubt']}")
+        report = request.facts
+        if report["doubt"]:
+            self._warn(f"{self._label(request)} of {request.actor} is a guess: {report['doubt']}")
         step = request.step
         if not step:
             return
         step.waited |= request.state == "waits"
-        if request in waiting and request.state in ("answered", "done") and not facts["one_way"]:
+        if request in unanswered and request.state in ("answered", "done") and not report["one_way"]:
             self._answered.append(request)
             request.is_kept = request.is_slow and request.state == "answered"
-        if facts["deadlock"] and step.outcome != "deadlock":
-            both = [it for it in self._taken if it in waiting and it.facts["target"] == facts["target"]]
-            self._victim = request, " while ".join(f"{it.actor} waits at {self._label(it)}" for it in both)
-        step.outcome = "deadlock" if facts["deadlock"] else self._stage.hide(facts["outcome"])
+        if report["deadlock"] and step.outcome != "deadlock":
+            blocked_requests = [
+                other
+                for other in self._taken
+                if other in unanswered and other.facts["target"] == report["target"]
+            ]
+            waits = " while ".join(
+                f"{other.actor} waits at {self._label(other)}" for other in blocked_requests
+            )
+            self._deadlock_victim = request, waits
+        step.outcome = "deadlock" if report["deadlock"] else self._stage.hide(report["outcome"])
 
     def _note_deadlock(self) -> None:
         """Record a deadlock in the trace, unless the aborted actor later retried the statement successfully."""
-        if self._victim:
-            victim, waits = self._victim
-            later = itertools.dropwhile(lambda it: it is not victim, self._taken)
-            own = (it.facts for it in later if it.actor == victim.actor)
-            if not any(it["label"] == victim.facts["label"] and it["outcome"] != "error" for it in own):
-                self._trace.deadlock = f"deadlock: {waits}; the server aborted {victim.actor}"
+        if not self._deadlock_victim:
+            return
+        victim, waits = self._deadlock_victim
+        later_requests = itertools.dropwhile(lambda request: request is not victim, self._taken)
+        has_retried = any(
+            request.actor == victim.actor
+            and request.facts["label"] == victim.facts["label"]
+            and request.facts["outcome"] != "error"
+            for request in later_requests
+        )
+        if not has_retried:
+            self._trace.deadlock = f"deadlock: {waits}; the server aborted {victim.actor}"
 
     def _note_parallel(self) -> None:
         """Record a gap for requests that an actor sent at once, unless they only read what no actor writes."""
-        writes = [it.facts for it in self._taken if it.facts["writes"]]
+        writes = [request.facts for request in self._taken if request.facts["writes"]]
         for request in self._parallel:
-            if not request.facts["harmless"] or any(_may_see(request.facts, it) for it in writes):
-                self._doubt(
+            if not request.facts["harmless"] or any(_may_see(request.facts, write) for write in writes):
+                self._warn(
                     f"{request.actor} had several requests under way at once, whose orders were not tried"
                 )
 
-    def _doubt(self, sentence: str) -> None:
+    def _warn(self, sentence: str) -> None:
         self._trace.doubts[sentence] = None
 
 
@@ -774,10 +999,11 @@ def _may_see(read: Facts, write: Facts) -> bool:
     return not set(tables).isdisjoint(re.findall(r"\w+", f"{read['label']} {read['statement']}".lower()))
 
 
-def _precedence(facts: Facts) -> tuple[bool, bool, str, str]:
+def _arrival_key(report: Facts) -> tuple[bool, bool, str, str]:
     """Return the sort key for requests that arrived at the same time, since their arrival order is not reproducible.
 
     A message that needs no reply sorts first: its caller must have sent it before a request that blocks the caller.
     """
-    waits = not facts["one_way"]
-    return facts["source"] != CLIENT, waits, facts["target"], facts["label"] * waits
+    needs_reply = not report["one_way"]
+    label = report["label"] if needs_reply else ""
+    return report["source"] != CLIENT, needs_reply, report["target"], label

@@ -63,7 +63,7 @@ class Session:
         self.unused: dict[object, str] = {}
         self.interrupted: list[Callable[[], Coroutine[Any, Any, str]]] = []
         self._events: list[tuple[float, str]] = []
-        self._exits_told = 0
+        self._exits_reported = 0
         self._failure: asyncio.Task[ClusterError] | None = None
         self._early: asyncio.Task[bool] | None = None
         self.loop = Loop(self._stop)
@@ -102,21 +102,20 @@ class Session:
             if self.cluster is None:
                 return
             try:
-                if self.own_faults or isinstance(
-                    self.cluster, RunningCluster
-                ):  # these faults would outlive the cluster
+                # These faults would outlive the cluster.
+                if self.own_faults or isinstance(self.cluster, RunningCluster):
                     await self._injector.heal()
             finally:
                 await self.cluster.stop()
 
     async def act(self, step: Step) -> Evidence:
         """Inject or heal a fault as a run does. Raises ClusterError if that fails."""
-        errors = len(self._injector.errors)
+        errors_before = len(self._injector.errors)
         evidence = await self._injector.act(step)
         name = " ".join([step.word, *ends_of(step.links)])
         self.tell(f"{name} begins" if step.action == "inject" else f"{name} ends: {evidence.summary}")
-        if len(self._injector.errors) > errors:
-            self._exits_told = len(self.cluster.exits)
+        if len(self._injector.errors) > errors_before:
+            self._exits_reported = len(self.cluster.exits)
             raise ClusterError(self.secrets.hide(f"{step.word}: {evidence.summary}"))
         return evidence
 
@@ -129,31 +128,32 @@ class Session:
         """Raise Crashed if a node exited unexpectedly since the last check, or ClusterError if the cluster failed."""
         if self._failure is not None and self._failure.done():
             raise self._failure.result()
-        exits = self.cluster.exits[self._exits_told :]
-        self._exits_told = len(self.cluster.exits)
+        exits = self.cluster.exits[self._exits_reported :]
+        self._exits_reported = len(self.cluster.exits)
         if exits:
             remedy = "give its role restart=True"
             if isinstance(self.cluster, StackCluster):
                 remedy = 'give its service `restart: always`, or in `services` the kind "once"'
-            said = [
-                f"{facts['node']} ended by itself with code {facts['code']} (if that is expected, {remedy})"
-                + self._last_lines(facts["node"])
-                for facts in exits
+            messages = [
+                f"{node_exit['node']} ended by itself with code {node_exit['code']} (if that is expected, {remedy})"
+                + self._last_lines(node_exit["node"])
+                for node_exit in exits
             ]
-            raise Crashed("\n".join(said))
+            raise Crashed("\n".join(messages))
         await self._check_logs()
 
     async def _check_logs(self, *, ended: bool = False) -> None:
-        if said := await self._log_checks.matches(ended=ended):
-            raise Crashed(self.secrets.hide("\n".join(said)))
+        if messages := await self._log_checks.matches(ended=ended):
+            raise Crashed(self.secrets.hide("\n".join(messages)))
 
     async def finish(self) -> None:
         """Run the last checks. Raise if a node crashed, the logs show a problem, or a block or check was never used."""
         await self.hear_exits()
         await self.check()
         await self._check_logs(ended=True)
-        for said in filter(None, (*self.unused.values(), await self._log_checks.doubt())):
-            raise NoEffect(said)
+        problems = [*self.unused.values(), await self._log_checks.doubt()]
+        if first_problem := next(filter(None, problems), None):
+            raise NoEffect(first_problem)
 
     async def hear_exits(self) -> None:
         """Wait until the session has recorded every process exit that the test could already have noticed."""
@@ -163,10 +163,10 @@ class Session:
     async def starting(self) -> list[str]:
         """Return the nodes that are restarting. Raises the same errors as `check`."""
         await self.check()
+        restarted: Sequence[str] = []
         # During a fault, a role may end again and again.
-        restarted = (
-            await self.cluster.starting() if isinstance(self.cluster, Roles) and not self.active else []
-        )
+        if isinstance(self.cluster, Roles) and not self.active:
+            restarted = await self.cluster.starting()
         return [*self.reviving.values(), *restarted]
 
     async def holds_a_reply(self) -> bool:
@@ -185,9 +185,12 @@ class Session:
     @property
     def start_s(self) -> float:
         """Return how long a node may take to start."""
-        return (isinstance(self.cluster, Described) and self.cluster.options.start_s) or START_TIMEOUT_S
+        if isinstance(self.cluster, Described) and self.cluster.options.start_s:
+            return self.cluster.options.start_s
+        return START_TIMEOUT_S
 
     async def settle(self) -> None:
+        """Wait until no node is restarting. Raises Crashed if that takes longer than `start_s`."""
         await self.hear_exits()
         deadline_s = time.monotonic() + self.start_s
         while nodes := await self.starting():
@@ -205,27 +208,31 @@ class Session:
             return _logs(Path(saved) / node) + await self._log_checks.text(node)
 
     def tell(self, text: str) -> None:
+        """Add an event to the story of the test."""
         self._events.append((time.monotonic(), self.secrets.hide(text)))
 
     def story(self) -> list[str]:
-        ended = [
-            (facts["time_ns"] / 1e9, f"{facts['node']} ended by itself with code {facts['code']}")
-            for facts in (*self.cluster.exits, *getattr(self.cluster, "restarts", ()))
+        exit_events = [
+            (node_exit["time_ns"] / 1e9, f"{node_exit['node']} ended by itself with code {node_exit['code']}")
+            for node_exit in (*self.cluster.exits, *getattr(self.cluster, "restarts", ()))
         ]
-        return [f"{at_s - self.began_s:7.2f} s  {text}" for at_s, text in sorted(self._events + ended)]
+        return [f"{at_s - self.began_s:7.2f} s  {text}" for at_s, text in sorted(self._events + exit_events)]
 
     def explain(self, error: BaseException) -> None:
         """Add a note to `error` with the faults so far and the nodes' last output. Replace the previous such note."""
-        said = [f"{_HEADING} (seed {self._seed}):", *self.story()[-STORY_LINES:]]
+        lines = [f"{_HEADING} (seed {self._seed}):", *self.story()[-STORY_LINES:]]
         if not isinstance(error, (NoEffect, Crashed)):
-            said += [node + lines for node in self.cluster.nodes if (lines := self._last_lines(node))]
+            for node in self.cluster.nodes:
+                if output := self._last_lines(node):
+                    lines.append(node + output)
         try:
             if self.loop.is_open and isinstance(self.cluster, Roles):
                 self.loop.do(self.cluster.expect_supervisor())
-        except ClusterError as failure:  # then the test has only seen its connections end
-            said.append(str(failure))
-        others = [note for note in getattr(error, "__notes__", ()) if not note.startswith(_HEADING)]
-        vars(error)["__notes__"] = [*others, "\n".join(said)]
+        except ClusterError as failure:
+            # If the supervisor has failed, the test itself has only seen its connections end.
+            lines.append(str(failure))
+        other_notes = [note for note in getattr(error, "__notes__", ()) if not note.startswith(_HEADING)]
+        vars(error)["__notes__"] = [*other_notes, "\n".join(lines)]
 
     def _last_lines(self, node: str) -> str:
         return self.secrets.hide(last_lines(*(self.directory / node / log for log in LOGS), count=3))

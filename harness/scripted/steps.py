@@ -16,15 +16,15 @@ from crosswind.nemesis.schedule import ScheduleError, from_json, lacking, to_jso
 
 # A role or a node, or several.
 Names = str | Collection[str]
-_OF_DISKS = frozenset({"power", "disk", "disk-files"})
+_DISK_CAPABILITIES = frozenset({"power", "disk", "disk-files"})
 # The targets that hit what a step is aimed at, the best first.
-_AIMED = ("all", "all-isolated", "one", "errors")
+_AIMED_TARGETS = ("all", "all-isolated", "one", "errors")
 # {an option: the mode that a script means if it gives that option}; the first one decides
-_IMPLIED = {"period_ms": "strobe-one", "jump_ms": "jump-one", "times": "slow"}
+_IMPLIED_MODES = {"period_ms": "strobe-one", "jump_ms": "jump-one", "times": "slow"}
 # Options that are not drawn, so that a script does the same each time.
-_USUAL = {"extra_ms": 100, "jitter_ms": 0, "every_ms": 0, "torn": False, "of": "one"}
+_FIXED_OPTIONS = {"extra_ms": 100, "jitter_ms": 0, "every_ms": 0, "torn": False, "of": "one"}
 # Long enough for a schedule to have every target.
-_DRAWN_S = 600.0
+_DRAWN_SCHEDULE_S = 600.0
 
 
 class Steps:
@@ -40,26 +40,31 @@ class Steps:
 
     def nodes(self, names: Names) -> list[str]:
         """Return the nodes that `names` selects. Each name is either a role or a node."""
-        found: list[str] = []
-        for name in _listed(names):
+        selected_nodes: list[str] = []
+        for name in _as_list(names):
             nodes = [node for node, role in self.roles.items() if name in (node, role)]
             if not nodes:
-                there = dict.fromkeys([*self.roles.values(), *self.roles])
-                raise PlanError(f"there is no role or node {name!r}; there are: {', '.join(there)}")
-            found += nodes
-        return list(dict.fromkeys(found))
+                valid_names = dict.fromkeys([*self.roles.values(), *self.roles])
+                raise PlanError(f"there is no role or node {name!r}; there are: {', '.join(valid_names)}")
+            selected_nodes += nodes
+        return list(dict.fromkeys(selected_nodes))
 
     def links(self, source: Names, target: Names) -> tuple[Link, ...]:
         """Return the directed links from some sites to others."""
-        links = tuple((a, b) for a in self._sites(source) for b in self._sites(target) if a != b)
+        pairs = ((caller, server) for caller in self._sites(source) for server in self._sites(target))
+        links = tuple((caller, server) for caller, server in pairs if caller != server)
         if not links:
             raise PlanError(f"there is no link from {source} to {target}; name two different ends")
         return links
 
     def _sites(self, names: Names) -> list[str]:
-        return [site for name in _listed(names) for site in ([name] if name == CLIENT else self.nodes(name))]
+        sites = []
+        for name in _as_list(names):
+            sites += [name] if name == CLIENT else self.nodes(name)
+        return sites
 
     def supported(self) -> list[str]:
+        """Return the names of the nemeses that a script can use on this cluster."""
         unfit = getattr(self._cluster, "unfit", ())
         return [
             name
@@ -79,72 +84,88 @@ class Steps:
         """
         name = nemesis.name
         options = dict(options)
-        if nemesis.needs & _OF_DISKS and not self._disks:
+        if nemesis.needs & _DISK_CAPABILITIES and not self._disks:
             raise PlanError(f"{name} needs disks that can fail; use crosswind.start(…, disks=True)")
-        of_links = (
+        hits_links = (
             declared(nemesis).harms in ({"links"}, {"connections"}) and "elections" not in nemesis.needs
         )
-        if of_links and CLIENT in _listed(source) and target == "":
+        if hits_links and CLIENT in _as_list(source) and target == "":
             target = list(self._cluster.nodes)
+
         if target != "":
-            if not of_links:
+            if not hits_links:
                 raise PlanError(f"{name} hits nodes, not a link; name one role or node, or a list of them")
-            links = self.links(source, target)
-            reaches_client = nemesis.needs & AT_CLIENTS or getattr(self._cluster, "has_client_links", False)
-            if not reaches_client and any(CLIENT in link for link in links):
-                raise PlanError(
-                    f'the test reaches these nodes directly, so {name} cannot hit "client"; name two nodes'
-                )
-            if not options.pop("one_way", name in ("lose-reply", "close", "delay-request")):
-                links = tuple(dict.fromkeys(links + self.links(target, source)))
-            return [replace(self._step(nemesis, options, aimed=True), links=links)]
+            return [self._step_on_links(nemesis, source, target, options)]
         if source == "":
-            return [self._step(nemesis, options, aimed=False)]
+            return [self._draw_step(nemesis, options, aimed=False)]
+
+        # Only `source` is given.
         if name in NEMESES and name not in AIMABLE:
-            raise PlanError(
-                f"{name} cannot target a single role or node; name {'both ends of a link' if of_links else 'none'}"
-            )
+            remedy = "both ends of a link" if hits_links else "none"
+            raise PlanError(f"{name} cannot target a single role or node; name {remedy}")
         nodes = self.nodes(source)
-        if not of_links:
-            for node in getattr(self._cluster, "external", {}).keys() & nodes:
+        if hits_links and not isinstance(source, str):
+            other_nodes = [node for node in self._cluster.nodes if node not in nodes]
+            return self.of(nemesis, nodes, other_nodes, options)
+        if not hits_links:
+            external_nodes = getattr(self._cluster, "external", {}).keys() & nodes
+            if external_nodes:
                 raise PlanError(
-                    f"{node} is an external server, so {name} cannot hit it;"
+                    f"{next(iter(external_nodes))} is an external server, so {name} cannot hit it;"
                     " inject a fault into its connections instead"
                 )
-        elif not isinstance(source, str):
-            return self.of(
-                nemesis, nodes, [node for node in self._cluster.nodes if node not in nodes], options
-            )
-        aims = (
-            _listed(source)
-            if of_links or options.get("mode") in ("one", "leader", "follower", "majority")
-            else nodes
-        )
-        return [replace(self._step(nemesis, options, aimed=True), aim=aim) for aim in aims]
 
-    def _step(self, nemesis: Nemesis, given: Mapping[str, Any], *, aimed: bool) -> Step:
+        # Such a step is aimed at a role as a whole. Otherwise, each node of the role gets its own step.
+        aims_at_role = hits_links or options.get("mode") in ("one", "leader", "follower", "majority")
+        aims = _as_list(source) if aims_at_role else nodes
+        return [replace(self._draw_step(nemesis, options, aimed=True), aim=aim) for aim in aims]
+
+    def _step_on_links(self, nemesis: Nemesis, source: Names, target: Names, options: dict[str, Any]) -> Step:
+        """Return the step that hits the links between `source` and `target`. Remove `one_way` from the options."""
+        links = self.links(source, target)
+        reaches_client = nemesis.needs & AT_CLIENTS or getattr(self._cluster, "has_client_links", False)
+        if not reaches_client and any(CLIENT in link for link in links):
+            raise PlanError(
+                f'the test reaches these nodes directly, so {nemesis.name} cannot hit "client"; name two nodes'
+            )
+        is_one_way = options.pop("one_way", nemesis.name in ("lose-reply", "close", "delay-request"))
+        if not is_one_way:
+            links = tuple(dict.fromkeys(links + self.links(target, source)))
+        return replace(self._draw_step(nemesis, options, aimed=True), links=links)
+
+    def _draw_step(self, nemesis: Nemesis, given_options: Mapping[str, Any], *, aimed: bool) -> Step:
         """Generate a random inject step for a nemesis, and override its options with those that the test gave."""
         cluster = self._cluster
-        given = dict(given)
-        mode = given.pop("mode", next((it for option, it in _IMPLIED.items() if option in given), None))
-        for option in given.keys() - nemesis.options.keys():
+        given_options = dict(given_options)
+        implied_mode = next(
+            (mode for option, mode in _IMPLIED_MODES.items() if option in given_options), None
+        )
+        mode = given_options.pop("mode", implied_mode)
+        if unknown_options := given_options.keys() - nemesis.options.keys():
+            valid_options = ", ".join(["mode", *nemesis.options])
             raise PlanError(
-                f"{nemesis.name} has no option {option}; it has: {', '.join(['mode', *nemesis.options])}"
+                f"{nemesis.name} has no option {next(iter(unknown_options))}; it has: {valid_options}"
             )
-        if mode is None and (aimed or nemesis.name == "bit-rot"):  # damage outlasts a block only on request
-            mode = next((target for target in _AIMED if target in nemesis.targets), None)
-        on = cluster.nodes if nemesis.on == "nodes" else cluster.workers
-        drawn = nemesis.plan(self._draws, Setting(on, _DRAWN_S, cluster.capabilities), 0)
-        step = next((step for step in drawn if step.target == mode), drawn[0])
-        options = {name: _USUAL.get(name, value) for name, value in step.options.items()} | given
-        step = Step(next(self._numbers), 0.0, nemesis.name, "inject", mode or step.target, options)
+        # The damage of bit-rot must outlast the block only if the test asks for that, so its mode is never drawn.
+        if mode is None and (aimed or nemesis.name == "bit-rot"):
+            mode = next((target for target in _AIMED_TARGETS if target in nemesis.targets), None)
+
+        # Draw a whole schedule, and take the options of its first step that has this mode.
+        nodes = cluster.nodes if nemesis.on == "nodes" else cluster.workers
+        schedule = nemesis.plan(self._draws, Setting(nodes, _DRAWN_SCHEDULE_S, cluster.capabilities), 0)
+        drawn_step = next((step for step in schedule if step.target == mode), schedule[0])
+        options = {name: _FIXED_OPTIONS.get(name, value) for name, value in drawn_step.options.items()}
+        options |= given_options
+        step = Step(next(self._numbers), 0.0, nemesis.name, "inject", mode or drawn_step.target, options)
+
+        # Validate the step in the same way as a schedule that is read from a file.
         try:
-            both = to_json([step, replace(step, at_s=1.0, action="heal")])
-            from_json(both, capabilities=cluster.capabilities, known={nemesis.name: nemesis})
+            inject_and_heal = to_json([step, replace(step, at_s=1.0, action="heal")])
+            from_json(inject_and_heal, capabilities=cluster.capabilities, known={nemesis.name: nemesis})
         except ScheduleError as error:
             raise PlanError(str(error).partition(": ")[2].replace("no target", "no mode")) from None
         return step
 
 
-def _listed(names: Names) -> list[Any]:
+def _as_list(names: Names) -> list[Any]:
     return list(names) if isinstance(names, Collection) and not isinstance(names, str) and names else [names]

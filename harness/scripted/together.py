@@ -37,13 +37,13 @@ class Together:
     def actors(self) -> Actors:
         return Actors()
 
-    def _goes_on(self, place: int) -> bool:
+    def _goes_on(self, position: int) -> bool:
         """Tell whether an actor will continue without help, because it is sleeping or computing.
 
         Computing is checked only for clusters in containers, whose supervisor cannot see the test's threads.
         """
         is_unwatched = isinstance(self.session.cluster, StackCluster)
-        return self.actors.is_in_sleep(place) or (is_unwatched and self.actors.computes(place))
+        return self.actors.is_in_sleep(position) or (is_unwatched and self.actors.computes(position))
 
     def close(self) -> None:
         if self.calls:
@@ -52,7 +52,7 @@ class Together:
     def call(self, functions: Sequence[Function]) -> Any:
         """Run the functions concurrently, and return their results. In a running event loop, return an awaitable."""
         __tracebackhide__ = True
-        _check(functions)
+        _check_functions(functions)
         try:
             loop = asyncio.get_running_loop()
         except RuntimeError:
@@ -73,35 +73,37 @@ class Together:
         self.calls += 1
         futures: dict[int, Future[object]] = {}
 
-        def start(place: int) -> Future[object]:
-            if place not in futures:
-                futures[place] = self.actors.start(place, functions[place], loop)
-            return futures[place]
+        def start(position: int) -> Future[object]:
+            if position not in futures:
+                futures[position] = self.actors.start(position, functions[position], loop)
+            return futures[position]
 
         try:
-            if order := self.order:
+            order = self.order
+            if order:
                 stage = Stage(
-                    order.advance,
-                    start,
-                    self._goes_on,
-                    [functions.index(it) for it in functions],
-                    order.roles,
-                    order.workers,
-                    self.session.secrets.hide,
-                    order.pause_s,
-                    order.background,
-                    order.steer,
+                    advance=order.advance,
+                    start=start,
+                    is_in_sleep=self._goes_on,
+                    alike=[functions.index(function) for function in functions],
+                    roles=order.roles,
+                    workers=order.workers,
+                    hide=self.session.secrets.hide,
+                    pause_s=order.pause_s,
+                    background=order.background,
+                    steer=order.steer,
                 )
                 order.follow(stage)
-            started = list(map(start, range(len(functions))))
-            wait(started)
+            # Start the functions that no order has started.
+            all_futures = [start(position) for position in range(len(functions))]
+            wait(all_futures)
         finally:
             self._busy.release()
+
         if order and order.trace.deadlock:
-            raise AssertionError(order.trace.deadlock) from next(
-                filter(None, map(Future.exception, started)), None
-            )
-        return [it.result() for it in started]
+            first_error = next(filter(None, map(Future.exception, all_futures)), None)
+            raise AssertionError(order.trace.deadlock) from first_error
+        return [future.result() for future in all_futures]
 
 
 class InOrder(Block):
@@ -109,10 +111,8 @@ class InOrder(Block):
 
     def __init__(self, together: Together, order: str) -> None:
         cluster = together.session.cluster
-        if not isinstance(cluster, SystemCluster) or cluster.name not in (
-            SystemCluster.name,
-            StackCluster.name,
-        ):
+        proxied_clusters = SystemCluster.name, StackCluster.name
+        if not isinstance(cluster, SystemCluster) or cluster.name not in proxied_clusters:
             raise PlanError('steps can be ordered only between roles behind proxies; use network="proxies"')
         try:
             self._order = deque(parse_order(order))
@@ -120,7 +120,7 @@ class InOrder(Block):
             raise PlanError(str(error)) from None
         self._together = together
         self._traps = traps_of(together.session)
-        self._named = {split_turn(it)[0] for it in self._order if not it.startswith(TO)}
+        self._named_actors = {split_turn(turn)[0] for turn in self._order if not turn.startswith(TO)}
         nodes = list(map(cluster.node, cluster.nodes))
         self._servers = {node.name: (node.host, node.port) for node in nodes if node.address}
         self.roles = cluster.roles
@@ -129,6 +129,7 @@ class InOrder(Block):
         self.pause_s = 0.0
         self.background: set[tuple[str, str]] = set()
         self._schedule: Schedule | None = None
+        # The position in the proxies' log at which the last call of `together` let the actors run freely.
         self._freed_at: int | None = None
         super().__init__(together.session, f"the order {order!r}")
 
@@ -145,8 +146,8 @@ class InOrder(Block):
         await self._note_late_work()
         if not self.trace.calls:
             return "nothing in its block called app.together"
-        if absent := sorted(self._named - {step.actor for step in self.trace.steps}):
-            return f"{', '.join(absent)} took no step"
+        if absent_actors := sorted(self._named_actors - {step.actor for step in self.trace.steps}):
+            return f"{', '.join(absent_actors)} took no step"
         if not any(step.link for step in self.trace.steps):
             return "the actors made no request; connect to app.address(role)"
         return ""
@@ -157,21 +158,26 @@ class InOrder(Block):
         Requests that a service sends while it handles a call do not count, since the scenario's own checks may have
         made that call.
         """
-        calls: dict[int, str] = {}
-        for it in [] if self._freed_at is None else await self._traps.log(self._freed_at):
-            if it["side"] == "request" and not it["one_way"]:
-                calls[it["number"]] = it["target"]
+        if self._freed_at is None:
+            return
+        # {the number of a request that has no reply yet: its server}
+        open_calls: dict[int, str] = {}
+        for message in await self._traps.log(self._freed_at):
+            if message["side"] == "request" and not message["one_way"]:
+                open_calls[message["number"]] = message["target"]
                 continue
-            calls.pop(it["number"], None)
-            name, _, outcome = it["label"].rpartition(" -> ")
-            is_poll = outcome in NOTHING and (it["source"], name) in self.trace.idle
-            is_poll |= (self.roles.get(it["source"]), it.get("statement")) in self.background
-            is_work = not (it["routine"] or it["harmless"] or is_poll)
-            if is_work and it["source"] in self.roles and it["source"] not in calls.values():
-                role = self.roles[it["source"]]
-                self.trace.doubts[
-                    f"{role} went on after `together` had returned, with requests in no order"
-                ] = None
+            open_calls.pop(message["number"], None)
+
+            caller = message["source"]
+            request_label, _, outcome = message["label"].rpartition(" -> ")
+            is_idle_poll = outcome in NOTHING and (caller, request_label) in self.trace.idle
+            is_background = (self.roles.get(caller), message.get("statement")) in self.background
+            is_work = not (message["routine"] or message["harmless"] or is_idle_poll or is_background)
+            if is_work and caller in self.roles and caller not in open_calls.values():
+                warning = (
+                    f"{self.roles[caller]} went on after `together` had returned, with requests in no order"
+                )
+                self.trace.doubts[warning] = None
 
     def release(self) -> None:
         """Let the actors run freely."""
@@ -197,7 +203,7 @@ class InOrder(Block):
         return self._session.loop.do(self._traps.advance(number, keep_reply=keep_reply, wait_s=wait_s))
 
 
-def _check(functions: Sequence[object]) -> None:
+def _check_functions(functions: Sequence[object]) -> None:
     """Raise PlanError unless these are functions without arguments."""
     for function in functions:
         if inspect.iscoroutine(function):
@@ -206,7 +212,10 @@ def _check(functions: Sequence[object]) -> None:
         raise PlanError(
             "together takes 1 to 26 functions without arguments, as in together(buy, lambda: sell(key))"
         )
-    if any(inspect.isgeneratorfunction(it) or inspect.isasyncgenfunction(it) for it in functions):
+    if any(
+        inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function)
+        for function in functions
+    ):
         raise PlanError(
             "a function passed to app.together is a generator, so it would never run; remove its `yield`"
         )

@@ -36,83 +36,89 @@ class Waiting:
         self._limit_s = limit_s
         self._session = session
         self._stays = stays
-        self._began_s = self._asked_s = self._looked_s = time.monotonic()
-        self._excused_s = 0.0
+        self._began_s = time.monotonic()
+        self._check_called_s = self._began_s
+        self._session_polled_s = self._began_s
+        self._extension_s = 0.0
         # The caller of `eventually`. It is noted now, since an async check runs on another stack.
         caller = sys._getframe(2)
-        self._place = f"{Path(caller.f_code.co_filename).name}:{caller.f_lineno}"
+        self._location = f"{Path(caller.f_code.co_filename).name}:{caller.f_lineno}"
 
     def run(self) -> Any:
         """Repeat the check, and return its last result. For an async check, return an awaitable instead."""
         __tracebackhide__ = True
-        with waiting_for(f"the check at {self._place}"):
-            while not inspect.isawaitable(answer := self._ask()):
-                if self._is_over(answer):
-                    return answer
+        with waiting_for(f"the check at {self._location}"):
+            result = self._call_check()
+            while not inspect.isawaitable(result):
+                if self._is_over(result):
+                    return result
                 time.sleep(self._pause_s())
+                result = self._call_check()
         if self._session:
             self._session.unused[self] = "an async check never ran; write `await` before eventually or stays"
-        return self._run_async(answer)
+        return self._run_async(result)
 
-    async def _run_async(self, answer: Any) -> Any:
+    async def _run_async(self, result: Any) -> Any:
         __tracebackhide__ = True
         if self._session:
             del self._session.unused[self]
-        with waiting_for(f"the check at {self._place}"):
+        with waiting_for(f"the check at {self._location}"):
             while True:
-                if inspect.isawaitable(answer):
-                    answer = await self._awaited(answer)
-                if self._is_over(answer):
-                    return answer
+                if inspect.isawaitable(result):
+                    result = await self._awaited(result)
+                if self._is_over(result):
+                    return result
                 await asyncio.sleep(self._pause_s())
-                answer = self._ask()
+                result = self._call_check()
 
-    def _ask(self) -> Any:
+    def _call_check(self) -> Any:
+        """Return the check's result, or the exception that it raised."""
         __tracebackhide__ = True
-        self._asked_s = time.monotonic()
+        self._check_called_s = time.monotonic()
         try:
             return self._check()
         except Exception as error:
             return error
 
-    async def _awaited(self, answer: Awaitable[Any]) -> Any:
+    async def _awaited(self, result: Awaitable[Any]) -> Any:
         try:
-            return await asyncio.wait_for(answer, max(self._limit_s, 10.0))
+            return await asyncio.wait_for(result, max(self._limit_s, 10.0))
         except Exception as error:
             return error
 
     def _pause_s(self) -> float:
         return min(LONGEST_PAUSE_S, max(SHORTEST_PAUSE_S, (time.monotonic() - self._began_s) / 10))
 
-    def _is_over(self, answer: Any) -> bool:
+    def _is_over(self, result: Any) -> bool:
         """Return whether the wait has succeeded; raise if it has failed."""
         __tracebackhide__ = True
-        error = answer if isinstance(answer, Exception) else None
+        error = result if isinstance(result, Exception) else None
         if error and self._stays and self._met_restart(error):
-            self._passed_s()
+            self._elapsed_s()  # This extends the limit while the server restarts.
             return False
-        # Not TypeError or AttributeError: `int(None)` is what a check meets before the value is there.
-        if error and (
-            self._stays or isinstance(error, (NameError, ImportError, PlanError, Crashed, NoEffect))
-        ):
+        # Waiting does not cure these errors. TypeError and AttributeError are not among them, because a check may
+        # meet `int(None)` before the value is there.
+        is_fatal = isinstance(error, (NameError, ImportError, PlanError, Crashed, NoEffect))
+        if error and (self._stays or is_fatal):
             raise error
-        passed_s = self._passed_s()
-        holds = error is None and bool(answer)
+
+        elapsed_s = self._elapsed_s()
+        holds = error is None and bool(result)
         if holds:
-            return not self._stays or passed_s >= self._limit_s
-        if not self._stays and passed_s < self._limit_s:
+            return not self._stays or elapsed_s >= self._limit_s
+        if not self._stays and elapsed_s < self._limit_s:
             return False
-        said = f"raises {describe(error)}" if error else f"returns {answer!r:.200}"
-        failure = (
-            AssertionError(
-                f"the check did not stay true for {self._limit_s:g} s: after {max(0, passed_s):.2f} s the check"
-                f" {said}"
+
+        outcome = f"raises {describe(error)}" if error else f"returns {result!r:.200}"
+        if self._stays:
+            failure = AssertionError(
+                f"the check did not stay true for {self._limit_s:g} s: after {max(0, elapsed_s):.2f} s the check"
+                f" {outcome}"
             )
-            if self._stays
-            else NotInTime(
-                f"not within {self._limit_s:g} s: the check still {said} (eventually at {self._place})"
+        else:
+            failure = NotInTime(
+                f"not within {self._limit_s:g} s: the check still {outcome} (eventually at {self._location})"
             )
-        )
         if self._session:
             self._session.explain(failure)
         raise failure from error
@@ -132,16 +138,21 @@ class Waiting:
             return False
         # The check may have heard of the kill before the session.
         self._session.loop.do(self._session.hear_exits())
-        return self._session.restarted_s > self._asked_s
+        return self._session.restarted_s > self._check_called_s
 
-    def _passed_s(self) -> float:
-        """Return the seconds from the start to the latest check, minus the time for restarts and delayed replies."""
+    def _elapsed_s(self) -> float:
+        """Return the seconds from the start to the latest check, minus the time for restarts and delayed replies.
+
+        If a restart or a delayed reply is under way, first add the time since the previous call to the extension.
+        """
         __tracebackhide__ = True
         session = self._session
         if session and (session.loop.do(session.starting()) or self._is_delayed(session)):
-            self._excused_s = min(session.start_s, self._excused_s + time.monotonic() - self._looked_s)
-        self._looked_s = time.monotonic()
-        return self._asked_s - self._began_s - self._excused_s
+            self._extension_s = min(
+                session.start_s, self._extension_s + time.monotonic() - self._session_polled_s
+            )
+        self._session_polled_s = time.monotonic()
+        return self._check_called_s - self._began_s - self._extension_s
 
 
 def eventually(check: Check, within_s: float = 10.0) -> Any:
