@@ -144,6 +144,7 @@ MOVED = {
     },
     "harness.explore.disk.search:Search": "harness.explore.disk.search:CrashStates",
     "harness.hunt.capacity:CGROUP": "clusters.machine.usage:CGROUP",
+    "harness.hunt.job:Answer": "harness.hunt.job:JobResult",
     "harness.plugin.live:CLEAR": "harness.status_line:CLEAR",
     "harness.search.kill_score:Search": "harness.search.kill_score:BugSearch",
     "harness.cli.fault:Asked": "harness.cli.fault:FaultRequest",
@@ -250,6 +251,8 @@ MOVED = {
     "harness.trial:SETTLE_DEADLINE_S": "harness.adapters.orchestrator:SETTLE_DEADLINE_S",
     "harness.trial:WORKERS_DEADLINE_S": "harness.adapters.orchestrator:WORKERS_DEADLINE_S",
     "harness.trial:REHEARSAL_DEADLINE_S": "harness.adapters.system:REHEARSAL_DEADLINE_S",
+    "reports.page.index:Entry": "reports.page.index:IndexEntry",
+    "reports.page.linear:Step": "reports.page.linear:LinearizationStep",
     "reports.findings:Event": "reports.rows:Event",
 }
 # The modules that have lost a name, and the packages that have lost a module.

@@ -63,7 +63,9 @@ class Entry:
 
     @property
     def status(self) -> Status:
-        return Status.TRIED if self.tried == self.size else Status.SAMPLED if self.tried else Status.LEFT_OUT
+        if self.tried == self.size:
+            return Status.TRIED
+        return Status.SAMPLED if self.tried else Status.LEFT_OUT
 
     @property
     def is_gap(self) -> bool:
@@ -123,14 +125,14 @@ class Account:
 
     def select(self, unit: str, cases: Iterable[_Case], why_not: Callable[[_Case], str]) -> list[_Case]:
         """Register all cases, and return those to try. `why_not` returns the reason to leave a case out, or ""."""
-        chosen = []
+        chosen_cases = []
         for case in cases:
             if reason := why_not(case):
                 self.leave_out(unit, case, reason)
             else:
                 self.add(unit, case)
-                chosen.append(case)
-        return chosen
+                chosen_cases.append(case)
+        return chosen_cases
 
     def _size(self, unit: str, case: object) -> int:
         entry = self._entries.get((unit, str(case)))
@@ -140,7 +142,7 @@ class Account:
         self._entries[entry.unit, entry.case] = entry
 
     def count(self, unit: str) -> Count:
-        entries = [it for it in self if it.unit == unit]
+        entries = [entry for entry in self if entry.unit == unit]
         known = sum(entry.size for entry in entries)
         tried = sum(entry.tried for entry in entries)
         missed = sum(entry.size - entry.tried for entry in entries if entry.is_gap)
@@ -148,19 +150,19 @@ class Account:
 
     @property
     def counts(self) -> list[Count]:
-        return [self.count(unit) for unit in dict.fromkeys(it.unit for it in self)]
+        return [self.count(unit) for unit in dict.fromkeys(entry.unit for entry in self)]
 
     @property
     def complete(self) -> bool:
         """Return whether at least one case was tried, and the coverage has no gaps."""
-        return any(it.tried for it in self) and not any(it.is_gap for it in self)
+        return any(entry.tried for entry in self) and not any(entry.is_gap for entry in self)
 
     def validity(self, unit: str, *, allow_gaps: bool = False) -> Validity:
         """Return the verdict of a search that found no failure. It is vacuous if no case of `unit` was tried."""
         if not self.count(unit).tried:
             return Validity.VACUOUS
-        blocked = any(it.is_gap and it.effect is Effect.UNKNOWN for it in self)
-        return Validity.UNKNOWN if blocked and not allow_gaps else Validity.YES
+        is_blocked = any(entry.is_gap and entry.effect is Effect.UNKNOWN for entry in self)
+        return Validity.UNKNOWN if is_blocked and not allow_gaps else Validity.YES
 
     def gaps(self, *effects: Effect, most_named: int = 3) -> list[str]:
         """Return one sentence for each reason why cases were not tried. If `effects` are given, omit all other gaps."""
@@ -168,18 +170,23 @@ class Account:
         for entry in self:
             if entry.is_gap and (not effects or entry.effect in effects):
                 groups[entry.unit, entry.reason].append(entry)
-        return [
-            reason if entries[0].case == reason else f"{_names(entries, most_named)}: {reason}"
-            for (_, reason), entries in groups.items()
-        ]
+        sentences = []
+        for (_, reason), entries in groups.items():
+            # The name of a blind spot is its reason, which need not be repeated.
+            is_named_by_reason = entries[0].case == reason
+            sentences.append(
+                reason if is_named_by_reason else f"{_case_names(entries, most_named)}: {reason}"
+            )
+        return sentences
 
 
-def _names(entries: list[Entry], most: int) -> str:
-    names = [
-        f"{entry.case} ({entry.tried:,} of {entry.size:,} {entry.unit} tried)"
-        if entry.size > 1
-        else entry.case
-        for entry in entries[:most]
-    ]
-    more = f" and {len(entries) - most:,} more" if len(entries) > most else ""
-    return ("; " if any(": " in name or ", " in name for name in names) else ", ").join(names) + more
+def _case_names(entries: list[Entry], max_names: int) -> str:
+    """List the names of the first cases, and count the others."""
+    names = []
+    for entry in entries[:max_names]:
+        counts = f" ({entry.tried:,} of {entry.size:,} {entry.unit} tried)" if entry.size > 1 else ""
+        names.append(entry.case + counts)
+    has_punctuation = any(": " in name or ", " in name for name in names)
+    separator = "; " if has_punctuation else ", "
+    more = f" and {len(entries) - max_names:,} more" if len(entries) > max_names else ""
+    return separator.join(names) + more

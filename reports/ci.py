@@ -16,11 +16,11 @@ from crosswind.reports.exploration.statement import Frame, Statement
 from crosswind.reports.words import visible
 
 # GitHub drops a step summary of more than 1 MiB.
-_MOST_SUMMARY_BYTES = 900_000
+_MAX_SUMMARY_BYTES = 900_000
 # GitHub's runner keeps this many annotations of each level in a step, and this many characters of each.
 # See _maxCountPerIssueType and _maxIssueMessageLength in ExecutionContext.cs of actions/runner.
-_MOST_ANNOTATIONS = 10
-_MOST_ANNOTATION_CHARACTERS = 4096
+_MAX_ANNOTATIONS = 10
+_MAX_ANNOTATION_CHARACTERS = 4096
 _SEE_SUMMARY = "The step summary has the details."
 
 
@@ -71,14 +71,14 @@ class SearchResult:
 
 
 def as_json(result: SearchResult) -> str:
-    def shown(value: Any) -> Any:
+    def with_visible_strings(value: Any) -> Any:
         if isinstance(value, dict):
-            return {key: shown(it) for key, it in value.items()}
+            return {key: with_visible_strings(item) for key, item in value.items()}
         if isinstance(value, list | tuple):
-            return list(map(shown, value))
+            return list(map(with_visible_strings, value))
         return visible(value) if isinstance(value, str) else value
 
-    return json.dumps(shown(asdict(result) | {"validity": result.validity.value}), indent=1)
+    return json.dumps(with_visible_strings(asdict(result) | {"validity": result.validity.value}), indent=1)
 
 
 def as_junit(result: SearchResult) -> bytes:
@@ -87,23 +87,32 @@ def as_junit(result: SearchResult) -> bytes:
     title = visible(result.title)
     suite = SubElement(root, "testsuite", name=title, time=f"{result.seconds:.3f}")
 
-    def add(name: str, kind: str, message: str, lines: Sequence[str]) -> None:
+    def add_case(name: str, result_tag: str, message: str, lines: Sequence[str]) -> None:
+        """Add a test case. result_tag: "failure", "error" or "skipped"; or "" for a case that has passed"""
         case = SubElement(suite, "testcase", classname=title, name=visible(name))
-        if kind:
-            SubElement(case, kind, message=visible(message)).text = _joined(lines)
+        if result_tag:
+            SubElement(case, result_tag, message=visible(message)).text = _joined(lines)
 
     for finding in result.findings:
-        add(
-            finding.name,
-            "failure" if finding.status == "new" else "skipped",
-            f"{finding.status}: {finding.message}",
-            finding.text,
-        )
-    is_undecided = result.validity in (Validity.UNKNOWN, Validity.VACUOUS)
-    kind = "error" if is_undecided else "" if result.complete else "skipped"
-    add("the search is complete", kind, result.headline, result.gaps)
-    counted = {"tests": "testcase", "failures": "*/failure", "errors": "*/error", "skipped": "*/skipped"}
-    suite.attrib |= {name: str(len(suite.findall(path))) for name, path in counted.items()}
+        finding_tag = "failure" if finding.status == "new" else "skipped"
+        add_case(finding.name, finding_tag, f"{finding.status}: {finding.message}", finding.text)
+
+    if result.validity in (Validity.UNKNOWN, Validity.VACUOUS):
+        search_tag = "error"
+    elif not result.complete:
+        search_tag = "skipped"
+    else:
+        search_tag = ""
+    add_case("the search is complete", search_tag, result.headline, result.gaps)
+
+    # The suite's attributes count its elements. This maps each attribute to the path of its elements.
+    counted_paths = {
+        "tests": "testcase",
+        "failures": "*/failure",
+        "errors": "*/error",
+        "skipped": "*/skipped",
+    }
+    suite.attrib |= {name: str(len(suite.findall(path))) for name, path in counted_paths.items()}
     indent(root)
     return bytes(tostring(root, encoding="utf-8", xml_declaration=True))
 
@@ -111,39 +120,41 @@ def as_junit(result: SearchResult) -> bytes:
 def as_annotations(result: SearchResult, workspace: Path) -> Iterator[str]:
     """Yield a workflow command for each cause. If GitHub would drop some, the last one lists these causes."""
     for status, level in (("new", "error"), ("review", "warning")):
-        causes = [it for it in result.causes if it.status == status]
-        room = len(causes) if len(causes) <= _MOST_ANNOTATIONS else _MOST_ANNOTATIONS - 1
-        for cause in causes[:room]:
+        causes = [cause for cause in result.causes if cause.status == status]
+        annotated_count = len(causes) if len(causes) <= _MAX_ANNOTATIONS else _MAX_ANNOTATIONS - 1
+        for cause in causes[:annotated_count]:
             lines = cause.text
-            if len(_joined(lines)) > _MOST_ANNOTATION_CHARACTERS:
+            if len(_joined(lines)) > _MAX_ANNOTATION_CHARACTERS:
                 lines = [_SEE_SUMMARY, *_outline(result, [cause])]
             yield _annotation(level, _location(cause, workspace) | {"title": cause.name}, lines)
-        if rest := causes[room:]:
-            title = f"{len(rest)} more causes"
-            yield _annotation(level, {"title": title}, [_SEE_SUMMARY, *_outline(result, rest)])
+        if other_causes := causes[annotated_count:]:
+            title = f"{len(other_causes)} more causes"
+            yield _annotation(level, {"title": title}, [_SEE_SUMMARY, *_outline(result, other_causes)])
     if result.validity in (Validity.UNKNOWN, Validity.VACUOUS):
         yield f"::error title=Crosswind::{_escaped(visible(result.headline))}"
 
 
 def _annotation(level: str, properties: dict[str, str], lines: Sequence[str]) -> str:
-    listed = ",".join(f"{name}={_escaped(visible(text), '[%:,]')}" for name, text in properties.items())
-    return f"::{level} {listed}::{_escaped(_joined(lines))}"
+    property_list = ",".join(
+        f"{name}={_escaped(visible(text), '[%:,]')}" for name, text in properties.items()
+    )
+    return f"::{level} {property_list}::{_escaped(_joined(lines))}"
 
 
 def _location(finding: Listed, workspace: Path) -> dict[str, str]:
     """Return the file and the line of the likeliest place that is in the repository at `workspace`, if any is."""
-    for place in finding.places:
-        path = Path(place.file).resolve()
-        if place.is_own and path.is_relative_to(workspace):
-            return {"file": str(path.relative_to(workspace)), "line": str(place.line)}
+    for frame in finding.places:
+        path = Path(frame.file).resolve()
+        if frame.is_own and path.is_relative_to(workspace):
+            return {"file": str(path.relative_to(workspace)), "line": str(frame.line)}
     return {}
 
 
 def _outline(result: SearchResult, causes: Sequence[Listed]) -> list[str]:
     """Return the names and the differences of all findings that have one of these causes."""
-    wanted = {(cause.name, cause.status) for cause in causes}
+    cause_keys = {(cause.name, cause.status) for cause in causes}
     return _names_and_differences(
-        finding for finding in result.findings if (finding.cause, finding.status) in wanted
+        finding for finding in result.findings if (finding.cause, finding.status) in cause_keys
     )
 
 
@@ -165,12 +176,18 @@ def step_summary(result: SearchResult) -> str:
     for cause in result.causes:
         title = cause.name if cause.status == "new" else f"To review: {cause.name}"
         blocks.append(block("h3", title) + block("pre", *cause.text))
-    known = _names_and_differences(finding for finding in result.findings if finding.status == "known")
-    lists = {"Known": known, "Not covered": result.gaps}
+    known_lines = _names_and_differences(finding for finding in result.findings if finding.status == "known")
+    lists = {"Known": known_lines, "Not covered": result.gaps}
     blocks += [block("h3", title) + block("pre", *lines) for title, lines in lists.items() if lines]
+
+    summary = ""
     size = 0
-    kept = [it for it in blocks if (size := size + len(it.encode())) < _MOST_SUMMARY_BYTES]
-    return "".join(kept) + (block("p", "The rest is in the report.") if kept != blocks else "")
+    for text in blocks:
+        size += len(text.encode())
+        if size >= _MAX_SUMMARY_BYTES:
+            return summary + block("p", "The rest is in the report.")
+        summary += text
+    return summary
 
 
 def _joined(lines: Sequence[str]) -> str:
@@ -178,4 +195,4 @@ def _joined(lines: Sequence[str]) -> str:
 
 
 def _escaped(text: str, special: str = "[%\r\n]") -> str:
-    return re.sub(special, lambda it: f"%{ord(it[0]):02X}", text)
+    return re.sub(special, lambda match: f"%{ord(match[0]):02X}", text)

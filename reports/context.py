@@ -14,8 +14,8 @@ from crosswind.reports.measure import Measured
 from crosswind.reports.rows import calls_named
 from crosswind.reports.spans import fault_end_ns, leaders_at, leaderships
 
-_LOST = ("lost", "lost-element", "lost-append", "lost-write", "lost-cas")
-_FAULTS_NAMED = 3
+_LOSS_KINDS = ("lost", "lost-element", "lost-append", "lost-write", "lost-cas")
+_MAX_FAULTS_NAMED = 3
 # Clients may reach a new leader before the harness has polled it.
 _SEEN_WITHIN_NS = 1_000_000_000
 
@@ -41,32 +41,34 @@ def loss_of(measured: Measured, checker: str, anomaly: Anomaly) -> Loss | None:
     The span runs from the last operation that shows the data to the operation that misses it.
     """
     calls = calls_named(measured, anomaly) if measured.timed else []
-    if anomaly.kind not in _LOST:
-        calls = calls[-2:] if anomaly.kind == "stale-read" and _spans_crash(measured, calls[-2:]) else []
+    if anomaly.kind not in _LOSS_KINDS:
+        # A stale read shows a loss too, if a crash came between the write and the read.
+        calls = calls[-2:]
+        if anomaly.kind != "stale-read" or not _spans_crash(measured, calls):
+            return None
     if not calls:
         return None
-    proof = calls[0]
-    lacking = calls[-1]
-    since = "deleted" if proof.invoke.f == "delete" else "written"
-    if (
-        checker == "set-full"
-    ):  # it lists the add, the last read with the element if any, and a read without it
-        lacking = measured.by_index.get(anomaly.ops[-1], lacking)
-        shown = measured.by_index.get(anomaly.ops[1]) if len(anomaly.ops) > 2 else None
-        if shown is not None and shown.invoke.time_ns <= lacking.invoke.time_ns:
-            proof = shown
-            since = "last seen"
-    elif (
-        len(calls) == 2
-        and lacking.invoke.f == "read"
-        and (shown := _last_read_with(measured, proof, lacking))
-    ):
-        proof = shown
-        since = "last seen"
-    # An element that never leaves a queue has no operation that lacks it.
-    done = lacking.completion if lacking.invoke.f != calls[0].invoke.f or since == "last seen" else None
-    written_ns = calls[0].invoke.time_ns if since == "last seen" else None
-    return Loss(proof.invoke.time_ns, measured.end_ns if done is None else done.time_ns, since, written_ns)
+
+    write = calls[0]
+    lacking_call = calls[-1]
+    last_read = None
+    if checker == "set-full":
+        # This checker lists the add, the last read with the element if there is one, and a read without it.
+        lacking_call = measured.by_index.get(anomaly.ops[-1], lacking_call)
+        listed_read = measured.by_index.get(anomaly.ops[1]) if len(anomaly.ops) > 2 else None
+        if listed_read is not None and listed_read.invoke.time_ns <= lacking_call.invoke.time_ns:
+            last_read = listed_read
+    elif len(calls) == 2 and lacking_call.invoke.f == "read":
+        last_read = _last_read_with(measured, write, lacking_call)
+
+    completion = lacking_call.completion
+    end_ns = measured.end_ns if completion is None else completion.time_ns
+    if last_read is not None:
+        return Loss(last_read.invoke.time_ns, end_ns, "last seen", written_ns=write.invoke.time_ns)
+    if lacking_call.invoke.f == write.invoke.f:
+        # An element that never leaves a queue has no operation that lacks it.
+        end_ns = measured.end_ns
+    return Loss(write.invoke.time_ns, end_ns, "deleted" if write.invoke.f == "delete" else "written")
 
 
 def _spans_crash(measured: Measured, calls: list[Call]) -> bool:
@@ -88,23 +90,32 @@ def cause_since_ns(measured: Measured, loss: Loss) -> int:
 
     This is the last read of the data if a fault began between that read and the loss. Otherwise it is the write.
     """
-    began = any(loss.start_ns <= fault.inject_ns <= loss.end_ns for fault in measured.faults)
-    return loss.start_ns if began or loss.written_ns is None else loss.written_ns
+    fault_began = any(loss.start_ns <= fault.inject_ns <= loss.end_ns for fault in measured.faults)
+    return loss.start_ns if fault_began or loss.written_ns is None else loss.written_ns
 
 
-def _last_read_with(measured: Measured, write: Call, lacking: Call) -> Call | None:
+def _last_read_with(measured: Measured, write: Call, lacking_read: Call) -> Call | None:
     """Return the last read that shows a written value or element, and starts before the read that lacks it."""
-    f = write.invoke.f
-    asked = write.invoke.value
-    if f not in ("append", "write", "cas") or not isinstance(asked, list) or len(asked) != 2:
+    function = write.invoke.f
+    arguments = write.invoke.value
+    if function not in ("append", "write", "cas") or not isinstance(arguments, list) or len(arguments) != 2:
         return None
-    written = asked[1][-1] if f == "cas" and isinstance(asked[1], list) else asked[1]
+    written_key, written_value = arguments
+    if function == "cas" and isinstance(written_value, list):
+        written_value = written_value[-1]  # A compare-and-set has the old value and the new one.
+
     for call in reversed(measured.calls):
-        if call.invoke.f == "read" and call.type == "ok" and call.invoke.time_ns <= lacking.invoke.time_ns:
+        if (
+            call.invoke.f == "read"
+            and call.type == "ok"
+            and call.invoke.time_ns <= lacking_read.invoke.time_ns
+        ):
             match call.completion and call.completion.value:
-                case [key, list(elements)] if key == asked[0] and written in elements:
+                case [key, list(elements)] if key == written_key and written_value in elements:
                     return call
-                case [key, value] if key == asked[0] and value == written and call is not lacking:
+                case [key, value] if (
+                    key == written_key and value == written_value and call is not lacking_read
+                ):
                     return call
     return None
 
@@ -114,53 +125,65 @@ def leaders(measured: Measured, ns: int) -> str:
     history = measured.history
     if not has_leaders(history) or not (history.events or history.observations):
         return ""
-    found = [
-        f"{node} ({'' if span.term is None else f'term {span.term}, '}for {words.duration(ns - span.start_ns)})"
-        for node, span in leaders_at(measured, ns)
-    ]
-    return f"leader{'s' if len(found) > 1 else ''}: {', '.join(found) or 'none'}"
+    descriptions = []
+    for node, span in leaders_at(measured, ns):
+        term = "" if span.term is None else f"term {span.term}, "
+        descriptions.append(f"{node} ({term}for {words.duration(ns - span.start_ns)})")
+    return f"leader{'s' if len(descriptions) > 1 else ''}: {', '.join(descriptions) or 'none'}"
 
 
 def faults_at(measured: Measured, ns: int) -> str:
     """Describe the faults that were active at time `ns`. If there were none, describe the most recent fault."""
-    active = _overlapping(measured, ns, ns)
-    return f"active faults: {'; '.join(_fault(measured, it) for it in active) or _none(measured, ns)}"
+    active_faults = _overlapping(measured, ns, ns)
+    descriptions = "; ".join(_describe_fault(measured, fault) for fault in active_faults)
+    return f"active faults: {descriptions or _describe_no_fault(measured, ns)}"
 
 
 def faults_during(measured: Measured, loss: Loss) -> str:
     """Name the faults that may have caused a loss, the earliest first, and the failovers since the write."""
     written_ns = loss.start_ns if loss.written_ns is None else loss.written_ns
-    later = _overlapping(measured, loss.start_ns, loss.end_ns)
-    earlier = [
-        it
-        for it in _overlapping(measured, written_ns, loss.end_ns)
-        if fault_end_ns(measured, it) < loss.start_ns
+    # The later faults were active within the span of the loss. The earlier ones came between the write and that span.
+    later_faults = _overlapping(measured, loss.start_ns, loss.end_ns)
+    earlier_faults = [
+        fault
+        for fault in _overlapping(measured, written_ns, loss.end_ns)
+        if fault_end_ns(measured, fault) < loss.start_ns
     ]
     since_proof = f"since it was {loss.since} at {measured.at(loss.start_ns)}"
     since_write = f"since it was written at {measured.at(written_ns)}"
-    led = _failovers(measured, written_ns, loss.end_ns)
-    if earlier and not later:
-        return f"faults {since_write}: {_faults(measured, earlier, written_ns)}{led}; none {since_proof}"
-    said = _faults(measured, later, loss.start_ns) or _none(measured, loss.start_ns)
-    also = f"; {since_write} also: {_faults(measured, earlier, written_ns)}" if earlier else ""
-    return f"faults {since_proof}: {said}{also}{led}"
+    failover_text = _describe_failovers(measured, written_ns, loss.end_ns)
+    earlier_text = _describe_faults(measured, earlier_faults, written_ns)
+    later_text = _describe_faults(measured, later_faults, loss.start_ns)
+    if earlier_faults and not later_faults:
+        return f"faults {since_write}: {earlier_text}{failover_text}; none {since_proof}"
+
+    text = f"faults {since_proof}: {later_text or _describe_no_fault(measured, loss.start_ns)}"
+    if earlier_faults:
+        text += f"; {since_write} also: {earlier_text}"
+    return text + failover_text
 
 
-def _failovers(measured: Measured, start_ns: int, end_ns: int) -> str:
+def _describe_failovers(measured: Measured, start_ns: int, end_ns: int) -> str:
     history = measured.history
-    end_ns += 0 if history.events else _SEEN_WITHIN_NS
-    won = [it for it in failovers(history, leaderships(history)) if start_ns <= it.time_ns <= end_ns]
-    if not won:
+    if not history.events:
+        end_ns += _SEEN_WITHIN_NS
+    all_failovers = failovers(history, leaderships(history))
+    elections = [failover for failover in all_failovers if start_ns <= failover.time_ns <= end_ns]
+    if not elections:
         return ""
-    more = f", and {len(won) - 1:,} more" if won[1:] else ""
-    return f"; failover to {words.visible(won[0].node)} at {measured.at(won[0].time_ns)}{more}"
+    first, *others = elections
+    more = f", and {len(others):,} more" if others else ""
+    return f"; failover to {words.visible(first.node)} at {measured.at(first.time_ns)}{more}"
 
 
-def _faults(measured: Measured, faults: list[FaultWindow], since_ns: int) -> str:
-    named = [f"{_fault(measured, it)} {_when(measured, it, since_ns)}" for it in faults[:_FAULTS_NAMED]]
-    if len(faults) > len(named):
-        named.append(f"and {len(faults) - len(named):,} more")
-    return "; ".join(named)
+def _describe_faults(measured: Measured, faults: list[FaultWindow], since_ns: int) -> str:
+    descriptions = [
+        f"{_describe_fault(measured, fault)} {_when(measured, fault, since_ns)}"
+        for fault in faults[:_MAX_FAULTS_NAMED]
+    ]
+    if len(faults) > len(descriptions):
+        descriptions.append(f"and {len(faults) - len(descriptions):,} more")
+    return "; ".join(descriptions)
 
 
 def _when(measured: Measured, fault: FaultWindow, since_ns: int) -> str:
@@ -177,21 +200,23 @@ def _overlapping(measured: Measured, start_ns: int, end_ns: int) -> list[FaultWi
     ]
 
 
-def _none(measured: Measured, ns: int) -> str:
-    over = [fault for fault in measured.faults if fault_end_ns(measured, fault) < ns]
-    if not over:
+def _describe_no_fault(measured: Measured, ns: int) -> str:
+    ended_faults = [fault for fault in measured.faults if fault_end_ns(measured, fault) < ns]
+    if not ended_faults:
         return "none"
-    last = max(over, key=lambda fault: fault_end_ns(measured, fault))
-    return f"none, {words.duration(ns - fault_end_ns(measured, last))} after {_fault(measured, last)}"
+    last_fault = max(ended_faults, key=lambda fault: fault_end_ns(measured, fault))
+    since_ns = ns - fault_end_ns(measured, last_fault)
+    return f"none, {words.duration(since_ns)} after {_describe_fault(measured, last_fault)}"
 
 
-def _fault(measured: Measured, fault: FaultWindow) -> str:
-    some = fault.nodes and not set(fault.nodes) >= set(measured.nodes)
-    on = f" on {', '.join(fault.nodes)}" if some else ""
-    for pair, lacking in made_pairs(measured.history):
-        if pair["second"] == fault.step and not lacking:
-            first = next(it.nemesis for it in measured.faults if it.step == pair["first"])
-            on += f", begun {'during' if pair['when'] == 'during' else 'in the recovery from'} {first}"
+def _describe_fault(measured: Measured, fault: FaultWindow) -> str:
+    hits_only_some_nodes = fault.nodes and not set(fault.nodes) >= set(measured.nodes)
+    details = f" on {', '.join(fault.nodes)}" if hits_only_some_nodes else ""
+    for pair, missing_proof in made_pairs(measured.history):
+        if pair["second"] == fault.step and not missing_proof:
+            first_nemesis = next(other.nemesis for other in measured.faults if other.step == pair["first"])
+            when = "during" if pair["when"] == "during" else "in the recovery from"
+            details += f", begun {when} {first_nemesis}"
     if fault.does.at_points and "point" in fault.evidence:
-        return points.describe(fault) + words.visible(on)
-    return words.visible(f"{fault.nemesis} {fault.target}".strip() + on)
+        return points.describe(fault) + words.visible(details)
+    return words.visible(f"{fault.nemesis} {fault.target}".strip() + details)

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
+from enum import IntEnum
+from typing import NamedTuple
 
 from crosswind.checkers.history import FaultWindow
 from crosswind.checkers.verdict import Anomaly, Verdict
@@ -27,19 +29,16 @@ from crosswind.reports.stored.statements import statements_of
 
 __all__ = ["RULES", "Consequence", "Finding", "Row", "call_row", "counted", "find", "log_indices", "rows_of"]
 
-# A checker's name and one of its anomalies.
-_One = tuple[str, Anomaly]
-
-# Steps of a cycle in a headline; of longer ones, the operations.
-_STEPS_TOLD = 3
-_OPS_NAMED = 8
-# Characters of a headline that quotes a failed check or a crash.
-_MOST_QUOTED = 300
+# A title explains the steps of a cycle up to this length. For a longer cycle, it only names the first operations.
+_MAX_STEPS_TOLD = 3
+_MAX_OPS_NAMED = 8
+# The maximum length of a title that quotes a failed check or a crash.
+_MAX_QUOTED = 300
 # A message may name an event's place in the node's log. The event's row has it too.
-_PLACE = re.compile(r" \([^\s()]+ \(boot \d+, event \d+\)\)| \(boot \d+, event \d+\)")
+_LOG_POSITION = re.compile(r" \([^\s()]+ \(boot \d+, event \d+\)\)| \(boot \d+, event \d+\)")
 # Checkers and kinds that judge time: such an anomaly may follow from a broken safety rule, but is never its
 # cause.
-_OF_TIME = frozenset(
+_ABOUT_TIMING = frozenset(
     [
         "recovery",
         "availability",
@@ -54,8 +53,8 @@ _OF_TIME = frozenset(
         "no-leader",
     ]
 )
-# What brings other anomalies about but may show with them, or up to a round trip later, when another node has
-# written its part.
+# {a kind of anomaly: the kinds that cause it}. A cause may show at the same time as its effect, or up to a round trip
+# later, when another node has logged its part.
 _ROOTS = {
     "two-leaders": ("no-majority", "two-votes"),
     "diverged-log": ("prefix-mismatch", "log-mismatch"),
@@ -63,7 +62,24 @@ _ROOTS = {
     "commit-differs": ("prefix-mismatch", "log-mismatch"),
 }
 _ROUND_TRIP_NS = 100_000_000
-_OF_CLIENTS = frozenset(("committed-log", "at-most-once", "linearizability"))
+_CLIENT_CHECKERS = frozenset(("committed-log", "at-most-once", "linearizability"))
+
+
+class _Layer(IntEnum):
+    """Where an anomaly shows. An anomaly may cause others of its own layer, or of a higher one."""
+
+    NODES = 0
+    CLIENTS = 1
+    TIMING = 2
+
+
+class _Reported(NamedTuple):
+    """An anomaly, with the verdict that reports it, its layer, and the time at which it became visible."""
+
+    verdict: Verdict
+    anomaly: Anomaly
+    layer: _Layer
+    visible_ns: float
 
 
 @dataclass(slots=True)
@@ -120,34 +136,36 @@ class Finding:
         """Return the first sentence of the anomaly's message, or the dependencies of a cycle of transactions."""
         steps = self.anomaly.cycle
         if self.anomaly.kind in QUOTING:
-            return words.shorten(self.message, _MOST_QUOTED)
+            return words.shorten(self.message, _MAX_QUOTED)
         if not steps:
             return words.first_sentence(self.message)
-        if len(steps) <= _STEPS_TOLD:
-            *first, last = [words.readable(step.why) for step in steps]
-            return f"{'; '.join(first)}; but {last}"
-        ops = ", ".join(f"#{step.source}" for step in steps[:_OPS_NAMED])
+        if len(steps) <= _MAX_STEPS_TOLD:
+            *earlier_reasons, last_reason = [words.readable(step.why) for step in steps]
+            return f"{'; '.join(earlier_reasons)}; but {last_reason}"
+        ops = ", ".join(f"#{step.source}" for step in steps[:_MAX_OPS_NAMED])
         return f"{len(steps)} transactions each come before the next, in a cycle: {ops}, …"
 
     @property
     def headline(self) -> str:
         """Return the title with its time and its crash point, as one sentence."""
-        said = self._timed_title
-        return f"After {points.describe(self.crash)}, {said[0].lower()}{said[1:]}" if self.crash else said
+        title = self._timed_title
+        return f"After {points.describe(self.crash)}, {title[0].lower()}{title[1:]}" if self.crash else title
 
     @property
     def _timed_title(self) -> str:
-        word = self.title.partition(" ")[0]
         title = self.title
         if self.name:
-            return f"{self.name[0].upper()}{self.name[1:]}{self.at and ' at '}{self.at}: {title}"
-        if word.isalpha() and word not in self.nodes and self.anomaly.kind != FAILED_CHECK:
+            when = f" at {self.at}" if self.at else ""
+            return f"{self.name[0].upper()}{self.name[1:]}{when}: {title}"
+        # Change the case of the first letter only if it begins an ordinary word, and not a name or a user's text.
+        first_word, _, _ = title.partition(" ")
+        if first_word.isalpha() and first_word not in self.nodes and self.anomaly.kind != FAILED_CHECK:
             title = (title[0].lower() if self.at else title[0].upper()) + title[1:]
         return f"At {self.at}: {title}" if self.at else title
 
     @property
     def message(self) -> str:
-        return words.readable(_PLACE.sub("", self.anomaly.message))
+        return words.readable(_LOG_POSITION.sub("", self.anomaly.message))
 
 
 @dataclass(frozen=True, slots=True)
@@ -159,134 +177,160 @@ class Consequence:
 
 def find(measured: Measured, verdicts: Sequence[Verdict]) -> list[Finding]:
     """Return the findings of all verdicts. Safety violations come first, and each group is sorted by time."""
-    anomalies = [(verdict.checker, anomaly) for verdict in verdicts for anomaly in verdict.anomalies]
-    source = {id(anomaly): verdict for verdict in verdicts for anomaly in verdict.anomalies}
-    nodes_failed = any(_layer(*one) == 0 for one in anomalies)
-
-    def explains(cause: _One, result: _One) -> bool:
-        """Return whether the anomaly `result` may be a consequence of the anomaly `cause`.
-
-        Anomalies in data never explain those of another workload. A stuck node is one finding for all workloads.
-        """
-        apart = source[id(cause[1])].workload != source[id(result[1])].workload and _layer(*result) < 2
-        return not apart and _explains(cause, result, known_ns)
-
-    def known_ns(one: _One) -> float:
-        """Return when an anomaly became visible. If clients saw it, this is when its last operation completed.
-
-        Three kinds of anomaly get an infinite time, so that they sort last:
-        - a lost write, since it may have been lost at any time after it completed
-        - a stale answer to the simulator's own reads
-        - an operation that contradicts the nodes' final log, if the nodes also violated an internal rule
-        """
-        checker, anomaly = one
-        if anomaly.kind == "stale-answer" and not anomaly.ops:
-            return float("inf")
-        if anomaly.kind.startswith("lost-") and checker in _OF_CLIENTS:
-            return float("inf")
-        if nodes_failed and checker == "committed-log" and anomaly.ops and anomaly.kind != "stale-read":
-            return float("inf")
-        if _layer(checker, anomaly) != 1:
-            return time_of(anomaly)
-        ended = [
-            call.completion.time_ns for call in calls_named(measured, anomaly) if call.completion is not None
-        ]
-        return max(ended, default=time_of(anomaly))
-
-    anomalies.sort(key=lambda one: (_layer(*one) == 2, known_ns(one), _layer(*one), time_of(one[1])))
-    _put_root_first(anomalies)
-    heads: list[_One] = []
-    explained: dict[int, list[_One]] = {}
-    for one in anomalies:
-        cause = next((at for at, head in enumerate(heads) if explains(head, one)), None)
-        if cause is None:
-            heads.append(one)
+    reports = _in_causal_order(measured, verdicts)
+    # Each item is an anomaly that no earlier one explains, and the anomalies that it explains.
+    groups: list[tuple[_Reported, list[_Reported]]] = []
+    for report in reports:
+        for cause, consequences in groups:
+            if _explains(cause, report):
+                consequences.append(report)
+                break
         else:
-            explained.setdefault(cause, []).append(one)
-    findings = [_finding(measured, number, source[id(it)], it) for number, (_, it) in enumerate(heads, 1)]
-    for at, others in explained.items():
-        findings[at].consequences = [
-            Consequence(checker, anomaly, _when(measured, anomaly))
-            for checker, anomaly in sorted(others, key=lambda one: time_of(one[1]))
+            groups.append((report, []))
+
+    findings = []
+    for number, (cause, consequences) in enumerate(groups, 1):
+        finding = _finding(measured, number, cause.verdict, cause.anomaly)
+        finding.consequences = [
+            Consequence(report.verdict.checker, report.anomaly, _when(measured, report.anomaly))
+            for report in sorted(consequences, key=lambda report: time_of(report.anomaly))
         ]
+        findings.append(finding)
     return findings
 
 
-def _put_root_first(anomalies: list[_One]) -> None:
+def _in_causal_order(measured: Measured, verdicts: Sequence[Verdict]) -> list[_Reported]:
+    """Return the anomalies of all verdicts, sorted so that a possible cause comes before its consequences."""
+    anomalies = [(verdict, anomaly) for verdict in verdicts for anomaly in verdict.anomalies]
+    nodes_failed = any(_layer(verdict.checker, anomaly) is _Layer.NODES for verdict, anomaly in anomalies)
+    reports = []
+    for verdict, anomaly in anomalies:
+        visible_ns = _visible_ns(measured, verdict.checker, anomaly, nodes_failed=nodes_failed)
+        reports.append(_Reported(verdict, anomaly, _layer(verdict.checker, anomaly), visible_ns))
+    reports.sort(
+        key=lambda report: (
+            report.layer is _Layer.TIMING,
+            report.visible_ns,
+            report.layer,
+            time_of(report.anomaly),
+        )
+    )
+    _put_root_first(reports)
+    return reports
+
+
+def _visible_ns(measured: Measured, checker: str, anomaly: Anomaly, *, nodes_failed: bool) -> float:
+    """Return when an anomaly became visible. If clients saw it, this is when its last operation completed.
+
+    Three kinds of anomaly get an infinite time, so that they sort last:
+    - a lost write, since it may have been lost at any time after it completed
+    - a stale answer to the simulator's own reads
+    - an operation that contradicts the nodes' final log, if the nodes also violated an internal rule (`nodes_failed`)
+    """
+    if anomaly.kind == "stale-answer" and not anomaly.ops:
+        return float("inf")
+    if anomaly.kind.startswith("lost-") and checker in _CLIENT_CHECKERS:
+        return float("inf")
+    if nodes_failed and checker == "committed-log" and anomaly.ops and anomaly.kind != "stale-read":
+        return float("inf")
+    if _layer(checker, anomaly) is not _Layer.CLIENTS:
+        return time_of(anomaly)
+    ends_ns = [
+        call.completion.time_ns for call in calls_named(measured, anomaly) if call.completion is not None
+    ]
+    return max(ends_ns, default=time_of(anomaly))
+
+
+def _put_root_first(reports: list[_Reported]) -> None:
     """Move the root cause of the first anomaly, if the list has one, to the front."""
-    first = anomalies[0][1] if anomalies else None
-    for at, (_, anomaly) in enumerate(anomalies):
-        if (
-            first
-            and anomaly.kind in _ROOTS.get(first.kind, ())
-            and time_of(anomaly) <= time_of(first) + _ROUND_TRIP_NS
-        ):
-            anomalies.insert(0, anomalies.pop(at))
+    if not reports:
+        return
+    first = reports[0].anomaly
+    root_kinds = _ROOTS.get(first.kind, ())
+    for index, report in enumerate(reports):
+        if report.anomaly.kind in root_kinds and time_of(report.anomaly) <= time_of(first) + _ROUND_TRIP_NS:
+            reports.insert(0, reports.pop(index))
             return
 
 
 def counted(verdicts: Sequence[Verdict]) -> int:
     """Return the total number of anomalies that the checkers found, including those that the verdicts do not list."""
-    found = 0
+    total = 0
     for verdict in verdicts:
-        kinds = verdict.evidence.get("anomalies")
-        numbers = [n for n in kinds.values() if isinstance(n, int)] if isinstance(kinds, dict) else []
-        found += max(len(verdict.anomalies), sum(numbers))
-    return found
+        counts_by_kind = verdict.evidence.get("anomalies")
+        counts = (
+            [count for count in counts_by_kind.values() if isinstance(count, int)]
+            if isinstance(counts_by_kind, dict)
+            else []
+        )
+        total += max(len(verdict.anomalies), sum(counts))
+    return total
 
 
-def _layer(checker: str, anomaly: Anomaly) -> int:
-    """Classify an anomaly: 0 if it is internal to the nodes, 1 if clients can see it, and 2 if it is about timing."""
+def _layer(checker: str, anomaly: Anomaly) -> _Layer:
+    """Decide whether an anomaly is internal to the nodes, can be seen by clients, or is about timing."""
     if anomaly.kind == FAILED_CHECK:
-        return 1
-    if checker in _OF_TIME or anomaly.kind in _OF_TIME:
-        return 2
+        return _Layer.CLIENTS
+    if checker in _ABOUT_TIMING or anomaly.kind in _ABOUT_TIMING:
+        return _Layer.TIMING
     if anomaly.kind == "stale-answer":
-        return 1
-    return int(checker in _OF_CLIENTS and (bool(anomaly.ops) or not anomaly.events))
+        return _Layer.CLIENTS
+    has_only_events = anomaly.events and not anomaly.ops
+    return _Layer.CLIENTS if checker in _CLIENT_CHECKERS and not has_only_events else _Layer.NODES
 
 
-def _explains(cause: _One, result: _One, known_ns: Callable[[_One], float]) -> bool:
-    """Return whether the anomaly `result` may be a consequence of the anomaly `cause`.
+def _explains(cause: _Reported, effect: _Reported) -> bool:
+    """Return whether the anomaly `effect` may be a consequence of the anomaly `cause`.
 
-    This is true if _ROOTS lists the kind of `cause` for the kind of `result`. It is also true if `cause` became
-    visible no later than `result`, and its `_layer` is the same or lower.
+    This is true if _ROOTS lists the kind of `cause` for the kind of `effect`. It is also true if `cause` became
+    visible no later than `effect`, and its layer is the same or lower.
     """
-    if cause[0] != result[0] and FAILED_CHECK in (cause[1].kind, result[1].kind):
-        return False  # nothing is known about what a user's check depends on
-    if cause[1].kind in _ROOTS.get(result[1].kind, ()):
+    # Anomalies in data never explain those of another workload. A stuck node is one finding for all workloads.
+    if cause.verdict.workload != effect.verdict.workload and effect.layer is not _Layer.TIMING:
+        return False
+    # Nothing is known about what a user's check depends on.
+    involves_user_check = FAILED_CHECK in (cause.anomaly.kind, effect.anomaly.kind)
+    if involves_user_check and cause.verdict.checker != effect.verdict.checker:
+        return False
+    if cause.anomaly.kind in _ROOTS.get(effect.anomaly.kind, ()):
         return True
-    return _layer(*cause) <= _layer(*result) and known_ns(cause) <= known_ns(result)
+    return cause.layer <= effect.layer and cause.visible_ns <= effect.visible_ns
 
 
 def _finding(measured: Measured, number: int, verdict: Verdict, anomaly: Anomaly) -> Finding:
+    """Describe an anomaly for a report, with its rule, nodes, rows and circumstances."""
     measured = measured.of(verdict.workload)
-    named = [node for node in measured.nodes if node in anomaly.message]
     time_ns = _moment(measured, anomaly)
-    nodes = list(
-        dict.fromkeys([*(str(event["node"]) for event in anomaly.events if "node" in event), *named])
-    )
+    nodes_of_events = [str(event["node"]) for event in anomaly.events if "node" in event]
+    nodes_in_message = [node for node in measured.nodes if node in anomaly.message]
+    nodes = list(dict.fromkeys(nodes_of_events + nodes_in_message))
+
     rows = rows_of(measured, anomaly)
     if time_ns is not None:
         rows = deletions(measured, anomaly, time_ns) + rows
         rows += changes_before(measured, anomaly, nodes, time_ns, FIRST_ROWS - len(rows))
     loss = loss_of(measured, verdict.checker, _cited(anomaly))
-    if loss is not None and loss.since == "last seen":  # the two reads tell more than the write
+    if loss is not None and loss.since == "last seen":
+        # The last read with the data and the read without it tell more than the write, so they go first.
         rows.sort(key=lambda row: row.start_ns < loss.start_ns)
+
+    rule = rule_of(verdict, anomaly)
+    if verdict.workload:
+        rule += f" (workload {verdict.workload})"
     return Finding(
-        number,
-        verdict.checker,
-        anomaly,
-        rule_of(verdict, anomaly) + (verdict.workload and f" (workload {verdict.workload})"),
-        time_ns,
-        "" if time_ns is None else measured.at(time_ns),
-        [words.compact(node) for node in nodes],
-        rows,
-        "" if time_ns is None else _context(measured, time_ns, loss),
+        number=number,
+        checker=verdict.checker,
+        anomaly=anomaly,
+        rule=rule,
+        time_ns=time_ns,
+        at="" if time_ns is None else measured.at(time_ns),
+        nodes=[words.compact(node) for node in nodes],
+        rows=rows,
+        context="" if time_ns is None else _context(measured, time_ns, loss),
         name=isolation.name_of(verdict, anomaly),
         holds=isolation.what_holds(measured.history, verdict),
         loss=loss,
-        crash=_crash(measured, _cited(anomaly), time_ns, loss),
+        crash=_blamed_crash(measured, _cited(anomaly), time_ns, loss),
         workload=verdict.workload,
         sql=list(map(words.visible, statements_of(verdict, anomaly))),
     )
@@ -297,26 +341,28 @@ def _cited(anomaly: Anomaly) -> Anomaly:
 
     This shortens anomalies that list many more operations, such as all appends to a list. Others stay unchanged.
     """
-    named = set(map(int, re.findall(r"#(\d{1,18})", anomaly.message)))
-    ops = tuple(op for op in anomaly.ops if op in named)
+    cited_indices = set(map(int, re.findall(r"#(\d{1,18})", anomaly.message)))
+    ops = tuple(op for op in anomaly.ops if op in cited_indices)
     return replace(anomaly, ops=ops) if len(ops) >= 2 and len(anomaly.ops) > 3 else anomaly
 
 
-def _crash(
+def _blamed_crash(
     measured: Measured, anomaly: Anomaly, time_ns: int | None, loss: Loss | None
 ) -> FaultWindow | None:
+    """Return the fault at a crash point that most plausibly caused an anomaly, or None."""
     if not any("point" in fault.evidence for fault in measured.faults):
         return None
-    if anomaly.kind == "stale-read":  # after a crash, that is the loss of data which some read had shown
+    if anomaly.kind == "stale-read":
+        # After a crash, a stale read means the loss of data that an earlier read had shown.
         loss = loss_of(measured, "", replace(anomaly, kind="lost"))
     if loss is not None:
         return points.blamed(measured.faults, loss.start_ns, loss.end_ns, lost=True)
-    if time_ns is None:  # any fault may be the cause
-        return (
-            points.blamed(measured.faults, 0, measured.end_ns, lost=True)
-            if len(measured.faults) == 1
-            else None
-        )
+    if time_ns is None:
+        # Without a time, any fault may be the cause. So one is blamed only if there is no other.
+        if len(measured.faults) != 1:
+            return None
+        return points.blamed(measured.faults, 0, measured.end_ns, lost=True)
+
     calls = calls_named(measured, anomaly)
     times_ns = [time_ns, *(call.invoke.time_ns for call in calls)]
     times_ns += [call.completion.time_ns for call in calls if call.completion and call.type == "ok"]

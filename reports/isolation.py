@@ -10,7 +10,7 @@ from crosswind.checkers.verdict import Anomaly, Verdict
 
 # CPU time for all weaker models together, and the longest history (invocations and completions) that is tried.
 _BUDGET_S = 6.0
-_MOST_OPS = 200_000
+_MAX_OPS = 200_000
 
 
 def name_of(verdict: Verdict, anomaly: Anomaly) -> str:
@@ -27,7 +27,7 @@ def name_of(verdict: Verdict, anomaly: Anomaly) -> str:
 def what_holds(history: History, verdict: Verdict) -> str:
     """Describe the strongest consistency models that a failing history still satisfies; "" if none is proven."""
     kind = verdict.evidence.get("kind", "")
-    if kind not in KINDS or not verdict.anomalies or len(history.ops) > _MOST_OPS:
+    if kind not in KINDS or not verdict.anomalies or len(history.ops) > _MAX_OPS:
         return ""
     history = part_of(history, verdict.workload) if verdict.workload in workloads_of(history) else history
     from crosswind.checkers.transactions.micro_ops import to_columns
@@ -37,11 +37,11 @@ def what_holds(history: History, verdict: Verdict) -> str:
         columns = to_columns(history, kind, verdict.evidence.get("initial"))
     except HistoryError:
         return ""
-    models, complete = strongest(
+    models, is_complete = strongest(
         columns, (anomaly.kind for anomaly in verdict.anomalies), Limits.of(_BUDGET_S)
     )
     if not models:
         return ""
-    if not complete:
+    if not is_complete:
         return f"holds at least: {', '.join(models)}"
     return f"strongest {'model that holds' if len(models) == 1 else 'models that hold'}: {', '.join(models)}"

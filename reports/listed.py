@@ -17,8 +17,8 @@ from crosswind.checkers.verdict import Verdict
 # Calls listed at each end of the run, and around the operations of each verdict's first anomalies.
 AT_ENDS = 2_000
 AROUND = 400
-_ANOMALIES = 3
-_OPS = 4
+_MAX_ANOMALIES = 3
+_MAX_OPS = 4
 
 
 def listed_calls(ops: StoredOps, verdicts: Sequence[Verdict]) -> list[Call]:
@@ -28,26 +28,29 @@ def listed_calls(ops: StoredOps, verdicts: Sequence[Verdict]) -> list[Call]:
     first and last operations of the run.
     """
     table = ops.table
-    named = set(ops.digest.suspects)
-    for anomaly in (anomaly for verdict in verdicts for anomaly in verdict.anomalies):
-        named.update(anomaly.ops, map(int, re.findall(r"#(\d{1,15})\b", anomaly.message)))
-    central = [
-        index
-        for verdict in verdicts
-        for anomaly in verdict.anomalies[:_ANOMALIES]
-        for index in anomaly.ops[-_OPS:]
-    ]
+    named_indices = set(ops.digest.suspects)
+    # The operations whose neighbours are listed too.
+    central_indices: list[int] = []
+    for verdict in verdicts:
+        for anomaly in verdict.anomalies:
+            named_indices.update(anomaly.ops, map(int, re.findall(r"#(\d{1,15})\b", anomaly.message)))
+        for anomaly in verdict.anomalies[:_MAX_ANOMALIES]:
+            central_indices += anomaly.ops[-_MAX_OPS:]
+
+    # Each part is an array of rows of the table of calls.
     parts = [table.part(0, AT_ENDS), table.part(max(0, len(table) - AT_ENDS), AT_ENDS)]
-    if named:
-        wanted = np.array(list(named))
-        parts += [
-            rows[np.isin(rows["invoke"], wanted) | np.isin(rows["completion"], wanted)]
-            for rows in table.chunks()
-        ]
-        for at in table.positions(lambda rows: np.isin(rows["invoke"], central)):
-            parts.append(table.part(max(0, at - AROUND // 2), AROUND))
-    pairs = sorted({pair for rows in parts for pair in rows[["invoke", "completion"]].tolist()})
-    return sorted(calls_at(ops.file, ops.folder, pairs), key=attrgetter("invoke.time_ns", "invoke.index"))
+    if named_indices:
+        named_array = np.array(list(named_indices))
+        for rows in table.chunks():
+            is_named = np.isin(rows["invoke"], named_array) | np.isin(rows["completion"], named_array)
+            parts.append(rows[is_named])
+        for position in table.positions(lambda rows: np.isin(rows["invoke"], central_indices)):
+            parts.append(table.part(max(0, position - AROUND // 2), AROUND))
+
+    index_pairs = sorted({pair for rows in parts for pair in rows[["invoke", "completion"]].tolist()})
+    return sorted(
+        calls_at(ops.file, ops.folder, index_pairs), key=attrgetter("invoke.time_ns", "invoke.index")
+    )
 
 
 def explained(history: History, verdict: Verdict) -> History:

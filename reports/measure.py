@@ -34,7 +34,7 @@ _NEVER = -1
 Numbers = NDArray[np.int64]
 
 
-def _none() -> Numbers:
+def _no_numbers() -> Numbers:
     return np.empty(0, np.int64)
 
 
@@ -58,9 +58,9 @@ class Measured:
     start_ns: int
     end_ns: int
     calls: Sequence[Call] = ()
-    starts_ns: Numbers = field(default_factory=_none)
-    took_ns: Numbers = field(default_factory=_none)
-    outcomes: Numbers = field(default_factory=_none)
+    starts_ns: Numbers = field(default_factory=_no_numbers)
+    took_ns: Numbers = field(default_factory=_no_numbers)
+    outcomes: Numbers = field(default_factory=_no_numbers)
     counts: dict[str, int] = field(default_factory=dict)
     faults: Sequence[FaultWindow] = ()
     problem: str | None = None
@@ -74,8 +74,8 @@ class Measured:
     @cached_property
     def by_index(self) -> dict[int, Call]:
         """Return {history index: call}. Each call is listed under both its invocation's and its completion's index."""
-        found = {call.completion.index: call for call in self.calls if call.completion is not None}
-        return found | {call.invoke.index: call for call in self.calls}
+        by_completion = {call.completion.index: call for call in self.calls if call.completion is not None}
+        return by_completion | {call.invoke.index: call for call in self.calls}
 
     @cached_property
     def events(self) -> list[dict[str, Any]]:
@@ -96,11 +96,12 @@ class Measured:
         """Return the measurements of one workload, on the whole run's time axis. For "", return the whole run."""
         if not workload:
             return self
-        kept: dict[str, Measured] = vars(self).setdefault("_parts", {})
-        if workload not in kept:
+        # The class is frozen, so the cache goes directly into the instance's dictionary, as with `cached_property`.
+        cached_parts: dict[str, Measured] = vars(self).setdefault("_parts", {})
+        if workload not in cached_parts:
             part = measure(part_of(self.history, workload))
-            kept[workload] = replace(part, start_ns=self.start_ns, end_ns=self.end_ns)
-        return kept[workload]
+            cached_parts[workload] = replace(part, start_ns=self.start_ns, end_ns=self.end_ns)
+        return cached_parts[workload]
 
     def describe(self, call: Call, most: int = 200) -> str:
         """Describe one of the run's operations in at most `most` characters."""
@@ -130,89 +131,98 @@ def measure(history: History, time_zero_ns: int | None = None, verdicts: Sequenc
     table = CallTable.of(())
     problem = None
     try:
+        # Neither is set if one of them cannot be read.
         table, faults = table_of(history), _faults(history)
-        # Anomalies in event logs name their operations by log index, so any call may be needed.
-        calls = (
-            listed_calls(ops, verdicts)
-            if isinstance(ops, StoredOps) and not history.events
-            else list(history.calls())
-        )
+        # Anomalies in event logs name their operations by log index, so with event logs any call may be needed.
+        if isinstance(ops, StoredOps) and not history.events:
+            calls = listed_calls(ops, verdicts)
+        else:
+            calls = list(history.calls())
     except HistoryError as error:
         problem = str(error)
-    listed = CallTable.of(calls) if isinstance(ops, StoredOps) else table
-    rows = listed.part(0, len(calls))
+
+    listed_table = CallTable.of(calls) if isinstance(ops, StoredOps) else table
+    rows = listed_table.part(0, len(calls))
+    start_ns, end_ns = _time_range(history, time_zero_ns)
     return Measured(
-        history,
-        *_time_range(history, time_zero_ns),
-        calls,
-        rows["start_ns"],
-        np.where(rows["end_ns"] == OPEN, _NEVER, rows["end_ns"] - rows["start_ns"]),
-        listed.outcomes(rows),
-        {outcome: table.functions(outcome).total() for outcome in OUTCOMES},
-        faults,
-        problem,
-        # A file without times has only an order; its reader counts the operations instead.
-        timed=isinstance(ops, StoredOps)
-        or len(ops) < 2
-        or any(op.time_ns != at for at, op in enumerate(ops)),
+        history=history,
+        start_ns=start_ns,
+        end_ns=end_ns,
+        calls=calls,
+        starts_ns=rows["start_ns"],
+        took_ns=np.where(rows["end_ns"] == OPEN, _NEVER, rows["end_ns"] - rows["start_ns"]),
+        outcomes=listed_table.outcomes(rows),
+        counts={outcome: table.functions(outcome).total() for outcome in OUTCOMES},
+        faults=faults,
+        problem=problem,
+        timed=_has_times(history),
         table=table,
     )
 
 
+def _has_times(history: History) -> bool:
+    """Tell whether a history has real times. If a file has none, its reader uses each operation's index as its time."""
+    ops = history.ops
+    if isinstance(ops, StoredOps) or len(ops) < 2:
+        return True
+    return any(op.time_ns != index for index, op in enumerate(ops))
+
+
 def _faults(history: History) -> list[FaultWindow]:
     """Return the faults that Crosswind recorded or, for an imported history, the faults that the importer found."""
-    found = history.facts.get("faults")
-    if found is None:
+    imported_faults = history.facts.get("faults")
+    if imported_faults is None:
         steps = [op.value for op in history.nemesis_ops if isinstance(op.value, dict)]
-        aims = {step.get("step"): f":{step['aim']}" for step in steps if step.get("aim")}
-        return [_as_shown(history, fault, aims.get(fault.step, "")) for fault in history.faults()]
+        aim_suffixes = {step.get("step"): f":{step['aim']}" for step in steps if step.get("aim")}
+        return [_as_shown(history, fault, aim_suffixes.get(fault.step, "")) for fault in history.faults()]
     return [
         FaultWindow(
-            step,
-            one["f"],
-            "",
-            (),
-            one["from_ns"],
-            one["from_ns"],
-            one["until_ns"],
-            one["until_ns"],
+            step=step,
+            nemesis=fault["f"],
+            target="",
+            nodes=(),
+            inject_ns=fault["from_ns"],
+            injected_ns=fault["from_ns"],
+            heal_ns=fault["until_ns"],
+            healed_ns=fault["until_ns"],
             took_effect=False,
             evidence={},
         )
-        for step, one in enumerate(found)
+        for step, fault in enumerate(imported_faults)
     ]
 
 
-def _as_shown(history: History, fault: FaultWindow, aim: str) -> FaultWindow:
+def _as_shown(history: History, fault: FaultWindow, aim_suffix: str) -> FaultWindow:
+    """Return a fault with the names that reports show. aim_suffix: such as ":api", or "" """
     target = words.target(fault.target, leaders=has_leaders(history))
-    summary = (
-        target + fault.summary.removeprefix(fault.target)
-        if fault.summary.startswith(fault.target)
-        else fault.summary
-    )
-    return replace(fault, nemesis=fault.nemesis + aim, target=target, summary=summary)
+    summary = fault.summary
+    if summary.startswith(fault.target):
+        summary = target + summary.removeprefix(fault.target)
+    return replace(fault, nemesis=fault.nemesis + aim_suffix, target=target, summary=summary)
 
 
 def _time_range(history: History, time_zero_ns: int | None) -> tuple[int, int]:
     """Return the run's start and end: from its phases, or else from its operations and events."""
-    known = phases(history)
+    phase_starts = phases(history)
     ops = history.ops
-    moments = [
-        *known.values(),
+    times_ns = [
+        *phase_starts.values(),
         *(ops.digest.span_ns if isinstance(ops, StoredOps) else [op.time_ns for op in ops]),
     ]
-    if not known:
-        moments += [event["time_ns"] for event in all_events(history)]
-    start_ns = known.get("start", time_zero_ns)
+    if not phase_starts:
+        times_ns += [event["time_ns"] for event in all_events(history)]
+    start_ns = phase_starts.get("start", time_zero_ns)
     if start_ns is None:
-        start_ns = min(moments, default=0)
-    return start_ns, max([start_ns + LEAST_NS, *moments])
+        start_ns = min(times_ns, default=0)
+    return start_ns, max([start_ns + LEAST_NS, *times_ns])
 
 
 def phases(history: History) -> dict[str, int]:
     """Return when each phase of the run began, in order of time."""
-    known = {str(name): int(ns) for name, ns in (history.facts.get("phases") or {}).items() if ns is not None}
-    return dict(sorted(known.items(), key=lambda item: item[1]))
+    starts_ns = {
+        str(name): int(ns) for name, ns in (history.facts.get("phases") or {}).items() if ns is not None
+    }
+    return dict(sorted(starts_ns.items(), key=lambda item: item[1]))
 
 
 def all_events(history: History) -> list[dict[str, Any]]:
@@ -245,9 +255,13 @@ def completions(measured: Measured) -> Iterator[tuple[Numbers, Numbers, Numbers]
     """Yield chunks of all completed operations: when each ended, how long it took, and its position in OUTCOMES."""
     for rows in measured.table.chunks():
         ends_ns = rows["end_ns"]
-        done = ends_ns != OPEN
-        if done.any():
-            yield ends_ns[done], (ends_ns - rows["start_ns"])[done], measured.table.outcomes(rows)[done]
+        is_completed = ends_ns != OPEN
+        if is_completed.any():
+            yield (
+                ends_ns[is_completed],
+                (ends_ns - rows["start_ns"])[is_completed],
+                measured.table.outcomes(rows)[is_completed],
+            )
 
 
 def completed(measured: Measured, outcome: str | None = None) -> tuple[Numbers, Numbers]:
@@ -256,38 +270,42 @@ def completed(measured: Measured, outcome: str | None = None) -> tuple[Numbers, 
     outcome: include only the operations with this outcome
     """
     step = 1 + measured.table.functions(outcome).total() // SAMPLE
-    ends = [_none()]
-    took = [_none()]
+    ends = [_no_numbers()]
+    took = [_no_numbers()]
     for ends_ns, took_ns, outcomes in completions(measured):
-        chosen = np.flatnonzero(outcomes == (outcomes if outcome is None else OUTCOMES.index(outcome)))[
-            ::step
-        ]
-        ends.append(ends_ns[chosen])
-        took.append(took_ns[chosen])
+        positions = np.arange(len(outcomes))
+        if outcome is not None:
+            positions = positions[outcomes == OUTCOMES.index(outcome)]
+        sample = positions[::step]
+        ends.append(ends_ns[sample])
+        took.append(took_ns[sample])
     return np.concatenate(ends), np.concatenate(took)
 
 
 def bins(measured: Measured, width_ns: int) -> list[Bin]:
     """Divide the run into intervals of `width_ns`, and return their statistics. The last interval may be shorter."""
     edges = [*range(measured.start_ns, measured.end_ns, width_ns), measured.end_ns]
-    # What completes in the last moment belongs to the last stretch.
+    # An operation that completes at the very end of the run belongs to the last interval.
     limits = [*edges[:-1], measured.end_ns + 1]
-    counts = np.zeros((len(limits) + 1, len(OUTCOMES)), np.int64)  # with a row before the run, and one after
+
+    # Count the completions in a table with a column for each outcome, and a row for each interval. Its first row is for
+    # the time before the run, and its last row for the time after it.
+    counts = np.zeros((len(limits) + 1, len(OUTCOMES)), np.int64)
     for ends_ns, _, outcomes in completions(measured):
         cells = np.searchsorted(limits, ends_ns, "right") * len(OUTCOMES) + outcomes
         counts += np.bincount(cells, minlength=counts.size).reshape(counts.shape)
-    ok_ns, took_ns = completed(measured, "ok")
-    took_ns = took_ns[np.argsort(ok_ns)]
-    places = np.searchsorted(np.sort(ok_ns), limits).tolist()
-    return [
-        Bin(
-            start_ns,
-            end_ns,
-            dict(zip(OUTCOMES, counts[at + 1].tolist(), strict=True)),
-            _percentiles(np.sort(took_ns[places[at] : places[at + 1]])),
-        )
-        for at, (start_ns, end_ns) in enumerate(pairwise(edges))
-    ]
+
+    # Sort the latencies by their end times, so that those of one interval are a slice.
+    ok_ends_ns, latencies_ns = completed(measured, "ok")
+    latencies_ns = latencies_ns[np.argsort(ok_ends_ns)]
+    slice_starts = np.searchsorted(np.sort(ok_ends_ns), limits).tolist()
+
+    intervals = []
+    for index, (start_ns, end_ns) in enumerate(pairwise(edges)):
+        counts_by_outcome = dict(zip(OUTCOMES, counts[index + 1].tolist(), strict=True))
+        interval_latencies_ns = np.sort(latencies_ns[slice_starts[index] : slice_starts[index + 1]])
+        intervals.append(Bin(start_ns, end_ns, counts_by_outcome, _percentiles(interval_latencies_ns)))
+    return intervals
 
 
 def _percentiles(ordered: Numbers) -> dict[int, int]:

@@ -12,8 +12,8 @@ from crosswind.nemesis.disk.crash_points.choice import ERROR, KILL, POWER, STALL
 from crosswind.nemesis.disk.crash_points.tally import FIRST_START, LOAD, PHASES, Row
 from crosswind.reports import words
 
-_HARMS = {KILL: "a kill", POWER: "a power loss", STALL: "a stall", ERROR: "an I/O error"}
-_MOST_ROWS = 500
+_EFFECT_NAMES = {KILL: "a kill", POWER: "a power loss", STALL: "a stall", ERROR: "an I/O error"}
+_MAX_ROWS = 500
 
 
 def blamed(faults: Sequence[FaultWindow], since_ns: int, until_ns: int, *, lost: bool) -> FaultWindow | None:
@@ -22,18 +22,21 @@ def blamed(faults: Sequence[FaultWindow], since_ns: int, until_ns: int, *, lost:
     Among the restarts between the anomaly's operations, choose the one that hit the most nodes. If several did, choose
     the first for lost data, and otherwise the last. Without such a restart, choose the last fault before the anomaly.
     """
-    before = [fault for fault in faults if fault.inject_ns <= until_ns and fault.nodes]
-    between = [fault for fault in before if _restarts(fault) and since_ns <= (fault.healed_ns or until_ns)]
-    fault = max(
-        between if lost else reversed(between),
-        key=lambda fault: (
-            len(fault.nodes),
-            since_ns <= (fault.heal_ns or until_ns),
-            not lost and fault.took_effect,
-        ),
-        default=before[-1] if before else None,
-    )
-    return fault if fault and fault.does.at_points and "point" in fault.evidence else None
+
+    def plausibility(fault: FaultWindow) -> tuple[int, bool, bool]:
+        was_active_after_start = since_ns <= (fault.heal_ns or until_ns)
+        return len(fault.nodes), was_active_after_start, not lost and fault.took_effect
+
+    earlier_faults = [fault for fault in faults if fault.inject_ns <= until_ns and fault.nodes]
+    if not earlier_faults:
+        return None
+    restarts = [
+        fault for fault in earlier_faults if _restarts(fault) and since_ns <= (fault.healed_ns or until_ns)
+    ]
+    if not lost:
+        restarts.reverse()  # Among equals, `max` returns the first.
+    cause = max(restarts, key=plausibility, default=earlier_faults[-1])
+    return cause if cause.does.at_points and "point" in cause.evidence else None
 
 
 def _restarts(fault: FaultWindow) -> bool:
@@ -45,9 +48,9 @@ def _restarts(fault: FaultWindow) -> bool:
 
 def describe(fault: FaultWindow) -> str:
     """Name a crash, such as: a kill at "after rename dump.tmp" during recovery."""
-    harm, point, phase = (str(fault.evidence.get(name)) for name in ("harm", "point", "phase"))
+    effect, point, phase = (str(fault.evidence.get(name)) for name in ("harm", "point", "phase"))
     return words.visible(
-        f'{_HARMS.get(harm, harm)} at "{point}"' + (f" during {phase}" if phase != LOAD else "")
+        f'{_EFFECT_NAMES.get(effect, effect)} at "{point}"' + (f" during {phase}" if phase != LOAD else "")
     )
 
 
@@ -61,26 +64,35 @@ def section(history: History) -> Markup:
 
 def table(rows: Iterable[Row]) -> Markup:
     """Return an HTML table of the crash points. The points that were tried come first."""
-    order = {phase: at for at, phase in enumerate(PHASES)}
-    rows = sorted(rows, key=lambda row: (not row["tried"], order.get(row["phase"], len(order))))
+    phase_order = {phase: index for index, phase in enumerate(PHASES)}
+    rows = sorted(rows, key=lambda row: (not row["tried"], phase_order.get(row["phase"], len(phase_order))))
     if not rows:
         return Markup('<p class="note">No node wrote to its directory, so there was no point to try.</p>')
-    tried = sum(bool(row["tried"]) for row in rows)
-    note = f"{count(len(rows), 'point')} seen, {tried:,} tried."
-    first = sum(row["phase"] == FIRST_START for row in rows)
-    note += f" The {first:,} of the first start come before any data, and are never tried." if first else ""
-    note += " A longer run, or a hunt, tries more." if tried + first < len(rows) else ""
-    note += f" These are the first {_MOST_ROWS}; run.json has all." if len(rows) > _MOST_ROWS else ""
-    heads = Markup().join(Markup('<th class="figure">{}</th>').format(name) for name in ("seen", *_HARMS))
+
+    tried_count = sum(bool(row["tried"]) for row in rows)
+    first_start_count = sum(row["phase"] == FIRST_START for row in rows)
+    note = f"{count(len(rows), 'point')} seen, {tried_count:,} tried."
+    if first_start_count:
+        note += f" The {first_start_count:,} of the first start come before any data, and are never tried."
+    if tried_count + first_start_count < len(rows):
+        note += " A longer run, or a hunt, tries more."
+    if len(rows) > _MAX_ROWS:
+        note += f" These are the first {_MAX_ROWS}; run.json has all."
+
+    heads = Markup().join(
+        Markup('<th class="figure">{}</th>').format(name) for name in ("seen", *_EFFECT_NAMES)
+    )
     return Markup(
         '<p class="note">{}</p><div class="scroll"><table><thead><tr><th>point</th><th>during</th>{}</tr></thead>'
         "<tbody>{}</tbody></table></div>"
-    ).format(note, heads, Markup().join(map(_row, rows[:_MOST_ROWS])))
+    ).format(note, heads, Markup().join(map(_row, rows[:_MAX_ROWS])))
 
 
 def _row(row: Row) -> Markup:
-    figures = (row["seen"], *(row["tried"].get(harm) for harm in _HARMS))
-    cells = Markup().join(Markup('<td class="figure">{}</td>').format(f"{n:,}" if n else "") for n in figures)
+    figures = (row["seen"], *(row["tried"].get(effect) for effect in _EFFECT_NAMES))
+    cells = Markup().join(
+        Markup('<td class="figure">{}</td>').format(f"{figure:,}" if figure else "") for figure in figures
+    )
     return Markup("<tr><td>{}</td><td>{}</td>{}</tr>").format(
         words.visible(row["point"]), row["phase"], cells
     )

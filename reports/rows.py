@@ -20,7 +20,7 @@ Event = dict[str, Any]
 FIRST_ROWS = 4
 _SHORTLY_NS = 1_000_000_000
 # Characters of a process and its node: their column does not wrap.
-_MOST_OF_NAME = 48
+_MAX_NAME_LENGTH = 48
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,18 +49,21 @@ def time_of(anomaly: Anomaly) -> float:
 def deletions(measured: Measured, anomaly: Anomaly, ns: int) -> list[Row]:
     """Return rows for the events in which nodes deleted the anomaly's log entry shortly before the anomaly."""
     index = next(iter(log_indices(anomaly)), 0)
-    held = set()
-    found = []
-    for event in measured.events if index else ():
+    if not index:
+        return []
+    nodes_with_entry = set()
+    truncations = []
+    for event in measured.events:
         if event["time_ns"] > ns:
             break
-        if event.get("event") == "append" and any(entry[0] == index for entry in event["entries"]):
-            held.add(event["node"])
-        elif event.get("event") == "truncate" and event["from_index"] <= index and event["node"] in held:
-            held.remove(event["node"])
+        kind = event.get("event")
+        if kind == "append" and any(entry_index == index for entry_index, *_ in event["entries"]):
+            nodes_with_entry.add(event["node"])
+        elif kind == "truncate" and event["from_index"] <= index and event["node"] in nodes_with_entry:
+            nodes_with_entry.remove(event["node"])
             if event["time_ns"] > ns - _SHORTLY_NS and event not in anomaly.events:
-                found.append(event)
-    return [_event_row(measured, event, "before") for event in found[-2:]]
+                truncations.append(event)
+    return [_event_row(measured, event, "before") for event in truncations[-2:]]
 
 
 def changes_before(
@@ -70,19 +73,19 @@ def changes_before(
 
     A change is a new role, a restart or a restored snapshot.
     """
-    concerned = {*nodes, *(node for node, _ in leaders_at(measured, ns))}
-    last = {
+    relevant_nodes = {*nodes, *(node for node, _ in leaders_at(measured, ns))}
+    last_changes = {
         event["node"]: event
         for event in measured.events
-        if event.get("node") in concerned and event["time_ns"] <= ns and _is_change(event)
+        if event.get("node") in relevant_nodes and event["time_ns"] <= ns and _is_change(event)
     }
-    recent = [
+    recent_changes = [
         event
-        for event in last.values()
+        for event in last_changes.values()
         if event["time_ns"] > ns - _SHORTLY_NS and event not in anomaly.events
     ]
-    recent.sort(key=lambda event: -event["time_ns"])
-    return [_event_row(measured, event, "before") for event in recent[: max(0, most)]]
+    recent_changes.sort(key=lambda event: -event["time_ns"])
+    return [_event_row(measured, event, "before") for event in recent_changes[: max(0, most)]]
 
 
 def _is_change(event: Event) -> bool:
@@ -92,10 +95,10 @@ def _is_change(event: Event) -> bool:
 
 def log_indices(anomaly: Anomaly) -> list[int]:
     """Return the log indices that an anomaly refers to. Those that its message names come first."""
-    said = re.findall(r"\b(?:ind(?:ex|ices)|entr(?:y|ies)(?: up to)?) (\d{1,15})\b", anomaly.message)
-    given = [event.get("index", event.get("from_index")) for event in anomaly.events]
-    found = [*map(int, said), *(index for index in given if isinstance(index, int))]
-    return list(dict.fromkeys(index for index in found if index > 0))
+    in_message = re.findall(r"\b(?:ind(?:ex|ices)|entr(?:y|ies)(?: up to)?) (\d{1,15})\b", anomaly.message)
+    in_events = [event.get("index", event.get("from_index")) for event in anomaly.events]
+    indices = [*map(int, in_message), *(index for index in in_events if isinstance(index, int))]
+    return list(dict.fromkeys(index for index in indices if index > 0))
 
 
 def rows_of(measured: Measured, anomaly: Anomaly) -> list[Row]:
@@ -107,32 +110,40 @@ def rows_of(measured: Measured, anomaly: Anomaly) -> list[Row]:
     calls = _calls(measured, anomaly)
     events: Iterable[Event] = anomaly.events
     if anomaly.kind == "stale-answer":
-        events = [
-            *_missed(measured, anomaly),
-            *(event for event in events if _is_role(event, time_of(anomaly))),
-        ]
+        role_changes = [event for event in anomaly.events if _is_role(event, time_of(anomaly))]
+        events = [*_missed_commit(measured, anomaly), *role_changes]
     if not calls and not anomaly.events:
-        until = time_of(anomaly)
-        roles = {e.get("node"): e for e in measured.events if _is_role(e, until)}
-        events = roles.values()
-    # An anomaly that no node logged has only what the node had become.
-    known = not anomaly.events or any(event.get("time_ns") == anomaly.time_ns for event in anomaly.events)
-    kind = "event" if known else "before"
+        until_ns = time_of(anomaly)
+        last_role_changes = {
+            event.get("node"): event for event in measured.events if _is_role(event, until_ns)
+        }
+        events = last_role_changes.values()
+
+    # If the anomaly has events, but none at its own time, they only show what led up to it.
+    is_own_event = not anomaly.events or any(
+        event.get("time_ns") == anomaly.time_ns for event in anomaly.events
+    )
+    event_kind = "event" if is_own_event else "before"
     rows = [call_row(measured, call) for call in calls]
     rows += [_nemesis_row(measured, op) for op in measured.history.nemesis_ops if op.index in anomaly.ops]
-    rows += [_event_row(measured, event, kind) for event in events]
-    named = set(re.findall(r"(?:#|append |read |write |cas |at )(\d+)", anomaly.message.lower()))
-    told = _terms(anomaly.message)
-    return sorted(
-        rows,
-        key=lambda row: (
-            row.kind in ("event", "before"),
-            row.name.lstrip("#") not in named,
-            row.what.partition(" ")[0].lower() not in told,
-            -len(told & _terms(row.what)) if row.kind in ("event", "before") else 0,
-            row.start_ns,
-        ),
-    )
+    rows += [_event_row(measured, event, event_kind) for event in events]
+    return _by_relevance(rows, anomaly.message)
+
+
+def _by_relevance(rows: list[Row], message: str) -> list[Row]:
+    """Sort rows so that operations come before events, and those that the message describes come first in each."""
+    mentioned_numbers = set(re.findall(r"(?:#|append |read |write |cas |at )(\d+)", message.lower()))
+    message_terms = _terms(message)
+
+    def sort_key(row: Row) -> tuple[bool, bool, bool, int, int]:
+        is_event = row.kind in ("event", "before")
+        is_index_mentioned = row.name.lstrip("#") in mentioned_numbers
+        first_word, _, _ = row.what.partition(" ")
+        is_action_mentioned = first_word.lower() in message_terms
+        shared_terms = len(message_terms & _terms(row.what)) if is_event else 0
+        return is_event, not is_index_mentioned, not is_action_mentioned, -shared_terms, row.start_ns
+
+    return sorted(rows, key=sort_key)
 
 
 def _terms(text: str) -> set[str]:
@@ -140,11 +151,11 @@ def _terms(text: str) -> set[str]:
     return set(re.findall(r"[a-z]{4,}|\d+", text.lower()))
 
 
-def _missed(measured: Measured, anomaly: Anomaly) -> list[Event]:
+def _missed_commit(measured: Measured, anomaly: Anomaly) -> list[Event]:
     """Return the first event that committed the log entry which is missing from a stale answer."""
-    last = max(log_indices(anomaly), default=0)
+    last_index = max(log_indices(anomaly), default=0)
     commits = (event for event in measured.events if event.get("event") == "commit")
-    return [event for event in commits if event.get("index", 0) >= last][:1]
+    return [event for event in commits if event.get("index", 0) >= last_index][:1]
 
 
 def _is_role(event: Event, until: float) -> bool:
@@ -152,20 +163,29 @@ def _is_role(event: Event, until: float) -> bool:
 
 
 def _calls(measured: Measured, anomaly: Anomaly) -> list[Call]:
-    if named := calls_named(measured, anomaly):
-        return named
-    wanted = set()
+    """Return the operations that an anomaly names, or else those whose commands are at its log indices."""
+    if named_calls := calls_named(measured, anomaly):
+        return named_calls
     indices = set(log_indices(anomaly))
     if anomaly.kind == "stale-answer":
-        indices -= {min(indices, default=0)}  # the answer shows this entry; it lacks the others
-    for event in measured.events if indices else ():
-        if event.get("event") == "apply" and event.get("index") in indices:
-            wanted.add(words.command(event))
-    wanted.discard("")
-    return [call for call in measured.calls if wanted and _command(call) in wanted]
+        # The answer shows the first of these entries. It lacks the others.
+        indices -= {min(indices, default=0)}
+    if not indices:
+        return []
+
+    commands = {
+        words.command(event)
+        for event in measured.events
+        if event.get("event") == "apply" and event.get("index") in indices
+    }
+    commands.discard("")
+    if not commands:
+        return []
+    return [call for call in measured.calls if _command(call) in commands]
 
 
 def _command(call: Call) -> str:
+    """Describe a write in the same words as `words.command` describes its log entry. Return "" for other calls."""
     value = call.invoke.value
     if call.invoke.f not in ("append", "write", "cas") or not isinstance(value, list) or len(value) != 2:
         return ""
@@ -178,27 +198,27 @@ def calls_named(measured: Measured, anomaly: Anomaly) -> list[Call]:
     """Return the operations that an anomaly lists, and those that its message names, such as #133."""
     message = "" if anomaly.kind in QUOTING else anomaly.message
     indices = {*anomaly.ops, *(int(digits) for digits in re.findall(r"#(\d{1,15})\b", message))}
-    found = {
-        id(call): call for index in sorted(indices) if (call := measured.by_index.get(index)) is not None
-    }
-    return list(found.values())
+    calls = [measured.by_index[index] for index in sorted(indices) if index in measured.by_index]
+    # A call appears twice if both its invocation and its completion are named.
+    return list({id(call): call for call in calls}.values())
 
 
 def call_row(measured: Measured, call: Call) -> Row:
     """Format an operation as a `Row`."""
-    op = call.invoke
-    done = call.completion
-    node = (done.node if done is not None else None) or op.node
+    invocation = call.invoke
+    completion = call.completion
+    node = completion.node if completion is not None and completion.node else invocation.node
+    who = f"process {invocation.process} at {node}" if node else f"process {invocation.process}"
     return Row(
-        op.time_ns,
-        None if done is None else done.time_ns,
-        outcome(call),
-        f"#{op.index}",
-        measured.at(op.time_ns),
-        words.shorten(f"process {op.process}" + (f" at {node}" if node else ""), _MOST_OF_NAME),
-        measured.describe(call),
-        words.describe_outcome(call),
-        "" if done is None else measured.took(done.time_ns - op.time_ns),
+        start_ns=invocation.time_ns,
+        end_ns=None if completion is None else completion.time_ns,
+        kind=outcome(call),
+        name=f"#{invocation.index}",
+        at=measured.at(invocation.time_ns),
+        who=words.shorten(who, _MAX_NAME_LENGTH),
+        what=measured.describe(call),
+        outcome=words.describe_outcome(call),
+        took="" if completion is None else measured.took(completion.time_ns - invocation.time_ns),
     )
 
 
@@ -214,5 +234,5 @@ def _event_row(measured: Measured, event: Event, kind: str) -> Row:
     where = (
         f"boot {words.compact(event['boot'])}, event {words.compact(event['seq'])}" if "seq" in event else ""
     )
-    who = words.shorten(str(event.get("node", "?")), _MOST_OF_NAME)
+    who = words.shorten(str(event.get("node", "?")), _MAX_NAME_LENGTH)
     return Row(ns, ns, kind, "", measured.at(ns), who, words.describe_event(event), where)

@@ -91,8 +91,8 @@ _PUBLIC_NAME = re.compile(
     re.IGNORECASE,
 )
 # Hiding a shorter value wherever it occurs would ruin the text. So would hiding these default passwords.
-_SHORTEST = 6
-_DEFAULTS = frozenset(
+_MIN_LENGTH = 6
+_DEFAULT_PASSWORDS = frozenset(
     ("crosswind", "default", "example", "mariadb", "password", "postgres", "rabbitmq", "secret", "testing")
 )
 
@@ -108,30 +108,39 @@ class Secrets:
     def __init__(self, system: object = None) -> None:
         self.values: list[str] = []
         roles = getattr(system, "roles", None)
-        found = set(_values_of(os.environ))
-        for part in (system, *(roles.values() if isinstance(roles, Mapping) else ())):
-            for holder in (part, *(part if isinstance(part, type) else type(part)).__mro__):
-                found.update(_values_of(getattr(holder, "__dict__", {})))
-        self.add(found)
+        parts = [system, *roles.values()] if isinstance(roles, Mapping) else [system]
+        values = set(_values_of(os.environ))
+        for part in parts:
+            # Search the attributes of the object, and those of its class and base classes.
+            part_class = part if isinstance(part, type) else type(part)
+            for namespace in (part, *part_class.__mro__):
+                values.update(_values_of(getattr(namespace, "__dict__", {})))
+        self.add(values)
 
     def add(self, values: Iterable[str]) -> None:
         """Hide these values too."""
-        usable = (value for value in values if len(value) >= _SHORTEST and value.lower() not in _DEFAULTS)
+        usable = (
+            value for value in values if len(value) >= _MIN_LENGTH and value.lower() not in _DEFAULT_PASSWORDS
+        )
         self.values = sorted({*self.values, *usable}, key=len, reverse=True)
 
     def hide(self, text: str) -> str:
         """Return the text with *** in place of each secret. It keeps its number of lines."""
         for value in self.values:
-            if value in text:
-                text = (
-                    re.sub(rf"(?<!\d){value}(?!\d)", HIDDEN, text)
-                    if value.isdecimal()
-                    else text.replace(value, _stars(value))
-                )
+            if value not in text:
+                continue
+            if value.isdecimal():
+                # A number is hidden only where it is not a part of a longer number.
+                text = re.sub(rf"(?<!\d){value}(?!\d)", HIDDEN, text)
+            else:
+                text = text.replace(value, _stars(value))
+
+        # Each group of patterns has a cheap test first, since few texts contain a secret.
         if " -" in text:
             text = _CLIENT.sub(_without_logins, text)
-        for pattern in _ELEMENTS if "<" in text else ():
-            text = pattern.sub(_hidden_element, text)
+        if "<" in text:
+            for pattern in _ELEMENTS:
+                text = pattern.sub(_hidden_element, text)
         if _HINT.search(text.lower()):
             for pattern in _PATTERNS:
                 text = pattern.sub(_hidden, text)
@@ -161,7 +170,7 @@ def hide(text: str) -> str:
 
 def hide_in(error: BaseException) -> None:
     """Hide the secrets in an error's message and notes, for a caller that will print it."""
-    error.args = tuple(hide(it) if isinstance(it, str) else it for it in error.args)
+    error.args = tuple(hide(argument) if isinstance(argument, str) else argument for argument in error.args)
     if notes := getattr(error, "__notes__", None):
         error.__notes__ = list(map(hide, notes))
 
@@ -173,6 +182,7 @@ def is_secret_table(table: str) -> bool:
 
 def is_secret_field(name: str, value: str, table: str = "") -> bool:
     """Return whether a value is a secret, by the name of its column, JSON path or XML element, and by its table."""
+    # Convert camelCase to snake_case.
     name = re.sub(r"(?<=[a-z])(?=[A-Z][a-z])", "_", name).lower()
     is_public = _PUBLIC_NAME.search(name) or name.endswith(("_count", "_used", "_attempts"))
     if _FIELD.search(name) and not is_public:
@@ -188,51 +198,51 @@ def _without_logins(command: re.Match[str]) -> str:
     return text
 
 
-def _hidden_element(found: re.Match[str]) -> str:
-    value = found[found.lastindex or 0]
+def _hidden_element(match: re.Match[str]) -> str:
+    value = match[match.lastindex or 0]
     # Without an end tag, this may be a placeholder in a sentence: "pass <token> to it".
-    is_prose = found.end() == len(found.string) and not re.fullmatch(r"\S.*", value)
-    return _hidden(found) if not is_prose and is_secret_field(found[1], value.strip()) else found[0]
+    is_prose = match.end() == len(match.string) and not re.fullmatch(r"\S.*", value)
+    return _hidden(match) if not is_prose and is_secret_field(match[1], value.strip()) else match[0]
 
 
-def _hidden(found: re.Match[str]) -> str:
-    if _is_evidence(found):
-        return found[0]
-    start, end = found.span(found.lastindex or 0)
+def _hidden(match: re.Match[str]) -> str:
+    """Return the matched text with *** in place of its last group, which is the secret."""
+    if _is_false_positive(match):
+        return match[0]
+    start, end = match.span(match.lastindex or 0)
     return (
-        found.string[found.start() : start]
-        + _stars(found.string[start:end])
-        + found.string[end : found.end()]
+        match.string[match.start() : start]
+        + _stars(match.string[start:end])
+        + match.string[end : match.end()]
     )
 
 
 def _stars(secret: str) -> str:
     """Return *** for each line of a secret."""
-    return "\n".join(line and HIDDEN for line in secret.split("\n")) or HIDDEN
+    return "\n".join(HIDDEN if line else "" for line in secret.split("\n")) or HIDDEN
 
 
-def _is_evidence(found: re.Match[str]) -> bool:
+def _is_false_positive(match: re.Match[str]) -> bool:
     """Return whether a match of a secret pattern is a false positive.
 
     This is the case if the name is ambiguous, and is followed by a number, a short value or a sentence.
     It is also the case if the name is a part of the name of a finding or a case.
     """
-    last = found.lastindex or 0
-    text = found.string
-    is_part = re.match(r"[\w-]+:[\w*]", found[0]) and _FINDING.search(
-        text, max(found.start() - 300, 0), found.start()
+    text = match.string
+    value_group = match.lastindex or 0
+    value_start = match.start(value_group)
+    context_start = max(match.start() - 300, 0)
+    is_in_finding_name = re.match(r"[\w-]+:[\w*]", match[0]) and _FINDING.search(
+        text, context_start, match.start()
     )
-    is_route = _ROUTE.search(text, max(found.start() - 300, 0), found.start(last))
-    if is_part or is_route or _TRIALS.match(text, found.start(last)):
+    follows_route = _ROUTE.search(text, context_start, value_start)
+    if is_in_finding_name or follows_route or _TRIALS.match(text, value_start):
         return True
-    if not found.groupdict().get("ambiguous"):
+
+    if not match.groupdict().get("ambiguous"):
         return False
-    value = found[last]
-    return bool(
-        len(value) < _SHORTEST
-        or _NUMBERS.fullmatch(value)
-        or _SENTENCE.match(found.string, found.start(last))
-    )
+    value = match[value_group]
+    return bool(len(value) < _MIN_LENGTH or _NUMBERS.fullmatch(value) or _SENTENCE.match(text, value_start))
 
 
 def _values_of(settings: Mapping[str, object]) -> Iterator[str]:
@@ -242,17 +252,24 @@ def _values_of(settings: Mapping[str, object]) -> Iterator[str]:
             yield from _values_of(value)
         elif isinstance(value, (str, list, tuple)) and not str(name).startswith("__"):
             for secret in _secrets_in(str(name), value):
-                if len(secret) >= _SHORTEST:
-                    quoted = (json.dumps(secret), json.dumps(secret, ensure_ascii=False), repr(secret))
-                    yield from (secret, quote(os.fsencode(secret), safe=""), *(it[1:-1] for it in quoted))
-                    # A log may put a prefix before each line.
-                    yield from (line.strip() for line in secret.splitlines() if "-----" not in line)
+                if len(secret) >= _MIN_LENGTH:
+                    yield from _spellings(secret)
+
+
+def _spellings(secret: str) -> Iterator[str]:
+    yield secret
+    yield quote(os.fsencode(secret), safe="")
+    for literal in (json.dumps(secret), json.dumps(secret, ensure_ascii=False), repr(secret)):
+        yield literal[1:-1]  # without its quotes
+    # A log may put a prefix before each line.
+    yield from (line.strip() for line in secret.splitlines() if "-----" not in line)
 
 
 def _secrets_in(name: str, value: str | Iterable[object]) -> list[str]:
-    named = None if _PUBLIC_NAME.search(name) else _SECRET_NAME.search(name)
-    if named and isinstance(value, str):
-        return [] if named["ambiguous"] and _NUMBERS.fullmatch(value) else [value]
+    """Return a setting's whole value if its name suggests a secret, and else the secrets within the value."""
+    name_match = None if _PUBLIC_NAME.search(name) else _SECRET_NAME.search(name)
+    if name_match and isinstance(value, str):
+        return [] if name_match["ambiguous"] and _NUMBERS.fullmatch(value) else [value]
     text = value if isinstance(value, str) else " ".join(map(str, value))
-    matches = (found for pattern in _PATTERNS for found in pattern.finditer(text))
-    return [found[found.lastindex or 0] for found in matches if not _is_evidence(found)]
+    matches = (match for pattern in _PATTERNS for match in pattern.finditer(text))
+    return [match[match.lastindex or 0] for match in matches if not _is_false_positive(match)]

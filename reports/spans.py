@@ -40,8 +40,8 @@ def nodes_of(history: History) -> list[str]:
 
 def workers_of(history: History) -> list[str]:
     """Return the workers in their recorded order. If none are recorded, use the workers that the leader reported."""
-    known = {str(worker) for state in history.worker_states for worker in state.get("workers", {})}
-    return list(history.facts.get("workers") or sorted(known))
+    reported_workers = {str(worker) for state in history.worker_states for worker in state.get("workers", {})}
+    return list(history.facts.get("workers") or sorted(reported_workers))
 
 
 def leaderships(history: History) -> list[Leadership]:
@@ -60,8 +60,8 @@ def leaderships(history: History) -> list[Leadership]:
 
 def leader_changes(history: History) -> int:
     """Count the leader changes of a run. The initial leader, or the initial leaders of all shards, do not count."""
-    won = leaderships(history)
-    return sum(it.time_ns > won[0].time_ns for it in won)
+    elections = leaderships(history)
+    return sum(leadership.time_ns > elections[0].time_ns for leadership in elections)
 
 
 def role_spans(measured: Measured, node: str) -> list[Span]:
@@ -70,19 +70,21 @@ def role_spans(measured: Measured, node: str) -> list[Span]:
     If there are no event logs, the roles come from the harness' observations.
     """
     if not measured.history.events:
-        return _seen_roles(measured, node)
+        return _observed_role_spans(measured, node)
+
+    # Each boot is the list of the events that one process of the node has logged.
+    boots = []
+    for events in measured.history.events.get(node, []):
+        if timed_events := [event for event in events if isinstance(event.get("time_ns"), int)]:
+            boots.append(timed_events)
+
     spans: list[Span] = []
-    timed = [
-        [e for e in boot if isinstance(e.get("time_ns"), int)]
-        for boot in measured.history.events.get(node, [])
-    ]
-    boots = [boot for boot in timed if boot]
-    for i, boot in enumerate(boots):
-        next_ns = boots[i + 1][0]["time_ns"] if i + 1 < len(boots) else None
-        went_ns = _went_down_ns(measured, node, boot, next_ns)
-        spans += _roles(boot, measured.end_ns if went_ns is None else went_ns)
-        if went_ns is not None:
-            spans.append(Span(went_ns, measured.end_ns if next_ns is None else next_ns, "down"))
+    for index, boot in enumerate(boots):
+        next_boot_ns = boots[index + 1][0]["time_ns"] if index + 1 < len(boots) else None
+        down_ns = _went_down_ns(measured, node, boot, next_boot_ns)
+        spans += _role_spans_of_boot(boot, measured.end_ns if down_ns is None else down_ns)
+        if down_ns is not None:
+            spans.append(Span(down_ns, measured.end_ns if next_boot_ns is None else next_boot_ns, "down"))
     return [span for span in spans if span.end_ns > span.start_ns]
 
 
@@ -96,41 +98,63 @@ def leaders_at(measured: Measured, ns: int) -> list[tuple[str, Span]]:
     ]
 
 
-def _seen_roles(measured: Measured, node: str) -> list[Span]:
+def _observed_role_spans(measured: Measured, node: str) -> list[Span]:
     """Return the time spans of a node's roles, as the harness observed them.
 
     A node whose process has ended counts as down until it answers again. A paused node keeps its role. Any other
     period in which the node did not answer has no span.
     """
-    seen = measured.history.observations
-    led = has_leaders(measured.history)  # older runs call nodes followers even without leaders
-    roles = {said["time_ns"]: str(said["role"]) if led else "up" for said in seen if said["node"] == node}
-    harm = [(window, state_of(window, node)) for window in measured.faults]
-    ended = [(w.injected_ns, w.heal_ns or measured.end_ns) for w, state in harm if state == "down"]
-    ended += [
-        (it["time_ns"], it["time_ns"] + 1)
-        for ends in (measured.history.facts.get("exits"), measured.history.facts.get("restarts"))
-        for it in ends or []
-        if it["node"] == node
+    observations = measured.history.observations
+    # Older runs call nodes followers even in a system without leaders.
+    has_roles = has_leaders(measured.history)
+    role_at = {
+        observation["time_ns"]: str(observation["role"]) if has_roles else "up"
+        for observation in observations
+        if observation["node"] == node
+    }
+    down_intervals = _down_intervals(measured, node)
+    paused_intervals = [
+        (fault.injected_ns, fault_end_ns(measured, fault))
+        for fault in measured.faults
+        if state_of(fault, node) == "paused"
     ]
-    paused = [(w.injected_ns, fault_end_ns(measured, w)) for w, state in harm if state == "paused"]
+    # The state can change when the harness polls the nodes, and when the node goes down.
+    poll_times_ns = {observation["time_ns"] for observation in observations}
+    moments = sorted({*poll_times_ns, *(since_ns for since_ns, _ in down_intervals), measured.end_ns})
+    while_down = _within(moments, down_intervals)
+    while_paused = _within(moments, paused_intervals)
+
     spans: list[Span] = []
     state: str | None = None
-    moments = sorted({*(said["time_ns"] for said in seen), *(since for since, _ in ended), measured.end_ns})
-    while_down = _within(moments, ended)
-    while_paused = _within(moments, paused)
-    for at_ns, later_ns in pairwise(moments):
+    for at_ns, next_ns in pairwise(moments):
         if at_ns in while_down:
             state = "down"
-        elif at_ns in roles:
-            state = roles[at_ns]
+        elif at_ns in role_at:
+            state = role_at[at_ns]
         elif state != "down" and at_ns not in while_paused:
             state = None
-        if state is not None and spans and (spans[-1].end_ns, spans[-1].state) == (at_ns, state):
-            spans[-1] = Span(spans[-1].start_ns, later_ns, state)
-        elif state is not None:
-            spans.append(Span(at_ns, later_ns, state))
+        if state is None:
+            continue
+        continues_last_span = spans and (spans[-1].end_ns, spans[-1].state) == (at_ns, state)
+        if continues_last_span:
+            spans[-1] = Span(spans[-1].start_ns, next_ns, state)
+        else:
+            spans.append(Span(at_ns, next_ns, state))
     return spans
+
+
+def _down_intervals(measured: Measured, node: str) -> list[tuple[int, int]]:
+    """Return (start, end) for each time that a node was certainly down. An exit without a fault lasts 1 ns."""
+    intervals = [
+        (fault.injected_ns, fault.heal_ns or measured.end_ns)
+        for fault in measured.faults
+        if state_of(fault, node) == "down"
+    ]
+    metadata = measured.history.facts
+    for node_exit in (*(metadata.get("exits") or []), *(metadata.get("restarts") or [])):
+        if node_exit["node"] == node:
+            intervals.append((node_exit["time_ns"], node_exit["time_ns"] + 1))
+    return intervals
 
 
 def _within(moments: list[int], spans: list[tuple[int, int]]) -> set[int]:
@@ -142,7 +166,8 @@ def _within(moments: list[int], spans: list[tuple[int, int]]) -> set[int]:
     }
 
 
-def _roles(boot: list[_Event], end_ns: int) -> Iterator[Span]:
+def _role_spans_of_boot(boot: list[_Event], end_ns: int) -> Iterator[Span]:
+    """Yield a span for each role and term of one process, from its first event until `end_ns`."""
     since_ns = boot[0]["time_ns"]
     role = "follower"
     term = boot[0].get("term")
@@ -158,19 +183,25 @@ def _roles(boot: list[_Event], end_ns: int) -> Iterator[Span]:
     yield Span(since_ns, end_ns, role, term)
 
 
-def _went_down_ns(measured: Measured, node: str, boot: list[_Event], next_ns: int | None) -> int | None:
+def _went_down_ns(measured: Measured, node: str, boot: list[_Event], next_boot_ns: int | None) -> int | None:
     """Return when the process that logged the events in `boot` ended; None if it ran until the end of the run.
 
     A killed process logs nothing, so use the time of the fault or exit that the harness recorded. If there is no such
     record but the node started again, use the time of the last event in `boot`.
     """
-    ends = [w.inject_ns for w in measured.faults if state_of(w, node) == "down"]
-    ends += [exit_["time_ns"] for exit_ in measured.history.facts.get("exits") or [] if exit_["node"] == node]
-    ends = [ns for ns in ends if boot[0]["time_ns"] <= ns and (next_ns is None or ns < next_ns)]
-    if ends:
+    ends_ns = [fault.inject_ns for fault in measured.faults if state_of(fault, node) == "down"]
+    ends_ns += [
+        node_exit["time_ns"]
+        for node_exit in measured.history.facts.get("exits") or []
+        if node_exit["node"] == node
+    ]
+    ends_ns = [
+        ns for ns in ends_ns if boot[0]["time_ns"] <= ns and (next_boot_ns is None or ns < next_boot_ns)
+    ]
+    if ends_ns:
         # A kill takes a moment: the last event may come after it was asked for.
-        return int(max(min(ends), boot[-1]["time_ns"]))
-    return None if next_ns is None else int(boot[-1]["time_ns"])
+        return int(max(min(ends_ns), boot[-1]["time_ns"]))
+    return None if next_boot_ns is None else int(boot[-1]["time_ns"])
 
 
 def state_of(window: FaultWindow, node: str) -> str | None:
@@ -178,18 +209,18 @@ def state_of(window: FaultWindow, node: str) -> str | None:
 
     The state is "down", "paused", or "touched" for any other effect. Return None if the fault did not hit the process.
     """
-    facts = _facts_of(window.evidence, node)
-    if any(said.get("gone") for said in facts):
+    entries = _evidence_about(window.evidence, node)
+    if any(entry.get("gone") for entry in entries):
         return "down"
-    if any(said.get("state") == "T" for said in facts):
+    if any(entry.get("state") == "T" for entry in entries):  # Linux calls a stopped process "T".
         return "paused"
     return "touched" if node in window.nodes else None
 
 
-def _facts_of(evidence: dict[str, Any], node: str) -> list[dict[str, Any]]:
+def _evidence_about(evidence: dict[str, Any], node: str) -> list[dict[str, Any]]:
     """Return the entries for `node` in a fault's evidence, from the top-level dict and the dicts directly in it."""
-    places = [evidence, *(place for place in evidence.values() if isinstance(place, dict))]
-    return [place[node] for place in places if isinstance(place.get(node), dict)]
+    sections = [evidence, *(section for section in evidence.values() if isinstance(section, dict))]
+    return [section[node] for section in sections if isinstance(section.get(node), dict)]
 
 
 def fault_spans(measured: Measured, node: str) -> list[Span]:
@@ -207,17 +238,17 @@ def version_spans(measured: Measured, node: str) -> list[tuple[Span, bool]]:
 
     A version gets a question mark if the node was not proven to run it.
     """
-    said = (measured.history.facts.get("versions") or {}).get(node)
-    if not said:
+    versions = (measured.history.facts.get("versions") or {}).get(node)
+    if not versions:
         return []
-    changes = [(measured.start_ns, str(said["first"]))]
+    changes = [(measured.start_ns, str(versions["first"]))]
     changes += [
-        (it.time_ns, it.version + ("?" if not it.is_proven else ""))
-        for it in moves(measured.faults)
-        if it.node == node
+        (move.time_ns, move.version + ("?" if not move.is_proven else ""))
+        for move in moves(measured.faults)
+        if move.node == node
     ]
     return [
-        (Span(since_ns, until_ns, version), version == said["newest"])
+        (Span(since_ns, until_ns, version), version == versions["newest"])
         for (since_ns, version), (until_ns, _) in pairwise([*changes, (measured.end_ns, "")])
     ]
 
@@ -230,11 +261,11 @@ def fault_end_ns(measured: Measured, window: FaultWindow) -> int:
 def worker_spans(measured: Measured, worker: str) -> list[Span]:
     """Return a worker's states as the leader reported them, in order of time."""
     spans: list[Span] = []
-    for answer in measured.history.worker_states:
-        said = answer.get("workers", {}).get(worker)
-        if said is None or (spans and spans[-1].state == said):
+    for report in measured.history.worker_states:
+        state = report.get("workers", {}).get(worker)
+        if state is None or (spans and spans[-1].state == state):
             continue
         if spans:
-            spans[-1] = Span(spans[-1].start_ns, answer["time_ns"], spans[-1].state)
-        spans.append(Span(answer["time_ns"], measured.end_ns, str(said)))
+            spans[-1] = Span(spans[-1].start_ns, report["time_ns"], spans[-1].state)
+        spans.append(Span(report["time_ns"], measured.end_ns, str(state)))
     return spans

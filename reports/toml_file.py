@@ -58,10 +58,11 @@ def _remedy(text: str, message: str) -> str:
         return "give each key once"
 
     lines = text.split("\n")
-    if place := re.search(r"line (\d+), column (\d+)", message):
-        line = lines[int(place[1]) - 1]
-        column = int(place[2]) - 1
+    if position := re.search(r"line (\d+), column (\d+)", message):
+        line = lines[int(position[1]) - 1]
+        column = int(position[2]) - 1
     else:
+        # The error is at the end of the document.
         line = text.rstrip("\n").rpartition("\n")[2]
         column = len(line)
 

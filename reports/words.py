@@ -27,8 +27,8 @@ _LIST_EDGE = 3
 _TEXT_LIMIT = 200
 _MESSAGE_LIMIT = 1_000
 _LONG_READ = 8
-_OF_ROWS = ("insert", "delete", "move")
-_MICRO_OPERATIONS = 8
+_ROW_OPERATIONS = ("insert", "delete", "move")
+_MAX_MICRO_OPERATIONS = 8
 _LONGEST_SECRET = 512
 _LONG_WORD = re.compile(r"\S{120,}")
 
@@ -57,19 +57,26 @@ def figure(name: str, value: Any) -> tuple[str, str]:
 
 def duration(ns: int) -> str:
     """Format a duration, such as "850 µs", "12.3 ms" or "2 min 05 s"."""
+    # The thresholds lie just below round numbers, since such values are rounded up to these numbers.
     if ns >= 99_950_000_000:
         minutes, seconds = divmod(round(ns / 1e9), 60)
         return f"{minutes} min {seconds:02d} s"
     for unit, size in (("s", 10**9), ("ms", 10**6)):
         if ns >= 0.9995 * size:
-            value = ns / size
-            return f"{value:.{2 if value < 9.995 else 1 if value < 99.95 else 0}f} {unit}"
+            return f"{_three_digits(ns / size)} {unit}"
     return f"{ns / 1000:.0f} µs"
+
+
+def _three_digits(value: float) -> str:
+    if value < 9.995:
+        return f"{value:.2f}"
+    return f"{value:.1f}" if value < 99.95 else f"{value:.0f}"
 
 
 def tick_duration(ns: int) -> str:
     """Format a round duration, such as "200 ms"."""
-    unit, size = next((u, s) for u, s in (("s", 10**9), ("ms", 10**6), ("µs", 10**3), ("ns", 1)) if ns >= s)
+    units = ("s", 10**9), ("ms", 10**6), ("µs", 10**3), ("ns", 1)
+    unit, size = next((unit, size) for unit, size in units if ns >= size)
     return f"{ns // size:,} {unit}"
 
 
@@ -80,10 +87,12 @@ def visible(text: str) -> str:
     if text.isprintable():
         return text
     text = " ".join(text.split())
-    return "".join(c if c.isprintable() else f"\\x{ord(c):02x}" if ord(c) < 256 else _escape(c) for c in text)
+    return "".join(character if character.isprintable() else _escape(character) for character in text)
 
 
 def _escape(character: str) -> str:
+    if ord(character) < 256:
+        return f"\\x{ord(character):02x}"
     return character.encode("ascii", "backslashreplace").decode()
 
 
@@ -98,18 +107,19 @@ def _compact(value: Any) -> str:
     if isinstance(value, str):
         return _start(value, 2 * _TEXT_LIMIT)
     if isinstance(value, (list, tuple)):
-        left_out = len(value) - 2 * _LIST_EDGE
-        if left_out <= 1:
-            return f"[{_items(value)}]"
-        return f"[{_items(value[:_LIST_EDGE])}, … {left_out:,} more …, {_items(value[-_LIST_EDGE:])}]"
-    if isinstance(value, (dict, set, frozenset)):
-        items = (
-            [f"{key}: {_compact(item)}" for key, item in value.items()]
-            if isinstance(value, dict)
-            else sorted(map(_compact, value))
-        )
-        return f"{{{', '.join(items)}}}"
+        return _compact_list(value)
+    if isinstance(value, dict):
+        return "{" + ", ".join([f"{key}: {_compact(item)}" for key, item in value.items()]) + "}"
+    if isinstance(value, (set, frozenset)):
+        return "{" + ", ".join(sorted(map(_compact, value))) + "}"
     return json.dumps(value, ensure_ascii=False)
+
+
+def _compact_list(values: Sequence[Any]) -> str:
+    left_out = len(values) - 2 * _LIST_EDGE
+    if left_out <= 1:
+        return f"[{_items(values)}]"
+    return f"[{_items(values[:_LIST_EDGE])}, … {left_out:,} more …, {_items(values[-_LIST_EDGE:])}]"
 
 
 def _items(values: Sequence[Any]) -> str:
@@ -124,9 +134,9 @@ def shorten(text: str, most: int = _TEXT_LIMIT) -> str:
     return text if len(text) <= most else f"{text[: most - 1]}…"
 
 
-def _start(text: str, most: int) -> str:
-    """Return the first `most` characters of a text. Secrets are hidden before the cut, so no part of one shows."""
-    return text if len(text) <= most else hide(text[: most + _LONGEST_SECRET])[:most]
+def _start(text: str, length: int) -> str:
+    """Return the first `length` characters of a text. Secrets are hidden before the cut, so no part of one shows."""
+    return text if len(text) <= length else hide(text[: length + _LONGEST_SECRET])[:length]
 
 
 def without_middle(text: str, most: int) -> str:
@@ -139,7 +149,7 @@ def without_middle(text: str, most: int) -> str:
 def readable(message: str) -> str:
     """Shorten the long values in a checker's message, so that the words around them stay visible."""
     message = _LONG_WORD.sub(
-        lambda found: f"{found[0][:40]}… {len(found[0]) - 60:,} characters …{found[0][-20:]}", hide(message)
+        lambda match: f"{match[0][:40]}… {len(match[0]) - 60:,} characters …{match[0][-20:]}", hide(message)
     )
     if len(message) > _MESSAGE_LIMIT:
         half = _MESSAGE_LIMIT // 2
@@ -152,85 +162,118 @@ def describe_call(call: Call, most: int = _TEXT_LIMIT, *, own: bool = False) -> 
 
     own: whether the operation belongs to a user-defined workload
     """
-    return shorten(_own(call, most) if own else _described(call), most)
+    return shorten(_describe_user_call(call, most) if own else _describe_built_in_call(call), most)
 
 
-def _own(call: Call, most: int) -> str:
+def _describe_user_call(call: Call, max_length: int) -> str:
     """Describe a user-defined operation, such as "pay 17 → true". Its completion's value may be [argument, result]."""
-    f = call.invoke.f
-    asked = call.invoke.value
-    done = call.completion
-    said = f if asked is None else f"{f} {_compact(asked)}"
-    if done is None or done.type != "ok" or done.value == asked:
-        return said
-    paired = asked is not None and isinstance(done.value, list) and len(done.value) == 2
-    return f"{shorten(said, most * 2 // 3)} → {_compact(done.value[1] if paired else done.value)}"
+    function = call.invoke.f
+    argument = call.invoke.value
+    completion = call.completion
+    request = function if argument is None else f"{function} {_compact(argument)}"
+    if completion is None or completion.type != "ok" or completion.value == argument:
+        return request
+    result = completion.value
+    if argument is not None and _is_pair(result):
+        _, result = result
+    return f"{shorten(request, max_length * 2 // 3)} → {_compact(result)}"
 
 
-def _described(call: Call) -> str:
-    f = call.invoke.f
-    asked = call.invoke.value
-    done = call.completion
-    if isinstance(asked, list) and asked and isinstance(asked[0], list) and all(map(_is_micro, asked)):
-        answered = done.value if done is not None and call.type == "ok" and done.value else asked
-        return "; ".join(map(_micro, answered[:_MICRO_OPERATIONS])) + (
-            f"; … {len(answered) - _MICRO_OPERATIONS} more" if len(answered) > _MICRO_OPERATIONS else ""
-        )
-    answered = done.value if done is not None and call.type == "ok" and done.value != asked else None
-    if (
-        not isinstance(asked, list)
-        or len(asked) != 2
-        or _is_of_log(asked)
-        or (f == "cas" and not isinstance(asked[1], list))
-    ):
-        if f == "cas" and isinstance(asked, list) and len(asked) == 2:
-            return f"cas from {_compact(asked[0])} to {_compact(asked[1])}"
-        said = f if asked is None else f"{f} {_compact(asked)}"
-        return said + ("" if answered is None else f" → {_compact(answered)}")
-    key, argument = asked
-    if isinstance(answered, list) and len(answered) == 2 and answered[0] == key:
-        answered = answered[1]
-    if f == "read":
-        return f"read {_compact(key)}" + (f" → {_around_repeat(answered)}" if call.type == "ok" else "")
-    if f == "delete" and argument is None:
-        said = f"delete {_compact(key)}"
-    elif f == "cas" and isinstance(argument, list) and len(argument) == 2:
-        said = f"cas {_compact(key)} from {_compact(argument[0])} to {_compact(argument[1])}"
+def _describe_built_in_call(call: Call) -> str:
+    """Describe an operation by the form of its value: a transaction, [key, argument], or anything else."""
+    function = call.invoke.f
+    value = call.invoke.value
+    result = call.completion.value if call.completion is not None and call.type == "ok" else None
+    if isinstance(value, list) and value and isinstance(value[0], list) and all(map(_is_micro, value)):
+        return _describe_transaction(result or value)
+
+    # A completion that only repeats the invocation's value adds nothing.
+    if result == value:
+        result = None
+    if _is_pair(value):
+        first, second = value
+        is_log_operation = _is_log_operation(value)
+        if function == "cas" and (is_log_operation or not isinstance(second, list)):
+            # This is a compare-and-set of a single register, which has no key.
+            return f"cas from {_compact(first)} to {_compact(second)}"
+        if not is_log_operation:
+            return _describe_keyed_call(call, first, second, result)
+    request = function if value is None else f"{function} {_compact(value)}"
+    return request if result is None else f"{request} → {_compact(result)}"
+
+
+def _describe_transaction(micro_ops: Sequence[Any]) -> str:
+    text = "; ".join(map(_describe_micro, micro_ops[:_MAX_MICRO_OPERATIONS]))
+    if len(micro_ops) > _MAX_MICRO_OPERATIONS:
+        text += f"; … {len(micro_ops) - _MAX_MICRO_OPERATIONS} more"
+    return text
+
+
+def _describe_keyed_call(call: Call, key: Any, argument: Any, result: Any) -> str:
+    """Describe an operation on one key. result: the completion's value, or None if that adds nothing"""
+    function = call.invoke.f
+    if _is_pair(result) and result[0] == key:
+        _, result = result
+    if function == "read":
+        request = f"read {_compact(key)}"
+        return f"{request} → {_around_repeat(result)}" if call.type == "ok" else request
+
+    if function == "delete" and argument is None:
+        request = f"delete {_compact(key)}"
+    elif function == "cas" and _is_pair(argument):
+        old_value, new_value = argument
+        request = f"cas {_compact(key)} from {_compact(old_value)} to {_compact(new_value)}"
     else:
-        said = f"{f} {_compact(argument)} to {_compact(key)}"
-    return said + ("" if answered is None else f" → {_compact(answered)}")
+        request = f"{function} {_compact(argument)} to {_compact(key)}"
+    return request if result is None else f"{request} → {_compact(result)}"
 
 
-def _around_repeat(read: Any) -> str:
+def _is_pair(value: Any) -> bool:
+    return isinstance(value, list) and len(value) == 2
+
+
+def _around_repeat(result: Any) -> str:
     """Describe a read's result. If a long list has a duplicate, shorten it so that both copies stay visible."""
-    if isinstance(read, list) and len(read) > _LONG_READ:
-        seen: dict[int | str, int] = {}
-        for at, element in enumerate(read):
-            if isinstance(element, int | str) and (first := seen.setdefault(element, at)) != at:
-                twice = f"{_compact(element)},{' …' if at > first + 1 else ''} {_compact(element)}"
-                return f"[{'… ' if first else ''}{twice}{', …' if read[at + 1 :] else ''}] ({len(read):,} in all)"
-    return _compact(read)
+    if not isinstance(result, list) or len(result) <= _LONG_READ:
+        return _compact(result)
+    first_indices: dict[int | str, int] = {}
+    for index, element in enumerate(result):
+        if not isinstance(element, int | str):
+            continue
+        first_index = first_indices.setdefault(element, index)
+        if first_index != index:
+            before = "… " if first_index > 0 else ""
+            between = " …" if index > first_index + 1 else ""
+            after = ", …" if index < len(result) - 1 else ""
+            return (
+                f"[{before}{_compact(element)},{between} {_compact(element)}{after}] ({len(result):,} in all)"
+            )
+    return _compact(result)
 
 
-def _is_of_log(asked: list[Any]) -> bool:
+def _is_log_operation(value: list[Any]) -> bool:
     """Return whether an operation's value is a list of sends and polls of a log workload.
 
     Without this check, a list of two such items would be mistaken for [key, argument].
     """
-    return all(isinstance(micro, list) and micro[:1] in (["send"], ["poll"]) for micro in asked)
+    return all(isinstance(micro_op, list) and micro_op[:1] in (["send"], ["poll"]) for micro_op in value)
 
 
-def _is_micro(one: Any) -> bool:
-    return is_transaction([one]) or (isinstance(one, list) and len(one) == 3 and one[0] in _OF_ROWS)
+def _is_micro(value: Any) -> bool:
+    """Tell whether a value is one step of a transaction, such as ["r", key, result]."""
+    return is_transaction([value]) or (
+        isinstance(value, list) and len(value) == 3 and value[0] in _ROW_OPERATIONS
+    )
 
 
-def _micro(one: Sequence[Any]) -> str:
-    f, key, *rest = one
-    if f in _OF_ROWS:
-        return f"{f} {_compact(key)}" + (f" to {_compact(rest[0])}" if f == "move" else "")
-    if f == "r":
-        return f"read {_compact(key)}" + (f" → {_compact(rest[0])}" if rest and rest[0] is not None else "")
-    return f"{'write' if f == 'w' else f} {_compact(rest[0] if rest else None)} to {_compact(key)}"
+def _describe_micro(micro_op: Sequence[Any]) -> str:
+    function, key, *rest = micro_op
+    value = rest[0] if rest else None
+    if function in _ROW_OPERATIONS:
+        return f"{function} {_compact(key)}" + (f" to {_compact(value)}" if function == "move" else "")
+    if function == "r":
+        return f"read {_compact(key)}" + ("" if value is None else f" → {_compact(value)}")
+    return f"{'write' if function == 'w' else function} {_compact(value)} to {_compact(key)}"
 
 
 def describe_outcome(call: Call) -> str:
@@ -253,8 +296,8 @@ def describe_nemesis(op: Op, *, leaders: bool = True) -> str:
     value = op.value if isinstance(op.value, dict) else {"summary": compact(op.value)}
     where = f" on {', '.join(map(str, value['nodes']))}" if value.get("nodes") else ""
     summary = f"; {value['summary']}" if value.get("summary") else ""
-    hit = target(str(value.get("target", "")), leaders=leaders)
-    return f"{op.f}: {value.get('action', '')} {hit}{where}{summary}"
+    target_name = target(str(value.get("target", "")), leaders=leaders)
+    return f"{op.f}: {value.get('action', '')} {target_name}{where}{summary}"
 
 
 def describe_event(event: dict[str, Any]) -> str:
@@ -272,8 +315,8 @@ def _vote(event: dict[str, Any]) -> str:
 
 
 def _appended(event: dict[str, Any]) -> str:
-    (first, *_) = event["entries"][0]
-    (last, term, *_) = event["entries"][-1]
+    first, *_ = event["entries"][0]
+    last, term, *_ = event["entries"][-1]
     what = f"entry {last}" if first == last else f"entries {first} to {last}"
     how = "read back" if event.get("recovered") else "appended"
     return f"{how} {what} of term {term}"
@@ -288,49 +331,51 @@ def _applied(event: dict[str, Any]) -> str:
 def command(event: dict[str, Any]) -> str:
     """Describe the command in an "apply" event, such as "append 5 to k0". Return "" if it is not a client's command."""
     try:
-        said = json.loads(event["command"])
-        return f"{said['op']} {said['value']} to {said['key']}"
+        request = json.loads(event["command"])
+        return f"{request['op']} {request['value']} to {request['key']}"
     except (KeyError, TypeError, ValueError):
         return ""
 
 
 _SENTENCES: dict[str, Callable[[dict[str, Any]], str]] = {
-    "boot": lambda e: (
-        f"started (boot {e['boot']}) in term {e['term']} with {_vote(e)}, "
-        + (f"a snapshot of the state after entry {e['base_index']}, " if e.get("base_index") else "")
-        + (f"and a log up to entry {e['last_index']}" if e["last_index"] else "and an empty log")
+    "boot": lambda event: (
+        f"started (boot {event['boot']}) in term {event['term']} with {_vote(event)}, "
+        + (f"a snapshot of the state after entry {event['base_index']}, " if event.get("base_index") else "")
+        + (f"and a log up to entry {event['last_index']}" if event["last_index"] else "and an empty log")
     ),
-    "term": lambda e: f"entered term {e['term']}",
-    "vote": lambda e: f"voted for {e['for']} in term {e['term']}",
-    "role": lambda e: f"became {e['role']} in term {e['term']}",
+    "term": lambda event: f"entered term {event['term']}",
+    "vote": lambda event: f"voted for {event['for']} in term {event['term']}",
+    "role": lambda event: f"became {event['role']} in term {event['term']}",
     "append": _appended,
-    "truncate": lambda e: f"DELETED its log from entry {e['from_index']} on",
-    "commit": lambda e: f"committed up to entry {e['index']} as {e['role']}",
-    "snapshot": lambda e: (
-        f"{'restored' if e['restored'] else 'took'} a snapshot of the state after entry {e['index']}"
+    "truncate": lambda event: f"DELETED its log from entry {event['from_index']} on",
+    "commit": lambda event: f"committed up to entry {event['index']} as {event['role']}",
+    "snapshot": lambda event: (
+        f"{'restored' if event['restored'] else 'took'} a snapshot of the state after entry {event['index']}"
     ),
     "apply": _applied,
-    "anomaly": lambda e: e["message"],  # not in event logs
+    "anomaly": lambda event: event["message"],  # not in event logs
 }
 
 
 def headline(validity: Validity, verdicts: Sequence[Verdict], covered: str, status: str) -> str:
     """Summarise a run that has no anomaly in one sentence. covered: describes what the run tested; used if it passed"""
-    decisive = [verdict for verdict in verdicts if verdict.valid is validity]
+    decisive_verdicts = [verdict for verdict in verdicts if verdict.valid is validity]
     if not verdicts:
-        crashed = status.partition("crashed: ")[2]
-        return f"The run was not judged: {crashed or 'it is not finished'}."
+        crash = status.partition("crashed: ")[2]
+        return f"The run was not judged: {crash or 'it is not finished'}."
     if validity is Validity.YES:
-        return f"No contradiction found: {_all(len(verdicts))} over {covered}."
-    others = f" (and {count(len(decisive) - 1, 'other checker')})" if len(decisive) > 1 else ""
-    first = decisive[0]
-    could_not = (
+        return f"No contradiction found: {_all_say_yes(len(verdicts))} over {covered}."
+    others = (
+        f" (and {count(len(decisive_verdicts) - 1, 'other checker')})" if len(decisive_verdicts) > 1 else ""
+    )
+    first = decisive_verdicts[0]
+    problem = (
         "could not decide" if validity is Validity.UNKNOWN else "shows nothing: it could not have failed"
     )
-    return f"{first.name}{others} {could_not}: {first_sentence(first.summary)}"
+    return f"{first.name}{others} {problem}: {first_sentence(first.summary)}"
 
 
-def _all(how_many: int) -> str:
+def _all_say_yes(how_many: int) -> str:
     return "the one checker says yes" if how_many == 1 else f"all {how_many} checkers say yes"
 
 

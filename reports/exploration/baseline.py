@@ -14,7 +14,7 @@ from crosswind.reports.exploration.finding import Finding, Part
 from crosswind.reports.toml_file import parse_toml
 
 USUAL_FILE = "crosswind-baseline.toml"
-_HEAD = """\
+_HEADER = """\
 # The differences that `crosswind explore` accepts. Delete an entry to make it fail again.
 # An entry without `only` holds for all requests. `--accept` keeps each `reason`, but no comments.
 """
@@ -54,54 +54,74 @@ class Baseline:
         return baseline
 
     def accepts(self, part: Part) -> bool:
-        met = self._met_by(part)
-        return bool(met) and set(part.columns) <= set().union(*met.values())
+        """Tell whether entries apply to a difference, and together accept all its columns."""
+        columns_by_entry = self._entries_for(part)
+        accepted_columns = set().union(*columns_by_entry.values())
+        return bool(columns_by_entry) and set(part.columns) <= accepted_columns
 
-    def _met_by(self, part: Part) -> dict[str, set[str]]:
+    def _entries_for(self, part: Part) -> dict[str, set[str]]:
         """Return the entries that apply to a difference, with the columns that each accepts."""
-        met = {}
+        columns_by_entry = {}
         for name, entry in self.entries.items():
             if entry.only is not None and part.name not in entry.only:
                 continue
             if name in (part.entry, part.name):
-                met[name] = set(part.columns)
-            elif name.startswith(f"{part.kind}(") and (
-                columns := set(name[len(part.kind) + 1 : -1].split(", ")) & set(part.columns)
-            ):
-                met[name] = columns
-        return met
+                columns_by_entry[name] = set(part.columns)
+            elif name.startswith(f"{part.kind}("):
+                # The name lists columns in parentheses, as in "jobs:different(attempts, worker)".
+                listed_columns = name.removeprefix(part.kind)[1:-1].split(", ")
+                if shared_columns := set(listed_columns) & set(part.columns):
+                    columns_by_entry[name] = shared_columns
+        return columns_by_entry
 
     def add(self, findings: Sequence[Finding]) -> list[str]:
         """Accept all differences of these findings. Return the names of the entries that are new or have grown."""
+
+        def widest_first(item: tuple[Part, bool]) -> tuple[bool, int, str]:
+            part, is_general = item
+            return not is_general, -len(part.columns), part.entry
+
         parts = [(part, finding.is_general) for finding in findings for part in finding.parts]
-        added = set()
+        changed_entries = set()
         # A wide entry makes narrower ones needless, so it comes first.
-        for part, is_general in sorted(parts, key=lambda it: (not it[1], -len(it[0].columns), it[0].entry)):
-            if not self.accepts(part):
-                only = None if is_general or part.name == part.entry else list[str]()
-                entry = self.entries.setdefault(part.entry, Accepted(part.sentence, only=only))
-                if entry.only is not None:
-                    entry.only.append(part.name)
-                added.add(part.entry)
-        return sorted(added)
+        for part, is_general in sorted(parts, key=widest_first):
+            if self.accepts(part):
+                continue
+            if part.entry not in self.entries:
+                holds_for_all = is_general or part.name == part.entry
+                self.entries[part.entry] = Accepted(part.sentence, only=None if holds_for_all else [])
+            entry = self.entries[part.entry]
+            if entry.only is not None:
+                entry.only.append(part.name)
+            changed_entries.add(part.entry)
+        return sorted(changed_entries)
 
     def unmet(self, parts: Sequence[Part]) -> list[str]:
         """Return the entries, and the names in their `only`, that none of these differences needs."""
-        met = {(name, it) for part in parts for name in self._met_by(part) for it in ("", part.name)}
-        return [
-            f"{name} in {it}" if it else name
-            for name, entry in sorted(self.entries.items())
-            for it in entry.only or [""]
-            if (name, it) not in met
-        ]
+        # Each item is (entry, finding). The finding "" stands for the entry as a whole.
+        needed: set[tuple[str, str]] = set()
+        for part in parts:
+            for name in self._entries_for(part):
+                needed |= {(name, ""), (name, part.name)}
+
+        unneeded = []
+        for name, entry in sorted(self.entries.items()):
+            for finding_name in entry.only or [""]:
+                if (name, finding_name) not in needed:
+                    unneeded.append(f"{name} in {finding_name}" if finding_name else name)
+        return unneeded
 
     def write(self) -> None:
         """Replace the file in one step, so that an interruption loses no reason. Raises OSError."""
-        text = _HEAD
+        text = _HEADER
         for name, entry in sorted(self.entries.items()):
             text += f"\n[{_quoted(name)}]\nwhat = {_quoted(entry.what)}\nreason = {_quoted(entry.reason)}\n"
             if entry.only is not None:
-                text += "only = [\n" + "".join(f"    {_quoted(it)},\n" for it in sorted(entry.only)) + "]\n"
+                text += (
+                    "only = [\n"
+                    + "".join(f"    {_quoted(finding_name)},\n" for finding_name in sorted(entry.only))
+                    + "]\n"
+                )
         path = Path(self.path).resolve()
         draft = path.with_name(f".{path.name}.{os.getpid()}")
         draft.write_text(text, "utf-8", "replace")

@@ -20,10 +20,10 @@ from crosswind.reports.exploration.result import (
 
 def extent(result: Exploration) -> str:
     """Return how far an incomplete search got, such as "212 of 769 trials; first round done"."""
-    counts = [result.account.count(it) for it in (FAULTS, PAIRS, ORDERS)]
-    made = sum(it.tried for it in counts)
-    untried = sum(it.missed for it in counts)
-    parts = [f"{made:,} of {count(made + untried, 'trial')}", _first_round(result)]
+    counts = [result.account.count(unit) for unit in (FAULTS, PAIRS, ORDERS)]
+    tried = sum(unit_count.tried for unit_count in counts)
+    untried = sum(unit_count.missed for unit_count in counts)
+    parts = [f"{tried:,} of {count(tried + untried, 'trial')}", _first_round(result)]
     if cases := result.account.count(CASES).missed:
         parts.append(f"the trials of {count(cases, 'more case')} are not counted")
     if result.shard:
@@ -34,14 +34,14 @@ def extent(result: Exploration) -> str:
 def last_round(result: Exploration) -> list[str]:
     """Return a sentence such as "12 of 40 assumed repeats were tried", if the search has assumed any."""
     repeats = result.account.count(ASSUMED)
-    missed = sum(it.reason == WITHOUT_EFFECT for it in result.account)
-    rest = f"; {missed:,} more ran without effect" if missed else ""
+    without_effect = sum(entry.reason == WITHOUT_EFFECT for entry in result.account)
+    rest = f"; {without_effect:,} more ran without effect" if without_effect else ""
     return [f"{repeats.tried:,} of {repeats.known:,} {ASSUMED} were tried{rest}"] if repeats.known else []
 
 
 def times(result: Exploration) -> str:
     """Return where the time went, such as "trials 92 s, learning 31 s, resets 4 s"."""
-    parts = sorted(result.seconds_of.items(), key=lambda it: -it[1])
+    parts = sorted(result.seconds_of.items(), key=lambda item: -item[1])
     return ", ".join(f"{activity} {seconds:,.1f} s" for activity, seconds in parts)
 
 

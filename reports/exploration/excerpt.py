@@ -8,20 +8,22 @@ from __future__ import annotations
 import re
 from collections import Counter
 from collections.abc import Sequence
+from typing import NamedTuple
 
 from crosswind.nemesis.nemesis import CLIENT
 from crosswind.reports.exploration.finding import Finding, Rule
-from crosswind.reports.exploration.result import DISK, Trial
+from crosswind.reports.exploration.result import DISK, Message, Trial
 from crosswind.reports.exploration.statement import Statement
 from crosswind.reports.secrets import hide
 
 # How many statements are shown: usually, and if the fault or the race itself needs more.
-_FEW = 6
-_MOST = 8
+_USUAL_SHOWN = 6
+_MAX_SHOWN = 8
 _SQL = ("postgres", "mysql")
 _CHANGES = re.compile(r"(^|, )(INSERT|UPDATE|DELETE|MERGE|COPY|REPLACE|CALL)\b")
 _SENDS_JOB = re.compile(r"\b([LR]PUSH|XADD|H?PUB(LISH)?|ENQUEUE|PRODUCE)\b", re.IGNORECASE)
-_ADDS = re.compile(r"""(\w+)["`]? ?= ?(?!(?i:"?excluded|values))[\w.("`]*\b\1\b""")
+# Matches an assignment that uses the column's old value, such as `n = n + 1`.
+_INCREMENTS = re.compile(r"""(\w+)["`]? ?= ?(?!(?i:"?excluded|values))[\w.("`]*\b\1\b""")
 
 CHECK_THEN_WRITE = (
     "Both checked before either wrote. A unique index, or a lock before the check, usually mends this."
@@ -48,38 +50,65 @@ EARLY_JOB = (
 )
 
 
+class _Conflict(NamedTuple):
+    """A stale read: an actor reads, misses the write of another actor, and then writes."""
+
+    read: Statement
+    missed_write: Statement
+    own_write: Statement
+
+
 def statements_of(trial: Trial) -> list[Statement]:
     """Return the requests of a trial in order, without handshakes, repeated polls and calls to the application."""
-    actors = {step.exchange: step.actor for step in trial.steps}
-    faults = {message.exchange: message for message in trial.messages if message.fault}
+    actor_of_exchange = {step.exchange: step.actor for step in trial.steps}
+    is_race = bool(actor_of_exchange)
+    hit_messages = {message.exchange: message for message in trial.messages if message.fault}
     callers = {message.source for message in trial.messages}
-    found = list[Statement]()
-    calls = set[str]()
-    is_retry = False
-    for it in {message.exchange: message for message in trial.messages if message.protocol != DISK}.values():
-        is_call = it.source == CLIENT and it.target in callers
-        name, _, outcome = it.label.partition(" -> ")
-        if is_call:
-            is_retry |= name in calls and not actors and any(each.fault for each in found)
-            calls.add(name)
-        is_idle = it.routine or (it.exchange not in actors if actors else it.is_repeat)
-        hit = faults.get(it.exchange)
-        if not hit and (is_call or is_idle):
+    # The last message of an exchange has both its name and its outcome.
+    last_messages = {message.exchange: message for message in trial.messages if message.protocol != DISK}
+
+    statements: list[Statement] = []
+    application_calls: set[str] = set()
+    in_retry = False
+    for message in last_messages.values():
+        name, _, outcome = message.label.partition(" -> ")
+        # The application is a role that makes requests of its own.
+        is_application_call = message.source == CLIENT and message.target in callers
+        if is_application_call:
+            if name in application_calls and not is_race and any(statement.fault for statement in statements):
+                in_retry = True
+            application_calls.add(name)
+
+        is_idle = message.exchange not in actor_of_exchange if is_race else message.is_repeat
+        hit_message = hit_messages.get(message.exchange)
+        if not hit_message and (is_application_call or is_idle or message.routine):
             continue
-        if it.protocol in _SQL:
-            writes = bool(_CHANGES.search(name))
-            outcome = it.server_error or outcome.replace("empty", "no row")
-        else:
-            writes = not (it.harmless or it.routine or name.startswith(("GET", "WATCH", "BRPOP", "BLPOP")))
-        fault = f"{hit.fault}{', before it arrived' if hit.side == 'request' else ''}" if hit else ""
-        text = hide(it.statement) or f"{it.target}: {name}"
-        actor = actors.get(it.exchange, it.source)
-        found.append(
-            Statement(
-                actor, name, text, outcome, fault, it.exchange, it.target, it.protocol, writes, is_retry
-            )
+        if message.protocol in _SQL:
+            outcome = message.server_error or outcome.replace("empty", "no row")
+        statement = Statement(
+            actor=actor_of_exchange.get(message.exchange, message.source),
+            name=name,
+            text=hide(message.statement) or f"{message.target}: {name}",
+            outcome=outcome,
+            fault=_describe_fault(hit_message) if hit_message else "",
+            exchange=message.exchange,
+            target=message.target,
+            protocol=message.protocol,
+            writes=_is_write(message, name),
+            in_retry=in_retry,
         )
-    return found
+        statements.append(statement)
+    return statements
+
+
+def _describe_fault(message: Message) -> str:
+    return f"{message.fault}, before it arrived" if message.side == "request" else f"{message.fault}"
+
+
+def _is_write(message: Message, name: str) -> bool:
+    if message.protocol in _SQL:
+        return bool(_CHANGES.search(name))
+    return not (message.harmless or message.routine or name.startswith(("GET", "WATCH", "BRPOP", "BLPOP")))
 
 
 def excerpt_of(trial: Trial) -> list[Statement]:
@@ -88,82 +117,140 @@ def excerpt_of(trial: Trial) -> list[Statement]:
         return trial.excerpt
     statements = statements_of(trial)
     ranks = _ranks(trial, statements)
-    seen = Counter[object]()
-    for statement in statements:  # a loop must not crowd out the rest
-        seen[kind := (statement.actor, statement.text, ranks.get(statement))] += 1
-        if seen[kind] > 2:
+
+    # Keep only two statements of a kind, since a loop must not crowd out the rest.
+    counts = Counter[object]()
+    for statement in statements:
+        kind = statement.actor, statement.text, ranks.get(statement)
+        counts[kind] += 1
+        if counts[kind] > 2:
             ranks.pop(statement, None)
-    chosen = sorted(ranks, key=ranks.__getitem__)
-    chosen = chosen[:_FEW] + [it for it in chosen[_FEW:_MOST] if ranks[it] < 2]
-    return [it for it in statements if it in chosen] or statements[-_FEW:]
+
+    best_first = sorted(ranks, key=ranks.__getitem__)
+    essential_extras = [
+        statement for statement in best_first[_USUAL_SHOWN:_MAX_SHOWN] if ranks[statement] < 2
+    ]
+    chosen_statements = best_first[:_USUAL_SHOWN] + essential_extras
+    return [statement for statement in statements if statement in chosen_statements] or statements[
+        -_USUAL_SHOWN:
+    ]
 
 
 def _ranks(trial: Trial, statements: Sequence[Statement]) -> dict[Statement, int]:
-    """Return {statement: its rank}, where 0 is the most telling."""
+    """Return {statement: its rank} for the statements that are worth showing. A lower rank matters more.
+
+    0: the statement that a fault hit, or one of a conflict. 1: what explains these
+    2 to 4: writes, depending on their table. 4: commits. 5: reads of written tables, in a short trial
+    """
     ranks = {statement: 2 + _table_rank(trial, statement) for statement in statements if statement.writes}
     ranks |= {statement: 4 for statement in statements if statement.commits}
-    if len(statements) <= _FEW:
-        ranks |= {
-            statement: 5
-            for statement in statements
-            if any(statement.reads_what(other) for other in statements if other.writes)
-        }
-    for at, hit in enumerate(statements):
-        if hit.fault:
-            before = (
-                [statement for statement in statements[:at] if statement.writes][-1:]
-                if not hit.writes
-                else []
-            )
-            texts = [it.text for it in (hit, *before)]
-            again = [
-                next((statement for statement in statements[at + 1 :] if statement.text == text), hit)
-                for text in texts
-            ]
-            ranks |= dict.fromkeys([*before, *again], 1) | {hit: 0}
+    if len(statements) <= _USUAL_SHOWN:
+        for statement in statements:
+            if any(statement.reads_what(other) for other in statements if other.writes):
+                ranks[statement] = 5
+
+    for index, statement in enumerate(statements):
+        if statement.fault:
+            ranks |= dict.fromkeys(_around_fault(statements, index), 1)
+            ranks[statement] = 0
     ranks |= dict.fromkeys(_early_job(statements), 1)
+
     if conflict := _conflict(trial, statements):
-        texts = [it.text for it in conflict]
-        ranks = {it: rank for it, rank in ranks.items() if rank <= 2 or it.commits}
-        twins = {
-            (statement.actor, statement.text): statement
-            for statement in reversed(statements)
-            if statement.text in texts
-        }
-        # The first read of its kind stays too, since an ORM may read again just before it writes.
-        twins |= {(it.actor, it.text): it for it in conflict[1:]}
-        ranks |= dict.fromkeys(twins.values(), 1) | dict.fromkeys(conflict, 0)
+        # Of the rest, keep only the commits and the writes to the finding's first table.
+        ranks = {statement: rank for statement, rank in ranks.items() if rank <= 2 or statement.commits}
+        ranks |= dict.fromkeys(_counterparts(conflict, statements), 1)
+        ranks |= dict.fromkeys(conflict, 0)
     return ranks
+
+
+def _around_fault(statements: Sequence[Statement], index: int) -> list[Statement]:
+    """Return the statements that explain the fault at `index`: the last write before it, and what was sent again."""
+    hit_statement = statements[index]
+    earlier_writes = [statement for statement in statements[:index] if statement.writes]
+    previous_write = [] if hit_statement.writes else earlier_writes[-1:]
+    later_statements = statements[index + 1 :]
+    repeats = [
+        next((later for later in later_statements if later.text == original.text), hit_statement)
+        for original in (hit_statement, *previous_write)
+    ]
+    return previous_write + repeats
+
+
+def _counterparts(conflict: _Conflict, statements: Sequence[Statement]) -> list[Statement]:
+    """Return, for each actor, its first statement with the same text as one of the conflict."""
+    texts = [statement.text for statement in conflict]
+    by_actor_and_text = {
+        (statement.actor, statement.text): statement
+        for statement in reversed(statements)
+        if statement.text in texts
+    }
+    # The conflict's writes replace earlier equal ones. Its read does not, since an ORM may read again just before it
+    # writes, and the first read must stay too.
+    for write in (conflict.missed_write, conflict.own_write):
+        by_actor_and_text[write.actor, write.text] = write
+    return list(by_actor_and_text.values())
 
 
 def _table_rank(trial: Trial, statement: Statement) -> int:
     """Return 0 if a statement is about the finding's first table, 1 for another of them, and else 2."""
     names = set(re.findall(r"\w+", statement.table))
     tables = trial.finding.tables if trial.finding else []
-    return next((min(at, 1) for at, it in enumerate(tables) if names & set(re.findall(r"\w+", it))), 2)
+    for index, table in enumerate(tables):
+        if names & set(re.findall(r"\w+", table)):
+            return 0 if index == 0 else 1
+    return 2
 
 
-def _conflict(trial: Trial, statements: Sequence[Statement]) -> tuple[Statement, ...]:
-    """Return the likeliest stale read: one actor's read, a write that it missed, and its own later write."""
-    found = []
-    writes = [(at, it) for at, it in enumerate(statements) if it.writes and trial.steps][:50]
-    commits = [(at, it.actor, it.target) for at, it in enumerate(statements) if it.commits]
-    visible_at = {
-        at: next((end for end, *whose in commits if end > at and whose == [it.actor, it.target]), at)
-        for at, it in writes
-    }
-    for other_at, other in (write for write in writes if write[1].outcome != "no row"):
-        for at, read in enumerate(statements[: visible_at[other_at]]):
-            if read.actor == other.actor or not read.reads_what(other):
+def _conflict(trial: Trial, statements: Sequence[Statement]) -> _Conflict | None:
+    """Return the likeliest stale read of a race, or None."""
+    if not trial.steps:
+        return None
+    # The search below is cubic, so it looks only at the first writes.
+    writes = [(index, statement) for index, statement in enumerate(statements) if statement.writes][:50]
+    visible_at = {index: _visible_at(statements, index) for index, _ in writes}
+
+    ranked_conflicts = []
+    for missed_at, missed_write in writes:
+        if missed_write.outcome == "no row":
+            continue
+        for read_at, read in enumerate(statements[: visible_at[missed_at]]):
+            if read.actor == missed_write.actor or not read.reads_what(missed_write):
                 continue
-            for own_at, own in writes:
-                if own.actor == read.actor and own_at > at and visible_at[own_at] > other_at:
-                    is_check = (read.outcome == "no row") == _only_inserts(other)
-                    table = min(_table_rank(trial, own), _table_rank(trial, other))
-                    unlike = own.table != other.table, own.name != other.name
-                    rank = table, unlike, max(own_at, other_at), not is_check, read.table != other.table, -at
-                    found.append((rank, (read, other, own)))
-    return min(found, key=lambda it: it[0])[1] if found else ()
+            for own_at, own_write in writes:
+                if own_write.actor == read.actor and own_at > read_at and visible_at[own_at] > missed_at:
+                    conflict = _Conflict(read, missed_write, own_write)
+                    rank = _conflict_rank(trial, conflict, read_at, last_write_at=max(own_at, missed_at))
+                    ranked_conflicts.append((rank, conflict))
+    if not ranked_conflicts:
+        return None
+    _, likeliest_conflict = min(ranked_conflicts, key=lambda ranked: ranked[0])
+    return likeliest_conflict
+
+
+def _visible_at(statements: Sequence[Statement], write_at: int) -> int:
+    """Return the index from which others see a write: that of its commit, or its own if no commit follows."""
+    write = statements[write_at]
+    for index in range(write_at + 1, len(statements)):
+        later = statements[index]
+        if later.commits and later.actor == write.actor and later.target == write.target:
+            return index
+    return write_at
+
+
+def _conflict_rank(trial: Trial, conflict: _Conflict, read_at: int, last_write_at: int) -> tuple[int, ...]:
+    """Return a sort key by which the likeliest cause of the finding comes first."""
+    read, missed_write, own_write = conflict
+    # A check finds no row before an insert, and finds one before any other write.
+    is_check = (read.outcome == "no row") == _only_inserts(missed_write)
+    return (
+        min(_table_rank(trial, own_write), _table_rank(trial, missed_write)),
+        own_write.table != missed_write.table,
+        own_write.name != missed_write.name,
+        last_write_at,
+        not is_check,
+        read.table != missed_write.table,
+        -read_at,
+    )
 
 
 def _only_inserts(write: Statement) -> bool:
@@ -171,20 +258,32 @@ def _only_inserts(write: Statement) -> bool:
 
 
 def _early_job(statements: Sequence[Statement]) -> tuple[Statement, ...]:
-    """Return a job that was sent within a transaction, and its commit, if that failed or a worker came first."""
-    for at, job in enumerate(statements):
+    """Return a job that was sent within a transaction, if the commit failed or a worker came before the commit.
+
+    The result is the job, the transaction's last write before it, the worker's first statement if any, and the commit.
+    """
+    for index, job in enumerate(statements):
         if job.protocol in _SQL or not _SENDS_JOB.search(job.name):
             continue
-        before = [it for it in statements[:at] if it.actor == job.actor and (it.writes or it.commits)]
-        write = next((it for it in reversed(before) if it.protocol in _SQL), None)
-        if not (write and write.writes):
+        # The sender is within a transaction if its last change in SQL is a write, and not a commit.
+        sql_changes = [
+            earlier
+            for earlier in statements[:index]
+            if earlier.actor == job.actor and earlier.protocol in _SQL and (earlier.writes or earlier.commits)
+        ]
+        if not sql_changes or not sql_changes[-1].writes:
             continue
-        early = []
-        for statement in statements[at:]:
-            if statement.actor != job.actor and len(statement.actor) > 1 and statement.protocol in _SQL:
-                early.append(statement)
-            elif statement.actor == job.actor and statement.commits:
-                return (job, write, *early[:1], statement) if early or statement.fault else ()
+
+        worker_statements = []
+        for later in statements[index:]:
+            # The test's own actors have names of one letter.
+            is_by_worker = later.actor != job.actor and len(later.actor) > 1
+            if is_by_worker and later.protocol in _SQL:
+                worker_statements.append(later)
+            elif later.actor == job.actor and later.commits:
+                if not worker_statements and not later.fault:
+                    return ()
+                return (job, sql_changes[-1], *worker_statements[:1], later)
     return ()
 
 
@@ -193,48 +292,68 @@ def retried(trial: Trial) -> Statement | None:
     if trial.finding and (trial.finding.rule is not Rule.ACKNOWLEDGED or trial.finding.kind == "missing"):
         return None
     excerpt = excerpt_of(trial)
-    for at, hit in enumerate(excerpt):
+    for index, hit_statement in enumerate(excerpt):
+        if not hit_statement.fault or hit_statement.fault.endswith("-idle"):
+            continue
         # Without a finding, only a write whose own reply was hit is known to be the cause.
-        if hit.fault and (trial.finding or ((hit.writes or hit.commits) and "before" not in hit.fault)):
-            later = {it.text for it in excerpt[at + 1 :]}
-            done = [
-                it for it in excerpt[at::-1] if it.writes and "before" not in it.fault and it.text in later
-            ]
-            if done and not hit.fault.endswith("-idle"):
-                return min(done, key=lambda it: _table_rank(trial, it))
+        was_reply_of_write = (hit_statement.writes or hit_statement.commits) and _has_arrived(hit_statement)
+        if not trial.finding and not was_reply_of_write:
+            continue
+        later_texts = {statement.text for statement in excerpt[index + 1 :]}
+        repeated_writes = [
+            statement
+            for statement in reversed(excerpt[: index + 1])
+            if statement.writes and _has_arrived(statement) and statement.text in later_texts
+        ]
+        if repeated_writes:
+            return min(repeated_writes, key=lambda write: _table_rank(trial, write))
     return None
+
+
+def _has_arrived(statement: Statement) -> bool:
+    """Tell whether a statement reached its server. See `_describe_fault`."""
+    return "before" not in statement.fault
 
 
 def cause_of(trial: Trial) -> tuple[str, Sequence[Statement]]:
     """Return the usual remedy, or "" if the trial shows no pattern; and the statements to change."""
     excerpt = excerpt_of(trial)
-    rule = trial.finding and trial.finding.rule
-    hits = [it for it in excerpt if it.fault]
-    writes = [it for it in excerpt if it.writes]
-    if (
-        rule is Rule.ALIVE
-        or trial.broke_next_run
-        or any(it.outcome == "deadlock" for it in excerpt if not it.fault)
-    ):
-        return "", hits or writes
-    if write := retried(trial):
-        return RETRY, [write]
-    if job := _early_job(excerpt):
-        return EARLY_JOB, job[:1]
-    if not hits and (conflict := _conflict(trial, excerpt)):
-        read, other, own = conflict
-        is_first = _only_inserts(own) or read.outcome in ("no row", "empty", "0")
-        if is_first and own.name == other.name and own.protocol in _SQL:
-            return CHECK_THEN_WRITE, [own, read]
-        overwrites = own.table == other.table and re.search(r"(?i)\bUPDATE\b|^H?M?SET", own.text)
-        return OVERWRITE if overwrites and not _ADDS.search(own.text) else STALE_CHECK, [own, read]
-    return _in_parts(trial.finding, writes) if trial.finding and hits and writes else "", hits or writes
+    hit_statements = [statement for statement in excerpt if statement.fault]
+    writes = [statement for statement in excerpt if statement.writes]
+    has_died = trial.finding is not None and trial.finding.rule is Rule.ALIVE
+    has_deadlock = any(statement.outcome == "deadlock" for statement in excerpt if not statement.fault)
+    if has_died or has_deadlock or trial.broke_next_run:
+        return "", hit_statements or writes
+
+    if retried_write := retried(trial):
+        return RETRY, [retried_write]
+    if early_job := _early_job(excerpt):
+        return EARLY_JOB, early_job[:1]
+    conflict = None if hit_statements else _conflict(trial, excerpt)
+    if conflict:
+        return _remedy_for_conflict(conflict), [conflict.own_write, conflict.read]
+    if trial.finding and hit_statements and writes:
+        return _remedy_for_partial_work(trial.finding, writes), hit_statements
+    return "", hit_statements or writes
 
 
-def _in_parts(finding: Finding, writes: Sequence[Statement]) -> str:
+def _remedy_for_conflict(conflict: _Conflict) -> str:
+    read, missed_write, own_write = conflict
+    expects_to_be_first = _only_inserts(own_write) or read.outcome in ("no row", "empty", "0")
+    if expects_to_be_first and own_write.name == missed_write.name and own_write.protocol in _SQL:
+        return CHECK_THEN_WRITE
+    updates_same_table = own_write.table == missed_write.table and re.search(
+        r"(?i)\bUPDATE\b|^H?M?SET", own_write.text
+    )
+    if updates_same_table and not _INCREMENTS.search(own_write.text):
+        return OVERWRITE
+    return STALE_CHECK
+
+
+def _remedy_for_partial_work(finding: Finding, writes: Sequence[Statement]) -> str:
     """Return the remedy for work of which a fault has left only a part, or ""."""
     if len({write.target for write in writes}) > 1:
         return TWO_SERVERS if finding.rule in (Rule.ATOMIC, Rule.REFUSED) else ""
     # After a crash, the trace lacks the missing part, which may belong to another server.
-    is_one_database = writes[0].protocol in _SQL and not any(":" in it for it in finding.tables)
+    is_one_database = writes[0].protocol in _SQL and not any(":" in table for table in finding.tables)
     return TWO_COMMITS if finding.rule is Rule.ATOMIC and is_one_database else ""

@@ -90,7 +90,7 @@ class Finding:
     def __post_init__(self) -> None:
         names = map(self.name_in, self.tables or [""])
         self.parts = self.parts or [
-            Part(it, it, f"{self.subject} breaks the rule `{self.rule}`") for it in names
+            Part(name, name, f"{self.subject} breaks the rule `{self.rule}`") for name in names
         ]
 
     def name_in(self, table: str) -> str:
@@ -125,7 +125,7 @@ class Finding:
         """
         names = list(map(self.name_in, self.tables or [""]))
         names += [f"{part.name} {part.entry}" for part in self.parts if part.name != part.entry]
-        return [f"{it} (gap)" for it in names] if self.gap else names
+        return [f"{name} (gap)" for name in names] if self.gap else names
 
     @property
     def name(self) -> str:
@@ -148,4 +148,7 @@ class Finding:
         """
         if (bool(self.guess), self.gap) != (bool(other.guess), other.gap):
             return False
-        return any(self.name_in(it) in other.names for it in self.tables or [""]) or self.name == other.name
+        return (
+            any(self.name_in(table) in other.names for table in self.tables or [""])
+            or self.name == other.name
+        )

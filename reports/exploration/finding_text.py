@@ -8,9 +8,10 @@ from crosswind.checkers.words import count
 from crosswind.reports.exploration.excerpt import RETRY, cause_of, excerpt_of, statements_of
 from crosswind.reports.exploration.finding import Finding, Part, Row
 from crosswind.reports.exploration.result import Trial
+from crosswind.reports.exploration.statement import Statement
 from crosswind.reports.words import shorten, without_middle
 
-_MOST_ROWS = 6
+_MAX_ROWS = 6
 _STATEMENT_WIDTH = 100
 
 
@@ -19,7 +20,7 @@ def by_cause(findings: Iterable[Finding], trial_of: Callable[[Finding], Trial]) 
     groups: list[tuple[set[object], list[Finding]]] = []
     for finding in findings:
         causes = _causes(trial_of(finding))
-        if group := next((members for known, members in groups if known & causes), None):
+        if group := next((members for group_causes, members in groups if group_causes & causes), None):
             group.append(finding)
         else:
             groups.append((causes, [finding]))
@@ -33,13 +34,14 @@ def _causes(trial: Trial) -> set[object]:
         return set()
     last = statements[-1]
     if remedy == RETRY:
-        return {(last.target, last.text), *[it for it in last.stack if it.is_own][:1]}
+        user_frames = [frame for frame in last.stack if frame.is_own]
+        return {(last.target, last.text), *user_frames[:1]}
     return {(bool(trial.steps), last.text, last.place)} if last.place else set()
 
 
 def entry_lines(findings: Iterable[Finding], trial_of: Callable[[Finding], Trial]) -> list[str]:
     """Return the lines of an entry for each cause, with an empty line before each."""
-    return [it for group in by_cause(findings, trial_of) for it in ("", *finding_lines(group, trial_of))]
+    return [line for group in by_cause(findings, trial_of) for line in ("", *finding_lines(group, trial_of))]
 
 
 def finding_lines(group: Sequence[Finding], trial_of: Callable[[Finding], Trial]) -> list[str]:
@@ -51,8 +53,11 @@ def finding_lines(group: Sequence[Finding], trial_of: Callable[[Finding], Trial]
         lines += [row.said, *_value_lines(row)]
     if len(rows) < len(finding.rows):
         lines.append("(the report has more rows with these differences)")
-    lines += [finding.hint] if finding.hint else []
-    lines += [f"May be harmless: {finding.guess}"] if finding.guess else []
+    if finding.hint:
+        lines.append(finding.hint)
+    if finding.guess:
+        lines.append(f"May be harmless: {finding.guess}")
+
     if finding.parts_of_other_trials:
         lines.append("Other trials also show:")
     for part in finding.parts_of_other_trials:
@@ -61,14 +66,20 @@ def finding_lines(group: Sequence[Finding], trial_of: Callable[[Finding], Trial]
     # The sentence of a row names at most three columns.
     if len(finding.parts) > 1 or len(finding.parts[0].columns) > 3:
         lines += ["All differences:", *(f"  {difference}" for difference in finding.differences)]
-    lines += ["With the same cause:"] if others else []
+
+    if others:
+        lines.append("With the same cause:")
     for other in others:
-        lines.append(f"  {other.sentence}   {cause_of(trial_of(other))[1][0].place or ''}")
+        _, statements_to_change = cause_of(trial_of(other))
+        lines.append(f"  {other.sentence}   {statements_to_change[0].place or ''}")
         lines += [f"    {difference}" for difference in other.differences]
-    if more := sum(len(it.trials) for it in group) - 1:
-        lines.append(f"Also in {count(more, 'other trial')}.")
-    lines += [*(f"Name:   {it.name}" for it in group), f"Repeat: {finding.command}"]
-    return [f"{finding.rule}: {finding.sentence}", *(f"    {it}".rstrip() for it in lines)]
+
+    other_trials = sum(len(member.trials) for member in group) - 1
+    if other_trials:
+        lines.append(f"Also in {count(other_trials, 'other trial')}.")
+    lines += [f"Name:   {member.name}" for member in group]
+    lines.append(f"Repeat: {finding.command}")
+    return [f"{finding.rule}: {finding.sentence}", *(f"    {line}".rstrip() for line in lines)]
 
 
 def part_lines(part: Part) -> list[str]:
@@ -84,36 +95,56 @@ def _value_lines(row: Row) -> list[str]:
 def _rows_to_show(finding: Finding) -> list[Row]:
     """Return the first few rows, and each later one that shows another difference."""
     first_of_parts = {part.rows[0] for part in finding.parts if part.rows}
-    shown = finding.rows[:_MOST_ROWS]
-    for row in finding.rows[_MOST_ROWS:]:
-        if row in first_of_parts or all(row.said != earlier.said for earlier in shown):
-            shown.append(row)
-    return shown
+    shown_rows = finding.rows[:_MAX_ROWS]
+    for row in finding.rows[_MAX_ROWS:]:
+        if row in first_of_parts or all(row.said != earlier.said for earlier in shown_rows):
+            shown_rows.append(row)
+    return shown_rows
 
 
 def statement_lines(trial: Trial) -> list[str]:
     """Return the statements that matter with their places, then the code at these places, and the usual remedy."""
     excerpt = excerpt_of(trial)
-    actors = max((len(it.actor) for it in excerpt), default=0)
-    rows = [
-        f"{it.actor:{actors}}  {without_middle(it.text, _STATEMENT_WIDTH)}"
-        + (f"  -> {it.outcome}" if it.outcome not in ("", "ok") else "")
-        + (f"   <- {it.fault}" if it.fault else "")
-        for it in excerpt
+    actor_width = max((len(statement.actor) for statement in excerpt), default=0)
+    rows = [_statement_row(statement, actor_width) for statement in excerpt]
+    row_width = max(map(len, rows), default=0)
+    lines = [
+        f"{row:{row_width}}   {statement.where}".rstrip()
+        for row, statement in zip(rows, excerpt, strict=True)
     ]
-    width = max(map(len, rows), default=0)
-    lines = [f"{row:{width}}   {it.where}".rstrip() for row, it in zip(rows, excerpt, strict=True)]
-    if retry := next((at for at, it in enumerate(excerpt) if it.in_retry), 0):
-        lines.insert(retry, "(the client sends its request again)")
-    folded = len(statements_of(trial)) - len(excerpt)
-    if folded > 0:
-        lines.append(f"({count(folded, 'other exchange')} in the report)")
-    notes: dict[str, None] = {}
-    for it in excerpt:
-        if it.place and it.place.code:
-            through = f"   ({it.remark})" if it.remark else ""
-            notes[f"{it.place.file}:{it.place.line}  {shorten(it.place.code, 140)}{through}"] = None
-        elif it.remark and not it.place:
-            notes[f"Line unknown: {it.remark}."] = None
-    remedy = cause_of(trial)[0]
-    return [*lines, *(["", *notes] if notes else []), *([remedy] if remedy else [])]
+
+    retry_index = next((index for index, statement in enumerate(excerpt) if statement.in_retry), 0)
+    if retry_index > 0:
+        lines.insert(retry_index, "(the client sends its request again)")
+    omitted_count = len(statements_of(trial)) - len(excerpt)
+    if omitted_count > 0:
+        lines.append(f"({count(omitted_count, 'other exchange')} in the report)")
+
+    if code_lines := _code_lines(excerpt):
+        lines += ["", *code_lines]
+    remedy, _ = cause_of(trial)
+    if remedy:
+        lines.append(remedy)
+    return lines
+
+
+def _statement_row(statement: Statement, actor_width: int) -> str:
+    row = f"{statement.actor:{actor_width}}  {without_middle(statement.text, _STATEMENT_WIDTH)}"
+    if statement.outcome not in ("", "ok"):
+        row += f"  -> {statement.outcome}"
+    if statement.fault:
+        row += f"   <- {statement.fault}"
+    return row
+
+
+def _code_lines(statements: Sequence[Statement]) -> list[str]:
+    """Return each distinct line of code that sent one of these statements, or why that line is unknown."""
+    lines = []
+    for statement in statements:
+        frame = statement.place
+        if frame and frame.code:
+            remark = f"   ({statement.remark})" if statement.remark else ""
+            lines.append(f"{frame.file}:{frame.line}  {shorten(frame.code, 140)}{remark}")
+        elif statement.remark and not frame:
+            lines.append(f"Line unknown: {statement.remark}.")
+    return list(dict.fromkeys(lines))

@@ -14,41 +14,57 @@ from crosswind.reports.exploration.judgement import Judgement, case_line, verdic
 
 def for_ci(result: Judgement) -> SearchResult:
     gaps = [*(case_line(case) for case in result.cases if case.problem), *result.gaps]
+    verdict_word, headline = verdict(result)
     return SearchResult(
-        f"crosswind explore {result.scenario}", result.validity, *verdict(result), result.complete, result.seed,
-        result.seconds, str(result.report or ""), list(_listed(result)), gaps,
-    )  # fmt: skip
+        title=f"crosswind explore {result.scenario}",
+        validity=result.validity,
+        verdict=verdict_word,
+        headline=headline,
+        complete=result.complete,
+        seed=result.seed,
+        seconds=result.seconds,
+        report=str(result.report or ""),
+        findings=list(_listed(result)),
+        gaps=gaps,
+    )
 
 
 def by_status(result: Judgement) -> dict[Literal["new", "review", "known"], list[list[Finding]]]:
     """Return the findings that fail, those to review and the known ones, each grouped by their cause."""
-    new = result.new_findings
-    rest = [it for it in (*result.findings, *result.to_review) if it not in new]
+    new_findings = result.new_findings
+    other_findings = [
+        finding for finding in (*result.findings, *result.to_review) if finding not in new_findings
+    ]
     return {
-        "new": by_cause(new, result.first_trial),
-        "review": by_cause((it for it in rest if not it.is_known), result.first_trial),
-        "known": by_cause((it for it in rest if it.is_known), result.first_trial),
+        "new": by_cause(new_findings, result.first_trial),
+        "review": by_cause(
+            (finding for finding in other_findings if not finding.is_known), result.first_trial
+        ),
+        "known": by_cause((finding for finding in other_findings if finding.is_known), result.first_trial),
     }
 
 
 def _listed(result: Judgement) -> Iterator[Listed]:
+    """Yield each finding in the form for CI. The text of a group's first finding covers the whole group."""
     for status, groups in by_status(result).items():
-        for first, *others in groups:
-            for it in (first, *others):
-                trial = result.first_trial(it)
+        for group in groups:
+            first = group[0]
+            for finding in group:
+                trial = result.first_trial(finding)
                 excerpt = excerpt_of(trial)
-                (remedy, blamed) = cause_of(trial)
-                places = list(dict.fromkeys(each.place for each in (*blamed, *excerpt) if each.place))
-                text = finding_lines([it, *others] if it is first else [it], result.first_trial)
+                remedy, statements_to_change = cause_of(trial)
+                frames = [
+                    statement.place for statement in (*statements_to_change, *excerpt) if statement.place
+                ]
                 yield Listed(
-                    it.name,
-                    status,
-                    it.sentence,
-                    first.name,
-                    text,
-                    it.command,
-                    remedy,
-                    places,
-                    excerpt,
-                    it.differences,
+                    name=finding.name,
+                    status=status,
+                    message=finding.sentence,
+                    cause=first.name,
+                    text=finding_lines(group if finding is first else [finding], result.first_trial),
+                    command=finding.command,
+                    remedy=remedy,
+                    places=list(dict.fromkeys(frames)),
+                    statements=excerpt,
+                    differences=finding.differences,
                 )

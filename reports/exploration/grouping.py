@@ -22,8 +22,11 @@ def grouped_failures(result: Exploration) -> list[list[Trial]]:
     """Return the trials that failed, in groups. Those that were confirmed come first."""
     groups: dict[object, list[Trial]] = defaultdict(list)
     for trial in result.failed:
-        last = trial.point.faults[-1] if trial.point else None
-        exchange = last and (last.link, last.request, last.nth, last is trial.point)
+        exchange = None
+        if trial.point:
+            last_fault = trial.point.faults[-1]
+            is_single_fault = last_fault is trial.point
+            exchange = last_fault.link, last_fault.request, last_fault.nth, is_single_fault
         symptom = trial.outcome, _symptom(trial)
         groups[trial.order, exchange, symptom].append(trial)
     return list(groups.values())

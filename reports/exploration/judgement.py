@@ -39,7 +39,7 @@ _FLAGS = {
     r"budget_s=(\S+)": r"--budget \1s",
     r"fail_fast, or pytest's -x": "-x, or --fail-fast",
 }
-_ORDERS = (
+_ORDER_LEGEND = (
     f"In an order, A:2 B:1 means two steps of the first action, then one of the second. After a number, {SLOW} means"
     f" that the last reply is slow, {TO_ITS_END} that polling goes on, and {AT_ONCE} that the next step comes at once."
     f" {STARTS} only starts an action, and {SLOW_PUSH} or {QUEUED} delays a pushed message or a job."
@@ -96,61 +96,75 @@ class Judgement(Exploration):
         """Add a trial. Return its finding if the trial shows a new defect, and None otherwise."""
         self.trials.append(trial)
         self.note(*trial.excused)
-        found = trial.finding
-        if not found:
+        finding = trial.finding
+        if not finding:
             return None
-        found.is_known = self._is_accepted(found, known)
+        finding.is_known = self._is_accepted(finding, known)
         if trial.outcome is not Outcome.FAIL:
             return None
         name = f"{trial.case}: {trial.name}"
-        if found.gap:
-            self.account.leave_out(BLIND_SPOTS, name, found.gap, Effect.UNKNOWN)
+        if finding.gap:
+            self.account.leave_out(BLIND_SPOTS, name, finding.gap, Effect.UNKNOWN)
             return None
-        parts = [replace(part, trial=name, command=command) for part in found.parts]
-        if found.is_general:
-            pieces = [replace(found, parts=[part], rows=list(part.rows)) for part in parts]
-        else:
-            pieces = [replace(found, parts=parts)]
-        new = [self._merge(replace(it, trials=[name], command=command), known) for it in pieces]
-        return min(filter(None, new), key=lambda it: it.is_known, default=None)
 
-    def _merge(self, found: Finding, known: Collection[str]) -> Finding | None:
-        """Merge a finding with those of the same defect. Return it if there are none."""
-        group = self.to_review if found.guess else self.findings
-        found.is_known = self.accepts_all or self._is_accepted(found, known)
-        alike = [
-            it
-            for it in group
-            if (it.name == found.name if it.is_general or found.is_general else it.is_like(found))
-            # What the baseline lacks needs its own rows and its own trial.
-            and bool(self.lacking(it)) == bool(self.lacking(found))
+        parts = [replace(part, trial=name, command=command) for part in finding.parts]
+        if finding.is_general:
+            # Such differences do not depend on the action, so each is a finding of its own.
+            pieces = [replace(finding, parts=[part], rows=list(part.rows)) for part in parts]
+        else:
+            pieces = [replace(finding, parts=parts)]
+        merge_results = [
+            self._merge(replace(piece, trials=[name], command=command), known) for piece in pieces
         ]
-        if not alike:
-            self._lead_with_new(found)
-            group.append(found)
-            return found
-        first, *others = alike
-        for it in others:
-            group.remove(it)
-        for it in (*others, found):
-            first.trials += it.trials
-            first.tables = list(dict.fromkeys(first.tables + it.tables))
-            first.aliases = list(dict.fromkeys(first.aliases + it.aliases))
-            old = {(part.name, part.entry) for part in first.parts}
-            first.parts = first.parts + [part for part in it.parts if (part.name, part.entry) not in old]
+        new_findings = [new_finding for new_finding in merge_results if new_finding]
+        # Prefer a finding that is not known.
+        return min(new_findings, key=lambda new_finding: new_finding.is_known, default=None)
+
+    def _merge(self, finding: Finding, known: Collection[str]) -> Finding | None:
+        """Merge a finding with those of the same defect. Return it if there are none."""
+        group = self.to_review if finding.guess else self.findings
+        finding.is_known = self.accepts_all or self._is_accepted(finding, known)
+        matches = [earlier for earlier in group if self._is_same_defect(earlier, finding)]
+        if not matches:
+            self._lead_with_new(finding)
+            group.append(finding)
+            return finding
+
+        # The new finding may connect several earlier ones. The first of them absorbs all others.
+        first, *others = matches
+        for other in others:
+            group.remove(other)
+        for other in (*others, finding):
+            first.trials += other.trials
+            first.tables = list(dict.fromkeys(first.tables + other.tables))
+            first.aliases = list(dict.fromkeys(first.aliases + other.aliases))
+            present_parts = {(part.name, part.entry) for part in first.parts}
+            first.parts = first.parts + [
+                part for part in other.parts if (part.name, part.entry) not in present_parts
+            ]
         first.is_known = self.accepts_all or self._is_accepted(first, known)
         return None
 
-    def _lead_with_new(self, found: Finding) -> None:
+    def _is_same_defect(self, earlier: Finding, finding: Finding) -> bool:
+        # What the baseline lacks needs its own rows and its own trial.
+        if bool(self.lacking(earlier)) != bool(self.lacking(finding)):
+            return False
+        if earlier.is_general or finding.is_general:
+            return earlier.name == finding.name
+        return earlier.is_like(finding)
+
+    def _lead_with_new(self, finding: Finding) -> None:
         """Put what the baseline lacks before what it accepts, in the name, the sentence and the rows."""
-        new = next((part for part in found.parts if part.entry in self.lacking(found)), found.parts[0])
-        if new is not found.parts[0]:
-            found.tables = sorted(found.tables, key=lambda it: found.name_in(it) != new.name)
-            found.rows = sorted(found.rows, key=lambda it: it not in new.rows)
-            found.sentence = f"{new.sentence}, which is new: {found.sentence}"
+        new_part = next(
+            (part for part in finding.parts if part.entry in self.lacking(finding)), finding.parts[0]
+        )
+        if new_part is not finding.parts[0]:
+            finding.tables = sorted(finding.tables, key=lambda table: finding.name_in(table) != new_part.name)
+            finding.rows = sorted(finding.rows, key=lambda row: row not in new_part.rows)
+            finding.sentence = f"{new_part.sentence}, which is new: {finding.sentence}"
 
     def _is_accepted(self, finding: Finding, known: Collection[str]) -> bool:
-        is_named = any(it in known for it in (finding.name, *finding.names, *finding.aliases))
+        is_named = any(name in known for name in (finding.name, *finding.names, *finding.aliases))
         return is_named or bool(self.accepted and not self.lacking(finding))
 
     def lacking(self, finding: Finding) -> list[str]:
@@ -158,7 +172,7 @@ class Judgement(Exploration):
         return [part.entry for part in finding.parts if self.accepted and not self.accepted.accepts(part)]
 
     def note(self, *sentences: str) -> None:
-        self.notes += [it for it in dict.fromkeys(sentences) if it not in self.notes]
+        self.notes += [sentence for sentence in dict.fromkeys(sentences) if sentence not in self.notes]
 
     def first_trial(self, finding: Finding) -> Trial:
         return next(trial for trial in self.trials if f"{trial.case}: {trial.name}" == finding.trials[0])
@@ -166,23 +180,26 @@ class Judgement(Exploration):
     @property
     def new_findings(self) -> list[Finding]:
         """Return the findings that fail the exploration. With a baseline, those to review count too."""
-        return [finding for finding in self.findings if not finding.is_known] + (
-            self.new_to_review if self.accepted else []
-        )
+        findings = [finding for finding in self.findings if not finding.is_known]
+        if self.accepted:
+            findings += self.new_to_review
+        return findings
 
     @property
     def new_to_review(self) -> list[Finding]:
-        return [it for it in self.to_review if not it.is_known]
+        return [finding for finding in self.to_review if not finding.is_known]
 
     @property
     def unconfirmed(self) -> list[Trial]:
         """Return the trials that would have failed the exploration if their differences had come back."""
 
-        def counts(found: Finding) -> bool:
-            is_by_name = any(part.guess and part.guess.is_by_name for part in found.parts)
-            return not found.is_known and (not found.guess or bool(self.accepted and is_by_name))
+        def would_fail(finding: Finding) -> bool:
+            is_by_name = any(part.guess and part.guess.is_by_name for part in finding.parts)
+            return not finding.is_known and (not finding.guess or bool(self.accepted and is_by_name))
 
-        return [it for it in self.having(Outcome.FLAKY) if not it.finding or counts(it.finding)]
+        return [
+            trial for trial in self.having(Outcome.FLAKY) if not trial.finding or would_fail(trial.finding)
+        ]
 
     @property
     def problems(self) -> list[str]:
@@ -193,7 +210,7 @@ class Judgement(Exploration):
     def failures(self) -> list[Trial]:
         """Return the failed trials, except for those whose finding is marked as known."""
         names = {name for new_finding in self.new_findings for name in new_finding.trials}
-        return [it for it in self.having(Outcome.FAIL) if f"{it.case}: {it.name}" in names]
+        return [trial for trial in self.having(Outcome.FAIL) if f"{trial.case}: {trial.name}" in names]
 
     @property
     def idle_cases(self) -> list[CaseResult]:
@@ -201,20 +218,20 @@ class Judgement(Exploration):
 
         Omit a case if other cases tested all its actions, such as a read that also took part in a race.
         """
-        judged = {
+        judged_actions = {
             name for case in self.cases if case.validity is not Validity.VACUOUS for name in case.actions
         }
         return [
             case
             for case in self.cases
-            if case.validity is Validity.VACUOUS and not set(case.actions) <= judged
+            if case.validity is Validity.VACUOUS and not set(case.actions) <= judged_actions
         ]
 
     @property
     def validity(self) -> Validity:
         if self.new_findings:
             return Validity.NO
-        is_blocked = any(it.is_gap and it.effect is Effect.UNKNOWN for it in self.account)
+        is_blocked = any(entry.is_gap and entry.effect is Effect.UNKNOWN for entry in self.account)
         if (
             not self.finished
             or self.unconfirmed
@@ -232,7 +249,7 @@ class Judgement(Exploration):
 
     @property
     def recording_problem(self) -> str:
-        return next((it.reason for it in self.account if it.unit == RECORDINGS), "")
+        return next((entry.reason for entry in self.account if entry.unit == RECORDINGS), "")
 
     @property
     def exit_code(self) -> int:
@@ -242,27 +259,49 @@ class Judgement(Exploration):
 def verdict(result: Judgement) -> tuple[str, str]:
     """Return the word and the headline of the verdict. PASS needs a complete search with nothing to review."""
     validity = result.validity
-    word = OUTCOME[result.validity]
-    trials = count(len(result.trials), "trial") if result.complete else extent(result)
-    known = sum(it.is_known for it in (*result.findings, *result.to_review))
-    new = sum(not finding.is_known for finding in result.findings)
-    review = len(result.new_to_review)
-    noun = "new finding" if known else "finding"
-    found = count(new, noun) if new else f"no {noun}"
-    if review:
-        differences = f"{count(review, 'new difference' if result.accepted else 'difference')} to review"
-        found = f"{found} and {differences}" if new else differences
-    found += f" in {trials}" + (f"{',' if result.complete else ';'} besides {known} known" if known else "")
-    if validity is Validity.YES:
-        return "REVIEW" if review else word if result.complete else "INCOMPLETE", found
+    word = OUTCOME[validity]
     if validity is Validity.VACUOUS:
-        empty = (
-            f"shard {result.shard} has no trial; use fewer shards" if result.shard else "nothing was judged"
+        return word, _why_vacuous(result)
+    counts_text = _count_findings(result)
+    if validity is Validity.NO:
+        return word, counts_text
+    if validity is not Validity.YES:
+        return word, f"{_why_unknown(result)}; {counts_text}"
+    if result.new_to_review:
+        return "REVIEW", counts_text
+    return (word if result.complete else "INCOMPLETE"), counts_text
+
+
+def _count_findings(result: Judgement) -> str:
+    """Return a text such as "1 new finding and 2 differences to review in 40 trials, besides 3 known"."""
+    known_count = sum(finding.is_known for finding in (*result.findings, *result.to_review))
+    new_count = sum(not finding.is_known for finding in result.findings)
+    review_count = len(result.new_to_review)
+
+    noun = "new finding" if known_count else "finding"
+    sentence = count(new_count, noun) if new_count else f"no {noun}"
+    if review_count:
+        differences = (
+            f"{count(review_count, 'new difference' if result.accepted else 'difference')} to review"
         )
-        return word, next(
-            (idle_case.problem for idle_case in result.idle_cases), result.recording_problem or empty
-        )
-    return word, found if validity is Validity.NO else f"{_why_unknown(result)}; {found}"
+        sentence = f"{sentence} and {differences}" if new_count else differences
+
+    trials = count(len(result.trials), "trial") if result.complete else extent(result)
+    sentence += f" in {trials}"
+    if known_count:
+        separator = "," if result.complete else ";"
+        sentence += f"{separator} besides {known_count} known"
+    return sentence
+
+
+def _why_vacuous(result: Judgement) -> str:
+    if result.idle_cases:
+        return result.idle_cases[0].problem
+    if result.recording_problem:
+        return result.recording_problem
+    if result.shard:
+        return f"shard {result.shard} has no trial; use fewer shards"
+    return "nothing was judged"
 
 
 def _why_unknown(result: Judgement) -> str:
@@ -276,38 +315,48 @@ def _why_unknown(result: Judgement) -> str:
 
 
 def headline(result: Judgement) -> str:
-    return verdict(result)[1]
+    _, sentence = verdict(result)
+    return sentence
 
 
 def advice(result: Judgement, *, names_flags: bool = True) -> list[str]:
     """Return what has happened to the baseline, or how to accept the new differences."""
     path = result.accepted.path if result.accepted else USUAL_FILE
     if result.accepts_all:
-        lines = (
-            [f"Read the new entries of {path}, give each a reason, and commit it."] if result.added else []
-        )
+        lines = []
+        if result.added:
+            lines.append(f"Read the new entries of {path}, give each a reason, and commit it.")
         if not result.complete:
             lines.append("The search was incomplete, so one that gets further may find more to accept.")
         return lines
     if not (result.new_to_review or (result.accepted and result.new_findings)):
         return []
-    how = f"judge=crosswind.Rules(baseline={json.dumps(path)}, accept=True)"
+    instruction = f"judge=crosswind.Rules(baseline={json.dumps(path)}, accept=True)"
     if names_flags:
-        how = shlex.join(["crosswind", "explore", result.scenario, "--baseline", path, "--accept"])
-        how += " -- COMMAND" if result.is_recorded else ""
-    return ["To accept these differences, so that only new ones fail:", f"    {how}"]
+        instruction = shlex.join(["crosswind", "explore", result.scenario, "--baseline", path, "--accept"])
+        if result.is_recorded:
+            instruction += " -- COMMAND"
+    return ["To accept these differences, so that only new ones fail:", f"    {instruction}"]
 
 
 def case_line(case: CaseResult) -> str:
     """Return a summary line for a case: its number of trials and the tables it changes, or why it was not judged."""
-    outcome = f"{count(case.trials, 'trial')}; it changes {', '.join(case.changes)}"
-    return f"{visible(case.name)}: {visible(f'{case.validity.value}: {case.problem}' if case.problem else outcome)}"
+    if case.problem:
+        outcome = f"{case.validity.value}: {case.problem}"
+    else:
+        outcome = f"{count(case.trials, 'trial')}; it changes {', '.join(case.changes)}"
+    return f"{visible(case.name)}: {visible(outcome)}"
 
 
 def found_line(finding: Finding) -> str:
     """Return the line that announces a finding during the search."""
-    word = "known" if finding.is_known else "REVIEW" if finding.guess else "FOUND"
-    return visible(f"{word} {finding.rule}: {finding.sentence}")
+    if finding.is_known:
+        status = "known"
+    elif finding.guess:
+        status = "REVIEW"
+    else:
+        status = "FOUND"
+    return visible(f"{status} {finding.rule}: {finding.sentence}")
 
 
 def merged(result: Judgement) -> list[str]:
@@ -316,13 +365,15 @@ def merged(result: Judgement) -> list[str]:
     Trials are not among them: `last_round` counts the assumed repeats, and the others do not apply.
     """
     sizes: dict[tuple[str, str], int] = {}
-    for it in result.account:
+    for entry in result.account:
         if (
-            it.effect is Effect.NONE
-            and it.tried < it.size
-            and it.unit not in (ASSUMED, ASSUMPTIONS, BLIND_SPOTS, FAULTS, PAIRS, ORDERS)
+            entry.effect is Effect.NONE
+            and entry.tried < entry.size
+            and entry.unit not in (ASSUMED, ASSUMPTIONS, BLIND_SPOTS, FAULTS, PAIRS, ORDERS)
         ):
-            sizes[it.unit, it.reason] = sizes.get((it.unit, it.reason), 0) + it.size - it.tried
+            sizes[entry.unit, entry.reason] = (
+                sizes.get((entry.unit, entry.reason), 0) + entry.size - entry.tried
+            )
     return [f"{unit} that were not explored ({size:,}): {reason}" for (unit, reason), size in sizes.items()]
 
 
@@ -339,12 +390,16 @@ def summary(result: Judgement, *, names_flags: bool = False) -> str:
     """
     lines: list[str] = []
     for group in ([finding for finding in result.findings if not finding.is_known], result.new_to_review):
-        lines += ["", "To review:"] if group and group[0].guess else []
+        if group and group[0].guess:
+            lines += ["", "To review:"]
         lines += entry_lines(group, result.first_trial)
-    found = [*result.findings, *result.to_review]
+    all_findings = [*result.findings, *result.to_review]
+
     sections = {
-        "Not in the baseline": sorted({entry for it in result.new_findings for entry in result.lacking(it)}),
-        "Known": _brief_lines(it for it in found if it.is_known),
+        "Not in the baseline": sorted(
+            {entry for finding in result.new_findings for entry in result.lacking(finding)}
+        ),
+        "Known": _brief_lines(finding for finding in all_findings if finding.is_known),
         "Added to the baseline": _added_lines(result),
         "In the baseline, but not met by this search; delete what is mended": result.unmet,
         "Not confirmed": _unconfirmed_lines(result),
@@ -354,18 +409,28 @@ def summary(result: Judgement, *, names_flags: bool = False) -> str:
         "Not covered": list(map(_with_flags, result.gaps)) if names_flags else result.gaps,
     }
     for title, entries in sections.items():
-        lines += ["", f"{title}:", *(f"    {it}" for it in entries)] if entries else []
-    has_failed = any(it.order for it in result.having(Outcome.FAIL, Outcome.FLAKY))
-    if has_failed or result.account.count(ORDERS).missed:
-        lines += ["", _ORDERS]
-    if result.validity is Validity.UNKNOWN and (links := result.blocking_links):
-        lines.append(f"To accept the gaps of single links, set allow_gaps = {json.dumps(links)}.")
+        if entries:
+            lines += ["", f"{title}:", *(f"    {entry}" for entry in entries)]
+
+    has_failed_order = any(trial.order for trial in result.having(Outcome.FAIL, Outcome.FLAKY))
+    if has_failed_order or result.account.count(ORDERS).missed:
+        lines += ["", _ORDER_LEGEND]
+    if result.validity is Validity.UNKNOWN and result.blocking_links:
+        lines.append(
+            f"To accept the gaps of single links, set allow_gaps = {json.dumps(result.blocking_links)}."
+        )
     if hints := advice(result, names_flags=names_flags):
         lines += ["", *hints]
-    lines += ["", *([f"Report: {result.report}"] if result.report else []), "  ".join(verdict(result))]
-    names = {name for it in found for part in it.parts for name in (part.name, part.entry)}
+    lines.append("")
+    if result.report:
+        lines.append(f"Report: {result.report}")
+    lines.append("  ".join(verdict(result)))
+
+    # Hide secrets, but not in the names of findings, entries and cases.
+    parts = [part for finding in all_findings for part in finding.parts]
+    names = {part.name for part in parts} | {part.entry for part in parts}
     names |= {*result.unmet, *(f"{case.name}:" for case in result.cases)}
-    return "\n".join(_visible_with(names, it) for it in lines)
+    return "\n".join(_visible_with(names, line) for line in lines)
 
 
 def _brief_lines(findings: Iterable[Finding]) -> list[str]:
@@ -401,6 +466,10 @@ def _unconfirmed_lines(result: Judgement) -> list[str]:
 def _visible_with(names: Collection[str], line: str) -> str:
     """Hide the secrets of a line, but not the name that it starts with. "/new-password:users" only looks like one."""
     rest = line.lstrip().removeprefix("Name:").lstrip()
-    name = max((it for it in names if rest.startswith(it) and it.isprintable()), key=len, default="")
+    name = max(
+        (candidate for candidate in names if rest.startswith(candidate) and candidate.isprintable()),
+        key=len,
+        default="",
+    )
     end = len(line) - len(rest) + len(name) if name else 0
     return line[:end] + visible(line[end:])

@@ -10,17 +10,21 @@ from itertools import groupby
 RACE = "race"
 # Joins an order and the fault within it.
 WITH = "; with "
-# A turn is an actor's name, and may end in one of these marks. The reply to the step is slow, and so a later step of
-# its own; the actor goes on for as long as it polls; the step is released at once with the next.
+# A turn is an actor's name, and may end in one of these marks.
+# The reply to the step is slow, so it is a later step of its own.
 SLOW = "~"
+# The actor goes on for as long as it polls.
 TO_ITS_END = "*"
+# The step is released at once with the next one.
 AT_ONCE = "&"
-# The function only starts, and its first request is a later step; what the step makes a server push is slow; the job
-# that the step adds stays in its queue. The last two end with a step of an actor such as "to-worker".
+# The function only starts, and its first request is a later step.
 STARTS = "^"
+# What the step makes a server push is slow.
 SLOW_PUSH = ">"
+# The job that the step adds stays in its queue.
 QUEUED = "<"
 MARKS = SLOW, TO_ITS_END, AT_ONCE, STARTS, SLOW_PUSH, QUEUED
+# The delay of SLOW_PUSH or QUEUED ends with a step of an actor that has this prefix, such as "to-worker".
 TO = "to-"
 # How often an order with AT_ONCE is run to repeat a failure, since the server decides whether the steps overlap.
 REPLAYS = 300
@@ -59,11 +63,18 @@ class Step:
     is_push: bool = False
 
     def __str__(self) -> str:
-        outcome = f" -> {self.outcome}" if self.outcome else ""
-        outcome += {SLOW_PUSH: " (what it pushes is slow)", QUEUED: " (its job stays queued)"}.get(
-            self.delays, ""
-        )
-        return f"{self.label}{outcome}{' (waits)' * self.waited}{' (at once with the next)' * self.at_once}"
+        text = self.label
+        if self.outcome:
+            text += f" -> {self.outcome}"
+        if self.delays == SLOW_PUSH:
+            text += " (what it pushes is slow)"
+        elif self.delays == QUEUED:
+            text += " (its job stays queued)"
+        if self.waited:
+            text += " (waits)"
+        if self.at_once:
+            text += " (at once with the next)"
+        return text
 
 
 def split_turn(turn: str) -> tuple[str, str]:
@@ -73,21 +84,31 @@ def split_turn(turn: str) -> tuple[str, str]:
 
 def spell_order(actors: Iterable[str]) -> str:
     """Format a sequence of turns in the short form, such as "A:2 B:5". In "A:2~", "~" marks A's second step."""
-    rows: list[tuple[str, int, str]] = []
+    runs: list[tuple[str, int, str]] = []
     for actor, mark in map(split_turn, actors):
-        before = rows.pop()[1] if rows and rows[-1][::2] == (actor, "") else 0
-        rows.append((actor, before + 1, mark))
-    return " ".join(f"{actor}:{count}{mark}" for actor, count, mark in rows)
+        if runs:
+            last_actor, count, last_mark = runs[-1]
+            # A mark ends a run of turns.
+            if last_actor == actor and not last_mark:
+                runs[-1] = actor, count + 1, mark
+                continue
+        runs.append((actor, 1, mark))
+    return " ".join(f"{actor}:{count}{mark}" for actor, count, mark in runs)
 
 
 def parse_order(text: str) -> list[str]:
     """Parse the short form that `spell_order` returns. Raises ValueError."""
-    rows = [re.fullmatch(r"([A-Za-z][\w-]*):([1-9]\d{0,3})([~*&^><]?)", it) for it in str(text).split()]
-    if not isinstance(text, str) or not all(rows):
+    matches = [re.fullmatch(r"([A-Za-z][\w-]*):([1-9]\d{0,3})([~*&^><]?)", run) for run in str(text).split()]
+    if not isinstance(text, str) or not all(matches):
         raise ValueError(
             f'{text!r:.80} is not a valid order; expected actors and their steps, such as "A:2 B:5 A:3"'
         )
-    return [turn for row in rows if row for turn in (*[row[1]] * (int(row[2]) - 1), row[1] + row[3])]
+    turns = []
+    for match in filter(None, matches):
+        actor, count, mark = match.groups()
+        turns += [actor] * (int(count) - 1)
+        turns.append(actor + mark)
+    return turns
 
 
 def overlaps(steps: Sequence[Step]) -> bool:
@@ -95,16 +116,30 @@ def overlaps(steps: Sequence[Step]) -> bool:
 
     A worker that found no work counts only if it asked for the job that another worker was working on.
     """
-    work = [(at, it) for at, it in enumerate(steps) if it.link and (len(it.actor) == 1 or not _is_idle(it))]
-    last = {it.actor: at for at, it in work}
-    moves = (step for step in steps if step.actor in last and not (step.is_slow or step.label == "starts"))
-    turns = [actor for actor, _ in groupby(move.actor for move in moves)]
-    competes = any(
-        it.actor != step.actor and (it.link, it.label) == (step.link, step.label)
-        for at, step in work
-        for it in steps[at : last[step.actor]]
+    if any(step.at_once or step.is_push for step in steps):
+        return True
+
+    # The test's own functions have names of one letter. All their requests count as work.
+    work = [
+        (index, step)
+        for index, step in enumerate(steps)
+        if step.link and (len(step.actor) == 1 or not _is_idle(step))
+    ]
+    last_work_at = {step.actor: index for index, step in work}
+    moves = (
+        step for step in steps if step.actor in last_work_at and not (step.is_slow or step.label == "starts")
     )
-    return len(turns) > len(last) or competes or any(step.at_once or step.is_push for step in steps)
+    turns = [actor for actor, _ in groupby(move.actor for move in moves)]
+    if len(turns) > len(last_work_at):
+        # Some actor had a second turn, after another one.
+        return True
+
+    # Look for an actor that sent the same request while another was still at work.
+    for index, step in work:
+        for other in steps[index : last_work_at[step.actor]]:
+            if other.actor != step.actor and (other.link, other.label) == (step.link, step.label):
+                return True
+    return False
 
 
 def is_serial(steps: Sequence[Step]) -> bool:

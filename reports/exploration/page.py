@@ -32,19 +32,22 @@ def write_report(result: Exploration, parent: Path) -> Path:
     directory.mkdir(parents=True)
     groups = grouped_failures(result)
     failed = [trial for group in groups for trial in group]
-    untried = [it for it in result.account if it.tried < it.size and it.unit not in _UNCOUNTED]
-    assumed = {it.case for it in result.account if it.unit == ASSUMED}
-    untried = [it for it in untried if it.is_gap or it.unit == ASSUMED or it.case not in assumed]
+    untried = [entry for entry in result.account if entry.tried < entry.size and entry.unit not in _UNCOUNTED]
+    # A case that is listed as an assumed repeat is listed again only if it is a gap.
+    assumed_cases = {entry.case for entry in result.account if entry.unit == ASSUMED}
+    untried = [
+        entry for entry in untried if entry.is_gap or entry.unit == ASSUMED or entry.case not in assumed_cases
+    ]
     page = page_of(
         "judgement.html" if isinstance(result, judgement.Judgement) else "exploration.html",
         result=result,
         failed=failed,
         groups=groups,
-        untried=sorted(untried, key=lambda it: not it.is_gap),
+        untried=sorted(untried, key=lambda entry: not entry.is_gap),
         most=MOST_LISTED,
         uncounted=(*_UNCOUNTED, ASSUMED),
         last_round=coverage.last_round(result),
-        assumptions=[it.case for it in result.account if it.unit == ASSUMPTIONS],
+        assumptions=[entry.case for entry in result.account if entry.unit == ASSUMPTIONS],
         text=text,
         judgement=judgement,
         race_text=race_text,
@@ -57,12 +60,13 @@ def write_report(result: Exploration, parent: Path) -> Path:
     )
     path = directory / "report.html"
     path.write_text(page, encoding="utf-8")
+
     verdict = {"validity": result.validity.value, "complete": result.complete, "gaps": result.gaps}
-    facts = verdict | asdict(result) | {"report": path.name, "account": list(map(asdict, result.account))}
+    record = verdict | asdict(result) | {"report": path.name, "account": list(map(asdict, result.account))}
     if isinstance(result, judgement.Judgement):
-        facts["findings"] = [{"name": finding.name} | asdict(finding) for finding in result.findings]
-        facts["to_review"] = [{"name": it.name} | asdict(it) for it in result.to_review]
-    (directory / "exploration.json").write_text(json.dumps(facts, indent=1), encoding="utf-8")
+        record["findings"] = [{"name": finding.name} | asdict(finding) for finding in result.findings]
+        record["to_review"] = [{"name": finding.name} | asdict(finding) for finding in result.to_review]
+    (directory / "exploration.json").write_text(json.dumps(record, indent=1), encoding="utf-8")
     return path
 
 

@@ -50,61 +50,74 @@ def _survival(result: Exploration) -> str:
         return f"nothing was shown: {result.stopped} before the actors overlapped ({orders} tried)"
     if not result.overlapped:
         return f"nothing was shown: the actors did not overlap in any order ({orders.tried:,} tried)"
-    within = f" and {faults} within them" if faults.known else ""
+
+    faults_text = f" and {faults} within them" if faults.known else ""
     if result.bound == result.switches:
-        survived = f"all {orders.tried:,} orders of up to {switches(result.bound)}{within}"
+        orders_text = f"all {orders.tried:,} orders of up to {switches(result.bound)}"
     else:
         bound = f"all of up to {switches(result.bound)}" if result.bound >= 0 else "no bound was finished"
-        survived = (
-            f"{orders.tried:,} orders ({bound}; at least {orders.missed:,} more were not tried){within}"
-        )
-    return f"the scenario survived {survived}" + (
-        ", but the exploration is incomplete" if not result.complete else ""
-    )
+        orders_text = f"{orders.tried:,} orders ({bound}; at least {orders.missed:,} more were not tried)"
+    caveat = "" if result.complete else ", but the exploration is incomplete"
+    return f"the scenario survived {orders_text}{faults_text}{caveat}"
 
 
 def details(result: Exploration) -> list[str]:
     """Return lines that list the steps of the first failure. If nothing failed, return notes and advice instead."""
-    failed = [
-        *result.having(Outcome.FAIL, Outcome.FLAKY),
-        *([result.baseline] if result.baseline.error else []),
-    ]
-    if failed:
-        where = [f"        {failed[0].where}"] if failed[0].where and failed[0] is not result.baseline else []
-        return [*where, "", *step_lines(failed[0]), *remarks(failed[0])] if failed[0].steps else where
+    failed_trials = result.having(Outcome.FAIL, Outcome.FLAKY)
+    if result.baseline.error:
+        failed_trials.append(result.baseline)
+    if failed_trials:
+        trial = failed_trials[0]
+        lines = []
+        if trial.where and trial is not result.baseline:
+            lines.append(f"        {trial.where}")
+        if trial.steps:
+            lines += ["", *step_lines(trial), *remarks(trial)]
+        return lines
+
     lines = [
-        f"Note: {it.reason}." for it in result.account if (it.unit, it.effect) == (BLIND_SPOTS, Effect.NONE)
+        f"Note: {entry.reason}."
+        for entry in result.account
+        if (entry.unit, entry.effect) == (BLIND_SPOTS, Effect.NONE)
     ]
     if result.finished and not result.overlapped and not result.is_replay:
-        lines.append(
-            "Raise `switches` or `budget_s`."
-            if not result.switches or result.account.count(ORDERS).missed
-            else "A race needs two actors that make requests, one of them at least two. Enqueue jobs within"
-            ' `together`. To test actors of one atomic request each, use `with app.in_order("B:1 A:1"):`.'
-        )
+        if not result.switches or result.account.count(ORDERS).missed:
+            lines.append("Raise `switches` or `budget_s`.")
+        else:
+            lines.append(
+                "A race needs two actors that make requests, one of them at least two. Enqueue jobs within"
+                ' `together`. To test actors of one atomic request each, use `with app.in_order("B:1 A:1"):`.'
+            )
     return lines
 
 
 def remarks(trial: Trial) -> list[str]:
     """Return remarks on what, other than the order of the steps, may have caused a trial to fail."""
-    hold = f"A request was held for up to {trial.longest_hold_s * 1e3:,.0f} ms; shorter leases or timeouts expire."
-    chance = f"The server decides whether steps at once overlap, so a replay runs up to {REPLAYS} times."
-    return [hold, *([chance] if AT_ONCE in trial.order else []), *(f"Doubt: {it}." for it in trial.guesses)]
+    lines = [
+        f"A request was held for up to {trial.longest_hold_s * 1e3:,.0f} ms; shorter leases or timeouts expire."
+    ]
+    if AT_ONCE in trial.order:
+        lines.append(
+            f"The server decides whether steps at once overlap, so a replay runs up to {REPLAYS} times."
+        )
+    return lines + [f"Doubt: {guess}." for guess in trial.guesses]
 
 
 def step_lines(trial: Trial) -> list[str]:
     """Format a trial's steps, one per line. Only steps near a switch between actors or near the end are shown."""
     steps = trial.steps
-    lines = list[str]()
-    turns = [at for at, it in enumerate(steps) if not at or it.actor != steps[at - 1].actor]
-    width, links = (
-        max(map(len, column)) for column in zip(*((it.actor, it.link) for it in steps), strict=True)
-    )
-    for at, step in enumerate(steps):
-        if any(abs(at - it) <= _NEAR for it in (*turns[:12], len(steps))):
-            lines.append(
-                f"    {step.actor:{width}}  {step.link:{links}}  {step}{'   <- switch' * step.is_switch}"
-            )
+    turn_starts = [
+        index for index, step in enumerate(steps) if index == 0 or step.actor != steps[index - 1].actor
+    ]
+    anchors = [*turn_starts[:12], len(steps)]
+    actor_width = max(len(step.actor) for step in steps)
+    link_width = max(len(step.link) for step in steps)
+
+    lines: list[str] = []
+    for index, step in enumerate(steps):
+        if any(abs(index - anchor) <= _NEAR for anchor in anchors):
+            switch_mark = "   <- switch" if step.is_switch else ""
+            lines.append(f"    {step.actor:{actor_width}}  {step.link:{link_width}}  {step}{switch_mark}")
         elif lines[-1] != "    ...":
             lines.append("    ...")
     return lines

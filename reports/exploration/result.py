@@ -47,7 +47,7 @@ _AFTER_CHECKS = (
 THEN = "; then "
 # How long a regular exchange may stay away after a fault.
 RECOVER_S = 10.0
-_MOST_SHOWN = 5
+_MAX_SHOWN = 5
 
 
 class Outcome(StrEnum):
@@ -114,14 +114,22 @@ class Point:
 
         A fault on an idle connection needs two runs, since a connection pool notices it only in the next run.
         """
-        return 2 if any(it.fault.endswith("-idle") for it in self.faults) else 1
+        return 2 if any(point.fault.endswith("-idle") for point in self.faults) else 1
 
     @property
     def exchange(self) -> str:
-        nth = f" #{self.nth}" if self.nth > 1 else ""
-        counting = CHANGED if self.distinct == "changed" else DISTINCT if self.distinct else ""
-        which = nth + counting + FIRST_RUN * self.first_run + LATER_RUN * self.later
-        return f"{self.link}: {self.label}{which}" + (f"{THEN}{self.then}" if self.then else "")
+        text = f"{self.link}: {self.label}"
+        if self.nth > 1:
+            text += f" #{self.nth}"
+        if self.distinct:
+            text += CHANGED if self.distinct == "changed" else DISTINCT
+        if self.first_run:
+            text += FIRST_RUN
+        if self.later:
+            text += LATER_RUN
+        if self.then:
+            text += f"{THEN}{self.then}"
+        return text
 
     def __str__(self) -> str:
         return f"{self.fault} {self.exchange}"
@@ -133,15 +141,23 @@ class Point:
             first, second = map(Point.parse, text.split(THEN, 1))
             is_pair = first and second and not (second.then or second.first_run or second.later)
             return replace(first, then=second) if first and is_pair else None
-        where = rf"(.+?)(?: #([1-9]\d{{0,5}}))?({DISTINCT}|{CHANGED})?({FIRST_RUN}|{LATER_RUN})?"
-        found = re.fullmatch(rf"([\w-]+) +([\w.-]+) -> ([\w.-]+): {where}", text.strip())
-        if not found:
+
+        # The text is "FAULT SOURCE -> TARGET: LABEL", followed by the optional parts that `exchange` adds.
+        label_pattern = rf"(.+?)(?: #([1-9]\d{{0,5}}))?({DISTINCT}|{CHANGED})?({FIRST_RUN}|{LATER_RUN})?"
+        match = re.fullmatch(rf"([\w-]+) +([\w.-]+) -> ([\w.-]+): {label_pattern}", text.strip())
+        if not match:
             return None
-        fault, source, target, label, nth, distinct, run = found.groups()
-        point = Point(
-            fault, source, target, label, int(nth or 1), True, run == FIRST_RUN, _COUNTING[distinct]
+        fault, source, target, label, nth, counting, run = match.groups()
+        return Point(
+            fault,
+            source,
+            target,
+            label,
+            nth=int(nth or 1),
+            first_run=run == FIRST_RUN,
+            distinct=_COUNTING[counting],
+            later=run == LATER_RUN,
         )
-        return replace(point, later=run == LATER_RUN)
 
 
 @dataclass(frozen=True, slots=True)
@@ -222,9 +238,12 @@ class Trial:
     @property
     def name(self) -> str:
         """Return the value of CROSSWIND_TRIAL that repeats this trial."""
-        return WITH.join(
-            [*([f"{RACE} {self.order}"] if self.order else []), *([str(self.point)] if self.point else [])]
-        )
+        parts = []
+        if self.order:
+            parts.append(f"{RACE} {self.order}")
+        if self.point:
+            parts.append(str(self.point))
+        return WITH.join(parts)
 
 
 class _Gaps:
@@ -304,15 +323,17 @@ class Exploration:
 
     def __repr__(self) -> str:
         """Return the verdict, the first failures and the report's path. The fields would fill many screens."""
-        failed = [self.baseline] if self.baseline.error else self.having(Outcome.FAIL, Outcome.FLAKY)
+        failed_trials = [self.baseline] if self.baseline.error else self.having(Outcome.FAIL, Outcome.FLAKY)
         verdict = {Validity.YES: "passed", Validity.NO: "failed"}.get(self.validity, self.validity.value)
         counts = f"{len(self.failures)} of {len(self.trials)} trials failed"
         lines = [f"{self.scenario}: {verdict}; {counts}" + ("" if self.complete else "; incomplete")]
-        for it in failed[:_MOST_SHOWN]:
-            notes = "".join(f" ({note})" for note in it.notes)
-            lines.append(f"{it.outcome:7} {it.name or 'without any fault'}  [{it.error:.200}]{notes:.200}")
-        if len(failed) > _MOST_SHOWN:
-            lines.append(f"and {len(failed) - _MOST_SHOWN} more")
+        for trial in failed_trials[:_MAX_SHOWN]:
+            notes = "".join(f" ({note})" for note in trial.notes)
+            lines.append(
+                f"{trial.outcome:7} {trial.name or 'without any fault'}  [{trial.error:.200}]{notes:.200}"
+            )
+        if len(failed_trials) > _MAX_SHOWN:
+            lines.append(f"and {len(failed_trials) - _MAX_SHOWN} more")
         if self.report:
             lines.append(f"Report: {self.report}")
         return "\n".join(lines)
@@ -333,19 +354,22 @@ class Exploration:
     @property
     def failed(self) -> list[Trial]:
         """Return all trials that failed: the confirmed ones, their repeats, and those that did not fail again."""
-        return sorted(self.having(Outcome.FAIL), key=lambda it: it.is_repeat) + self.having(Outcome.FLAKY)
+        return sorted(self.having(Outcome.FAIL), key=lambda trial: trial.is_repeat) + self.having(
+            Outcome.FLAKY
+        )
 
     def record(self, trial: Trial, index: int | None = None) -> None:
         """Add a trial, or replace the one at this index, and enter its outcome in the account."""
-        trial.notes += sorted(
-            {message.note for message in trial.messages if message.fault and message.note} - set(trial.notes)
-        )
+        notes_of_faults = {message.note for message in trial.messages if message.fault and message.note}
+        trial.notes += sorted(notes_of_faults - set(trial.notes))
         if index is None:
             self.trials.append(trial)
         else:
             self.trials[index] = trial
-        if trial.point is None:  # an order, which the search enters by its beginning
+        if trial.point is None:
+            # The trial is an order without a fault. The search enters these in the account itself.
             return
+
         why_unchecked = {
             Outcome.OK: _AFTER_CHECKS if trial.after_checks else "",
             Outcome.NOT_HIT: f"the {self.unit} did not occur again",
@@ -358,10 +382,10 @@ class Exploration:
         point = trial.point
         unit = PAIRS if point.then else FAULTS
         if reason := why_unchecked.get(trial.outcome):
-            expected = trial.outcome is Outcome.NOT_HIT and point.regular and not trial.order
-            self.account.leave_out(
-                unit, trial.name, reason, self._effect(point.link) if expected else Effect.INCOMPLETE
-            )
+            # If a regular exchange did not come, the user must accept that gap.
+            is_unexpected_miss = trial.outcome is Outcome.NOT_HIT and point.regular and not trial.order
+            effect = self._effect(point.link) if is_unexpected_miss else Effect.INCOMPLETE
+            self.account.leave_out(unit, trial.name, reason, effect)
         else:
             self.account.tried(unit, trial.name)
 
@@ -375,6 +399,7 @@ class Exploration:
         self.account.leave_out(BLIND_SPOTS, sentence, sentence, self._effect(f"{source} -> {target}"))
 
     def _effect(self, link: str) -> Effect:
+        """Return the effect of a gap on a link. Add the link to `blocking_links` if the user has not accepted it."""
         if link in self.allowed_links:
             return Effect.INCOMPLETE
         if link not in self.blocking_links and not self.on_disk:
@@ -404,5 +429,7 @@ class Exploration:
                 return self.account.validity(ORDERS, allow_gaps=self.allow_gaps)
             return Validity.UNKNOWN if self.stopped else Validity.VACUOUS
         # One pair that CROSSWIND_TRIAL names has no trial of its first fault alone.
-        unit = next((it for it in (PAIRS, AT_TIMERS) if self.account.count(it).tried), FAULTS)
+        unit = next(
+            (candidate for candidate in (PAIRS, AT_TIMERS) if self.account.count(candidate).tried), FAULTS
+        )
         return self.account.validity(unit, allow_gaps=self.allow_gaps)

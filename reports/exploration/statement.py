@@ -65,15 +65,14 @@ class Statement:
 
     def reads_what(self, write: Statement) -> bool:
         """Tell whether it reads the table of a write, without locking it."""
-        if (
-            self.writes
-            or self.target != write.target
-            or re.search(r"(?i)^COMMIT| FOR (UPDATE|SHARE)", self.text)
-        ):
+        is_commit_or_lock = re.search(r"(?i)^COMMIT| FOR (UPDATE|SHARE)", self.text)
+        if self.writes or self.target != write.target or is_commit_or_lock:
             return False
         return self.table == write.table or write.table in re.findall(r"\w+", self.text)
 
     @property
     def where(self) -> str:
         """Return its place, or "line unknown" if that was looked for in vain."""
-        return str(self.place) if self.place else "line unknown" if self.remark else ""
+        if self.place:
+            return str(self.place)
+        return "line unknown" if self.remark else ""

@@ -26,60 +26,84 @@ from crosswind.reports.words import visible
 
 UNCONFIRMED = "the search ended before it was repeated"
 REPEAT = "unconfirmed; it repeats a confirmed failure"
+_AT_REQUEST = "before the request arrives"
 
 
 def headline(result: Exploration) -> str:
     """Return the verdict in one sentence."""
     flaky = result.having(Outcome.FLAKY)
-    if flaky and not result.failures and all(UNCONFIRMED in it.notes for it in flaky):
+    if flaky and not result.failures and all(UNCONFIRMED in trial.notes for trial in flaky):
         return f"{len(flaky)} of {len(result.trials)} trials failed, and the search ended before it could confirm that"
-    return _of_faults(result) if result.switches is None else race_text.headline(result)
+    return _headline_of_faults(result) if result.switches is None else race_text.headline(result)
 
 
-def _of_faults(result: Exploration) -> str:
-    faults = result.account.count(FAULTS)
-    states = result.account.count(STATES)
-    pairs = result.account.count(PAIRS)
+def _headline_of_faults(result: Exploration) -> str:
     if result.failures:
-        missed = faults.missed + pairs.missed
-        in_pairs = sum(bool(failure.point and failure.point.then) for failure in result.failures)
-        untried = f"; {missed:,} more could not be checked or were left out" if missed else ""
-        if any(TRIAL_VARIABLE in it.reason for it in result.account):
-            untried = f"; no other was tried, since {TRIAL_VARIABLE} is set"
-        both = f" and {in_pairs} of {pairs.tried} {PAIRS}" if pairs.tried else ""
-        return f"{len(result.failures) - in_pairs} of {faults.tried} faults{both} broke the scenario{untried}"
+        return _headline_of_failures(result)
     if result.baseline.error:
         return "the scenario fails without any fault"
     if flaky := result.having(Outcome.FLAKY):
         failed = f"{len(flaky)} of {len(result.trials)} trials failed"
         return f"{failed}, but the failure did not come back on a fresh cluster"
+
+    faults = result.account.count(FAULTS)
+    states = result.account.count(STATES)
+    pairs = result.account.count(PAIRS)
     if not result.finished:
         return f"the exploration was interrupted after {faults}"
-    if not faults.tried + pairs.tried + result.account.count(AT_TIMERS).tried:
+    if faults.tried + pairs.tried + result.account.count(AT_TIMERS).tried == 0:
         return "nothing was shown: the scenario's checks never ran under a fault"
-    incomplete = "" if result.complete else ", but the exploration is incomplete"
-    survived = " and ".join(str(it) for it in (faults, states, pairs) if it.known)
-    late = sum(it.after_checks for it in result.having(Outcome.OK))
-    apart = f"; {late:,} hit after its checks, and show only that the next run works" if late else ""
-    return f"the scenario survived {survived}{incomplete}{apart}"
+
+    sentence = "the scenario survived " + " and ".join(
+        str(count) for count in (faults, states, pairs) if count.known
+    )
+    if not result.complete:
+        sentence += ", but the exploration is incomplete"
+    late_hits = sum(trial.after_checks for trial in result.having(Outcome.OK))
+    if late_hits:
+        sentence += f"; {late_hits:,} hit after its checks, and show only that the next run works"
+    return sentence
+
+
+def _headline_of_failures(result: Exploration) -> str:
+    faults = result.account.count(FAULTS)
+    pairs = result.account.count(PAIRS)
+    failed_pairs = sum(bool(failure.point and failure.point.then) for failure in result.failures)
+    sentence = f"{len(result.failures) - failed_pairs} of {faults.tried} faults"
+    if pairs.tried:
+        sentence += f" and {failed_pairs} of {pairs.tried} {PAIRS}"
+    sentence += " broke the scenario"
+
+    missed = faults.missed + pairs.missed
+    if any(TRIAL_VARIABLE in entry.reason for entry in result.account):
+        sentence += f"; no other was tried, since {TRIAL_VARIABLE} is set"
+    elif missed:
+        sentence += f"; {missed:,} more could not be checked or were left out"
+    return sentence
 
 
 def line(trial: Trial) -> str:
     """Format a trial as one line, with its outcome, fault, error and notes."""
-    point = f"{trial.point.fault:12} {trial.point.exchange}" if trial.point else "without any fault"
-    point = trial.name if trial.order else point
+    if trial.order:
+        cause = trial.name
+    elif trial.point:
+        cause = f"{trial.point.fault:12} {trial.point.exchange}"
+    else:
+        cause = "without any fault"
+    # This remark belongs to the fault, so it comes before the error.
+    moment = f" ({_AT_REQUEST})" if _hits_request(trial) else ""
     error = f"  [{trial.error}]" if trial.error else ""
-    said = [f" ({note})" for note in notes(trial)]
-    moment = (
-        said.pop(0) if len(said) > len(trial.notes) else ""
-    )  # it belongs to the fault, and not to the error
-    return f"{trial.outcome:7} {point}{moment}{error}{''.join(said)}"
+    remarks = "".join(f" ({note})" for note in trial.notes)
+    return f"{trial.outcome:7} {cause}{moment}{error}{remarks}"
 
 
 def notes(trial: Trial) -> list[str]:
     """Return the remarks to print in a trial's row, in addition to its fault and its error."""
-    is_before = trial.point is not None and trial.point.faults[-1].before
-    return ["before the request arrives"] * is_before + trial.notes
+    return [_AT_REQUEST, *trial.notes] if _hits_request(trial) else list(trial.notes)
+
+
+def _hits_request(trial: Trial) -> bool:
+    return trial.point is not None and trial.point.faults[-1].before
 
 
 def lines_of(group: list[Trial]) -> list[str]:
@@ -88,19 +112,20 @@ def lines_of(group: list[Trial]) -> list[str]:
     The first failure gets a full row and the source line that raised its error. Each other failure gets a short row,
     with its error if that differs.
     """
-    first = group[0]
-    return [
-        line(first),
-        *(
-            [f"        {first.where}"] if first.where and not first.order else []
-        ),  # a race's stands with its steps
-        *(
-            f"  also  {it.point.fault:12} {it.point.exchange}{' (unconfirmed)' if it.is_repeat else ''}"
-            + (f"  [{it.error}]" if has_other_error(it, first) else "")
-            for it in group[1:]
-            if it.point
-        ),
-    ]
+    first, *others = group
+    lines = [line(first)]
+    # For a race, the source line is printed with its steps instead.
+    if first.where and not first.order:
+        lines.append(f"        {first.where}")
+    for trial in others:
+        if trial.point:
+            row = f"  also  {trial.point.fault:12} {trial.point.exchange}"
+            if trial.is_repeat:
+                row += " (unconfirmed)"
+            if has_other_error(trial, first):
+                row += f"  [{trial.error}]"
+            lines.append(row)
+    return lines
 
 
 def command(result: Exploration, trial: Trial) -> str:
@@ -111,68 +136,90 @@ def command(result: Exploration, trial: Trial) -> str:
 def scripted_test(result: Exploration, trial: Trial) -> str:
     """Return the source code of a test that reproduces the trial."""
     point = trial.point
-    async_, await_ = ("async ", "await ") if result.is_async else ("", "")
-    run = f"{await_}{result.scenario}(app, crosswind.new_key())"
-    body = [f"{run}  # warm up"] if not (point and point.first_run) else []
-    faulted = [run] * (point.runs if point else 1)
+    async_prefix = "async " if result.is_async else ""
+    await_prefix = "await " if result.is_async else ""
+    run_line = f"{await_prefix}{result.scenario}(app, crosswind.new_key())"
+    is_ordered = bool(trial.order or result.baseline.order)
+
+    body: list[str] = []
+    needs_warm_up = not (point and point.first_run)
+    if needs_warm_up and is_ordered:
+        body = _block(f"{async_prefix}with app.in_order():  # warm up", [run_line])
+    elif needs_warm_up:
+        body = [f"{run_line}  # warm up"]
+
+    # Build the run that fails from the inside out.
+    failing_run = [run_line] * (point.runs if point else 1)
     if trial.saw_fault:
-        faulted = [
-            "try:",
-            *(f"    {it}" for it in faulted),
-            "except Exception:  # the test's own client sees the fault",
-            "    pass",
-        ]
-    if trial.order or result.baseline.order:
-        body = [f"{async_}with app.in_order():  # warm up", f"    {run}"] if body else []
-        faulted = [f"{async_}with app.in_order({_quoted(trial.order)}):", *(f"    {it}" for it in faulted)]
+        failing_run = _block("try:", failing_run)
+        failing_run += _block("except Exception:  # the test's own client sees the fault", ["pass"])
+    if is_ordered:
+        failing_run = _block(f"{async_prefix}with app.in_order({_quoted(trial.order)}):", failing_run)
     if AT_ONCE in trial.order:
         loop = f"for _ in range({REPLAYS}):  # the server decides whether the statements overlap"
-        faulted = [loop, *(f"    {it}" for it in faulted)]
-    if point and point.then:
-        faulted = [f"with {_call(result, point.then, ', after=first')}:", *(f"    {it}" for it in faulted)]
+        failing_run = _block(loop, failing_run)
     if point:
-        faulted = [
-            f"with {_call(result, point)}{(' as first' if point.then else '')}:",
-            *(f"    {it}" for it in faulted),
-        ]
-    if point and point.later:
-        faulted = [
-            "for _ in range(1000):  # only some runs have this exchange",
-            "    try:",
-            *(f"        {it}" for it in faulted),
-            "        break",
-            "    except crosswind.NoEffect:",
-            "        pass",
-            "else:",
-            '    raise crosswind.NoEffect("no run had the exchange")',
-        ]
-    body += faulted
+        failing_run = _under_fault(result, point, failing_run)
+    body += failing_run
+
     if trial.vanished:
-        source, target, label = map(_quoted, trial.vanished[0])
-        seen = '(app.roles.get(it.source, it.source), app.roles[it.target], it.label.partition(" of ")[0])'
-        body += [
-            "since = app.exchanges()[-1].index + 1",
-            run,
-            f"calls = lambda: [{seen} for it in app.exchanges(since)]",
-            f"app.eventually(lambda: ({source}, {target}, {label}) in calls(), within_s={result.recover_s:g})",
-        ]
+        body += _wait_for_vanished_exchange(result, trial, run_line)
+    if trial.broke_next_run:
+        body.append(run_line)
+
+    test_name = point.fault.replace("-", "_") if point else "race"
     decrypt = f", decrypt={json.dumps(result.decrypted)}" if result.decrypted else ""
     network = f', network="{result.network}"' if result.network else ""
-    lines = [
-        f"{async_}def test_{point.fault.replace('-', '_') if point else 'race'}():",
-        f"    {async_}with crosswind.start({result.system}{decrypt}{network}) as app:",
-        *(f"        {it}" for it in body + [run] * trial.broke_next_run),
+    body = _block(f"{async_prefix}with crosswind.start({result.system}{decrypt}{network}) as app:", body)
+    return "\n".join(_block(f"{async_prefix}def test_{test_name}():", body))
+
+
+def _block(header: str, body: list[str]) -> list[str]:
+    """Return the lines of a Python block: its header, and its indented body."""
+    return [header, *(f"    {body_line}" for body_line in body)]
+
+
+def _under_fault(result: Exploration, point: Point, body: list[str]) -> list[str]:
+    """Return lines of code that run `body` under a fault, or under a pair of faults."""
+    if point.then:
+        body = _block(f"with {_fault_call(result, point.then, ', after=first')}:", body)
+        body = _block(f"with {_fault_call(result, point)} as first:", body)
+    else:
+        body = _block(f"with {_fault_call(result, point)}:", body)
+    if not point.later:
+        return body
+    attempt = _block("try:", [*body, "break"]) + _block("except crosswind.NoEffect:", ["pass"])
+    loop = _block("for _ in range(1000):  # only some runs have this exchange", attempt)
+    return loop + _block("else:", ['raise crosswind.NoEffect("no run had the exchange")'])
+
+
+def _wait_for_vanished_exchange(result: Exploration, trial: Trial, run_line: str) -> list[str]:
+    """Return lines of code that run the scenario again, and wait for the exchange that the fault has made stop."""
+    source, target, label = map(_quoted, trial.vanished[0])
+    call = '(app.roles.get(it.source, it.source), app.roles[it.target], it.label.partition(" of ")[0])'
+    return [
+        "since = app.exchanges()[-1].index + 1",
+        run_line,
+        f"calls = lambda: [{call} for it in app.exchanges(since)]",
+        f"app.eventually(lambda: ({source}, {target}, {label}) in calls(), within_s={result.recover_s:g})",
     ]
-    return "\n".join(lines)
 
 
-def _call(result: Exploration, point: Point, more: str = "") -> str:
+def _fault_call(result: Exploration, point: Point, extra_options: str = "") -> str:
+    """Return the source code of the call of `app.fault` that injects a fault."""
     fault, source, target, at = map(_quoted, (point.fault, point.source, point.target, point.label))
-    options = f", nth={point.nth}" if point.nth > 1 else ""
-    options += f", distinct={point.distinct!r}" if point.distinct else ""
-    options += ", before=True" * point.before + ", wait_s=0.1" * point.later
-    options += f", late_s={result.late_s:g}" if point.fault == "late-reply" else ""
-    return f"app.fault({fault}, {source}, {target}, at={at}, exact=True{options}{more})"
+    options = ""
+    if point.nth > 1:
+        options += f", nth={point.nth}"
+    if point.distinct:
+        options += f", distinct={point.distinct!r}"
+    if point.before:
+        options += ", before=True"
+    if point.later:
+        options += ", wait_s=0.1"
+    if point.fault == "late-reply":
+        options += f", late_s={result.late_s:g}"
+    return f"app.fault({fault}, {source}, {target}, at={at}, exact=True{options}{extra_options})"
 
 
 def _quoted(text: str) -> str:
@@ -181,16 +228,28 @@ def _quoted(text: str) -> str:
 
 def summary(result: Exploration) -> str:
     """Return the verdict, the failures, what was not covered, and what to do next."""
-    failed = result.failed
-    lines = [headline(result), *(it for group in grouped_failures(result) for it in lines_of(group))]
+    failed_trials = result.failed
+    lines = [headline(result)]
+    for group in grouped_failures(result):
+        lines += lines_of(group)
     if result.baseline.error:
         lines += [line(result.baseline), f"        {result.baseline.where}"]
     if result.switches is not None:
         lines += race_text.details(result)
-    for trial in (it for it in failed if any(each.place for each in it.excerpt)):
-        lines += ["", f"In the code, at {trial.name}:"]
-        lines += [f"    {visible(it)}".rstrip() for it in statement_lines(trial)]
+    for trial in failed_trials:
+        if any(statement.place for statement in trial.excerpt):
+            lines += ["", f"In the code, at {trial.name}:"]
+            lines += [f"    {visible(text)}".rstrip() for text in statement_lines(trial)]
     lines += [f"warning: {warning}" for warning in result.warnings]
+    lines += _coverage_lines(result)
+    lines += _next_steps(result)
+    if result.report:
+        lines.append(f"Report: {result.report}")
+    return "\n".join(lines)
+
+
+def _coverage_lines(result: Exploration) -> list[str]:
+    lines = []
     if result.gaps:
         lines += ["", "Not covered:", *(f"    {gap}" for gap in result.gaps)]
     if any("budget_s=" in gap for gap in result.gaps):
@@ -199,17 +258,21 @@ def summary(result: Exploration) -> str:
         lines.append(
             f"A:3 means three steps of actor A, and A:3{SLOW} that the reply to the last of them is slow."
         )
-    lines += [f"{it}." for it in coverage.last_round(result)]
-    if failed:
-        lines += ["", "Repeat one trial:", f"    {command(result, failed[0])}"]
+    lines += [f"{sentence}." for sentence in coverage.last_round(result)]
+    return lines
+
+
+def _next_steps(result: Exploration) -> list[str]:
+    """Return how to repeat the first failure, or else how to accept the gaps that prevent a pass."""
+    lines = []
+    if failed_trials := result.failed:
+        lines += ["", "Repeat one trial:", f"    {command(result, failed_trials[0])}"]
         if not result.on_disk:
-            lines += ["As a scripted test:", textwrap.indent(scripted_test(result, failed[0]), "    ")]
+            lines += ["As a scripted test:", textwrap.indent(scripted_test(result, failed_trials[0]), "    ")]
     elif result.finished and result.validity is Validity.UNKNOWN and result.blind_spots:
         if links := result.blocking_links:
             lines.append(
                 f"To accept the gaps of single links, pass allow_gaps={json.dumps(result.allowed_links + links)}."
             )
         lines.append(f"To accept {'all' if links else 'these'} gaps, pass allow_gaps=True.")
-    if result.report:
-        lines.append(f"Report: {result.report}")
-    return "\n".join(lines)
+    return lines

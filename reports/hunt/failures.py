@@ -25,14 +25,14 @@ def failures_in(run: Run, measured: Measured, findings: Sequence[Finding]) -> li
     keeps both: otherwise a known finding would hide a new one.
     """
     all_findings = list(findings)
-    reported = {id(finding.anomaly) for finding in findings}
+    reported_ids = {id(finding.anomaly) for finding in findings}
     for verdict in run.verdicts or ():
         by_symptom: dict[tuple[str, str], list[Anomaly]] = {}
         for anomaly in verdict.anomalies:
             symptom = name_of(verdict.checker, anomaly, (), "", "").symptom
             by_symptom.setdefault((anomaly.kind, symptom), []).append(anomaly)
         for anomalies in by_symptom.values():
-            if reported.isdisjoint(map(id, anomalies)):
+            if reported_ids.isdisjoint(map(id, anomalies)):
                 all_findings += find(measured, [replace(verdict, anomalies=tuple(anomalies))])
             # The first may have shown before any fault, and then says nothing about those that showed under faults.
             if len(anomalies) > 1:
@@ -49,50 +49,68 @@ def failures_in(run: Run, measured: Measured, findings: Sequence[Finding]) -> li
 def failure_in(run: Run, measured: Measured, finding: Finding) -> Failure:
     """Convert a run's finding to a `Failure`. Its name includes the faults that began before the finding appeared."""
     anomaly = finding.anomaly
-    shared = workloads_in(run.meta["plan"]["workload"])
-    own = next((it for it in (finding.workload, run.history.facts.get("rehearsing")) if it in shared), "")
-    workload = own or run.meta["plan"]["workload"]
+    # Find the one workload that showed the anomaly, if the run has several.
+    run_workload = run.meta["plan"]["workload"]
+    candidates = finding.workload, run.history.facts.get("rehearsing")
+    failed_workload = next((name for name in candidates if name in workloads_in(run_workload)), "")
+    workload = failed_workload or run_workload
     measured = measured.of(finding.workload)
-    ended = [call.completion.time_ns for call in calls_named(measured, anomaly) if call.completion]
-    shown_ns = math.inf if finding.time_ns is None else max([finding.time_ns, *ended])
-    if finding.loss is not None:
-        shown_ns = finding.loss.end_ns
+
+    shown_ns = _shown_ns(measured, finding)
+    # {step number: nemesis}
+    earlier_faults = {
+        fault.step: fault.nemesis for fault in run.history.faults() if fault.inject_ns <= shown_ns
+    }
+    nemeses = list(earlier_faults.values())
+    if run.history.facts.get("background"):
+        nemeses.append(MAINTENANCE)
+
     if workload == "append" and _is_gone(measured, anomaly):
         anomaly = replace(anomaly, kind="lost-append")
     if workload == "register" and _is_revived(run, measured, anomaly):
         anomaly = replace(anomaly, kind="revived-key")
-    anomaly = replace(anomaly, message=words.visible(anomaly.message))  # a crash's words enter the name
-    before = {fault.step: fault.nemesis for fault in run.history.faults() if fault.inject_ns <= shown_ns}
-    faults = [*before.values(), *([MAINTENANCE] if run.history.facts.get("background") else [])]
+    # The last words of a crashed node become part of the name, so their secrets must be hidden first.
+    anomaly = replace(anomaly, message=words.visible(anomaly.message))
     return Failure(
-        name_of(finding.checker, anomaly, faults, finding.point, workload if run.history.ops else ""),
-        anomaly.kind,
-        finding.rule,
-        words.visible(finding.headline),
-        [step for step in run.meta["schedule"] if step["number"] in before],
-        finding.step if finding.step is not None else _likeliest(run, finding, before),
-        own,
-        tuple(finding.sql),
-        finding.checker,
+        name=name_of(finding.checker, anomaly, nemeses, finding.point, workload if run.history.ops else ""),
+        kind=anomaly.kind,
+        rule=finding.rule,
+        headline=words.visible(finding.headline),
+        schedule=[step for step in run.meta["schedule"] if step["number"] in earlier_faults],
+        blamed=finding.step if finding.step is not None else _likeliest_cause(run, finding, earlier_faults),
+        workload=failed_workload,
+        sql=tuple(finding.sql),
+        checker=finding.checker,
     )
 
 
-def _likeliest(run: Run, finding: Finding, before: Mapping[int, str]) -> int | None:
+def _shown_ns(measured: Measured, finding: Finding) -> float:
+    """Return the time by which a finding had appeared, or infinity if it has no time."""
+    if finding.loss is not None:
+        return finding.loss.end_ns
+    if finding.time_ns is None:
+        return math.inf
+    ends_ns = [call.completion.time_ns for call in calls_named(measured, finding.anomaly) if call.completion]
+    return max([finding.time_ns, *ends_ns])
+
+
+def _likeliest_cause(run: Run, finding: Finding, earlier_faults: Mapping[int, str]) -> int | None:
     """Return the step of the fault that most likely caused a finding: the last one before it.
 
     For lost data, prefer the last fault that killed nodes after the data was last known to exist.
     """
-    loss = finding.loss
-    ending = [
-        fault.step
-        for fault in run.history.faults()
-        if loss is not None
-        and fault.step in before
-        and (fault.healed_ns or math.inf) >= loss.start_ns
-        and fault.does.restarts
-        and "processes" in fault.does.harms
-    ]
-    return next(reversed(ending or list(before)), None)
+    steps = list(earlier_faults)
+    if finding.loss is not None:
+        killing_steps = [
+            fault.step
+            for fault in run.history.faults()
+            if fault.step in earlier_faults
+            and (fault.healed_ns or math.inf) >= finding.loss.start_ns
+            and fault.does.restarts
+            and "processes" in fault.does.harms
+        ]
+        steps = killing_steps or steps
+    return steps[-1] if steps else None
 
 
 def _is_gone(measured: Measured, anomaly: Anomaly) -> bool:
@@ -100,12 +118,14 @@ def _is_gone(measured: Measured, anomaly: Anomaly) -> bool:
     calls = calls_named(measured, anomaly)
     if anomaly.kind != "stale-read" or not calls:
         return False
-    stale = max(calls, key=lambda call: call.invoke.time_ns)
-    missing = set().union(*map(_elements, calls))
+    stale_read = max(calls, key=lambda call: call.invoke.time_ns).invoke
+    missing_elements = set().union(*map(_elements, calls))
     for call in measured.calls:
-        if call.invoke.f == "read" and call.invoke.time_ns >= stale.invoke.time_ns:
-            missing -= _elements(call) if call.invoke.value[0] == stale.invoke.value[0] else set()
-    return bool(missing)
+        is_later_read = call.invoke.f == "read" and call.invoke.time_ns >= stale_read.time_ns
+        # An operation's value begins with its key.
+        if is_later_read and call.invoke.value[0] == stale_read.value[0]:
+            missing_elements -= _elements(call)
+    return bool(missing_elements)
 
 
 def _is_revived(run: Run, measured: Measured, anomaly: Anomaly) -> bool:
@@ -114,25 +134,32 @@ def _is_revived(run: Run, measured: Measured, anomaly: Anomaly) -> bool:
     The key counts as back if a read found it after a restart, or if the node's last read still found it.
     """
     calls = sorted(calls_named(measured, anomaly), key=lambda call: call.invoke.time_ns)
-    stale = calls[-1].completion if [call.invoke.f for call in calls[-2:]] == ["delete", "read"] else None
-    if stale is None or stale.type != "ok" or stale.value[1] is None:
+    if [call.invoke.f for call in calls[-2:]] != ["delete", "read"]:
         return False
-    restarts = (it for it in run.history.faults() if it.does.restarts and it.inject_ns <= stale.time_ns)
-    if any(calls[-2].invoke.time_ns <= (restart.healed_ns or math.inf) for restart in restarts):
-        return True
-    reads = (
-        call.completion for call in reversed(measured.calls) if call.invoke.f == "read" and call.type == "ok"
-    )
-    values = (
-        read.value for read in reads if read and (read.value[0], read.node) == (stale.value[0], stale.node)
-    )
-    return bool(next(values, None) == stale.value)
+    delete = calls[-2].invoke
+    # The value of a read is [key, what it found].
+    stale_read = calls[-1].completion
+    if stale_read is None or stale_read.type != "ok" or stale_read.value[1] is None:
+        return False
+
+    for fault in run.history.faults():
+        is_between = fault.inject_ns <= stale_read.time_ns and delete.time_ns <= (fault.healed_ns or math.inf)
+        if fault.does.restarts and is_between:
+            return True
+
+    for call in reversed(measured.calls):
+        read = call.completion
+        is_good_read = call.invoke.f == "read" and call.type == "ok"
+        if is_good_read and read and (read.value[0], read.node) == (stale_read.value[0], stale_read.node):
+            return bool(read.value == stale_read.value)
+    return False
 
 
 def _elements(call: Call) -> set[str]:
     """Return the elements that an acknowledged operation has appended or read."""
     if call.type != "ok" or call.completion is None:
         return set()
-    return set(
-        map(str, call.invoke.value[1:] if call.invoke.f == "append" else call.completion.value[1] or ())
-    )
+    # The value of an append is [key, element], and that of a completed read is [key, elements].
+    if call.invoke.f == "append":
+        return set(map(str, call.invoke.value[1:]))
+    return set(map(str, call.completion.value[1] or ()))

@@ -10,6 +10,7 @@ from crosswind.reports.words import OUTCOME
 
 
 def for_ci(summary: Summary) -> SearchResult:
+    """Convert a hunt's summary to the form from which the files for CI are written."""
     findings = []
     for group in summary.findings:
         run = group.cases[0].shown
@@ -24,7 +25,14 @@ def for_ci(summary: Summary) -> SearchResult:
     ]
     validity, headline = summary.conclusion
     return SearchResult(
-        f"crosswind hunt {summary.options.system}", validity, OUTCOME[validity], headline,
-        summary.complete and summary.account.complete, summary.options.seed, summary.spent_s,
-        str(summary.directory / "report.html"), findings, [*summary.blockers, *summary.suspicions, *summary.gaps],
-    )  # fmt: skip
+        title=f"crosswind hunt {summary.options.system}",
+        validity=validity,
+        verdict=OUTCOME[validity],
+        headline=headline,
+        complete=summary.complete and summary.account.complete,
+        seed=summary.options.seed,
+        seconds=summary.spent_s,
+        report=str(summary.directory / "report.html"),
+        findings=findings,
+        gaps=[*summary.blockers, *summary.suspicions, *summary.gaps],
+    )

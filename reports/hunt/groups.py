@@ -98,8 +98,8 @@ class Case:
     @property
     def repeats(self) -> list[bool]:
         """Return one boolean for each completed rerun, which says whether the failure occurred again."""
-        ended = [it for it in self.follow_ups if it.ending not in ("cut", "dropped")]
-        return [self.shows_in(it) for it in ended if it.attempt.purpose == "repeat"]
+        finished_runs = [run for run in self.follow_ups if run.ending not in ("cut", "dropped")]
+        return [self.shows_in(run) for run in finished_runs if run.attempt.purpose == "repeat"]
 
 
 @dataclass
@@ -125,15 +125,15 @@ class Group:
     @property
     def in_other_workloads(self) -> list[Outcome]:
         """Return a run for each further workload that has the finding, since its name does not say which do."""
-        seen = {self.cases[0].first.failed_workload, self.cases[0].shown.failed_workload}
+        seen_workloads = {self.cases[0].first.failed_workload, self.cases[0].shown.failed_workload}
         if self.original:
-            seen.add(self.original.failed_workload)
+            seen_workloads.add(self.original.failed_workload)
         runs = []
         for case in sorted(self.cases[1:], key=lambda case: case.first.at_s):
             workload = case.first.failed_workload
             is_of_one_workload = len(workloads_in(workload)) == 1
-            if is_of_one_workload and workload not in seen:
-                seen.add(workload)
+            if is_of_one_workload and workload not in seen_workloads:
+                seen_workloads.add(workload)
                 runs.append(case.first)
         return runs
 
@@ -156,18 +156,32 @@ def failure_of(outcome: Outcome) -> Failure:
 def grouped(outcomes: Sequence[Outcome]) -> list[Group]:
     """Return the findings, in the order in which they first showed."""
     cases = _cases(outcomes)
-    names = [case.failure.name for case in cases]
-    points = Counter(Name(it.symptom, it.faults) for it in set(names) if it.faults != (NO_FAULT,))
-    names = [wide if points[wide := Name(it.symptom, it.faults)] >= ANY_POINT else it for it in names]
+    names = _without_irrelevant_points([case.failure.name for case in cases])
+    general_first = sorted(
+        zip(names, cases, strict=True), key=lambda named_case: _generality_key(named_case[0])
+    )
+
     groups: list[Group] = []
-    for name, case in sorted(zip(names, cases, strict=True), key=lambda pair: _conditions(pair[0])):
-        workload = case.first.failed_workload
-        covering = (it for it in groups if it.name.covers(name, workload) or _explains(it.cases[0], case))
-        if group := next(covering, None):
-            group.cases.append(case)
+    for name, case in general_first:
+        for group in groups:
+            if group.name.covers(name, case.first.failed_workload) or _explains(group.cases[0], case):
+                group.cases.append(case)
+                break
         else:
             groups.append(Group(name, [case]))
     return sorted(groups, key=lambda group: group.found_s)
+
+
+def _without_irrelevant_points(names: Sequence[Name]) -> list[Name]:
+    """Remove the crash point from each name whose symptom and faults have occurred at ANY_POINT different points."""
+    point_counts = Counter(
+        Name(name.symptom, name.faults) for name in set(names) if name.faults != (NO_FAULT,)
+    )
+    new_names = []
+    for name in names:
+        without_point = Name(name.symptom, name.faults)
+        new_names.append(without_point if point_counts[without_point] >= ANY_POINT else name)
+    return new_names
 
 
 def _explains(shrunk: Case, other: Case) -> bool:
@@ -178,14 +192,17 @@ def _explains(shrunk: Case, other: Case) -> bool:
     symptom. For each fault of `shrunk`, `other` must have a fault that includes the same effects.
     """
     name = shrunk.failure.name
-    mixed = other.failure.name
-    if not other.is_mixed or other.smallest is not other.first or name.symptom != mixed.symptom:
+    other_name = other.failure.name
+    if not other.is_mixed or other.smallest is not other.first or name.symptom != other_name.symptom:
         return False
     is_shrunk = shrunk.smallest is not shrunk.first or not shrunk.is_mixed
-    return is_shrunk and all(any(includes(it, fault) for it in mixed.faults) for fault in name.faults)
+    return is_shrunk and all(
+        any(includes(other_fault, fault) for other_fault in other_name.faults) for fault in name.faults
+    )
 
 
 def _size(outcome: Outcome) -> tuple[int, bool, int]:
+    """Return a sort key by which the simplest failing run comes first."""
     failure = failure_of(outcome)
     mix = outcome.attempt.mix
     return (
@@ -197,20 +214,22 @@ def _size(outcome: Outcome) -> tuple[int, bool, int]:
 
 def _cases(outcomes: Sequence[Outcome]) -> list[Case]:
     """Return a case for each failed checker of each run and workload, unless the run was meant to show it again."""
+    # {run number: its cases}
     cases: dict[int | None, list[Case]] = {}
     for outcome in outcomes:
-        sources = set()
-        if followed := _followed(outcome.attempt, cases.get(outcome.attempt.of, [])):
-            followed.follow_ups.append(outcome)
-            expected = followed.failure_in(outcome)
-            if expected and expected in outcome.new_failures:
-                sources.add(expected.source)
+        # A failure gets no case if one with the same source is already accounted for.
+        covered_sources = set()
+        if followed_case := _followed(outcome.attempt, cases.get(outcome.attempt.of, [])):
+            followed_case.follow_ups.append(outcome)
+            recurrence = followed_case.failure_in(outcome)
+            if recurrence and recurrence in outcome.new_failures:
+                covered_sources.add(recurrence.source)
 
         for failure in outcome.new_failures:
-            if failure.source not in sources:
-                sources.add(failure.source)
+            if failure.source not in covered_sources:
+                covered_sources.add(failure.source)
                 cases.setdefault(outcome.attempt.number, []).append(Case(outcome.focused_on(failure)))
-    return [case for of_run in cases.values() for case in of_run]
+    return [case for cases_of_run in cases.values() for case in cases_of_run]
 
 
 def _followed(attempt: Attempt, cases: Sequence[Case]) -> Case | None:
@@ -218,6 +237,6 @@ def _followed(attempt: Attempt, cases: Sequence[Case]) -> Case | None:
     return next((case for case in cases if attempt.about in ("", failure_of(case.first).key)), None)
 
 
-def _conditions(name: Name) -> tuple[int, bool]:
+def _generality_key(name: Name) -> tuple[int, bool]:
     """Return a sort key that puts a general name before the more specific names that it covers."""
     return len(set(name.faults) - {NO_FAULT}), bool(name.place)

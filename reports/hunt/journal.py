@@ -82,10 +82,14 @@ class Mix(Struct, frozen=True):
     def __str__(self) -> str:
         nodes = f"{self.nodes} node{('s' if self.nodes > 1 else '')}"
         faults = (
-            f"{len(self.turns)} pairs of faults" if self.turns[1:] else "+".join(self.turns or self.nemeses)
+            f"{len(self.turns)} pairs of faults"
+            if len(self.turns) > 1
+            else "+".join(self.turns or self.nemeses)
         )
-        sql = [f"SQL: {self.sql_variations}"] if self.sql_variations else []
-        return ", ".join([self.workload, faults, nodes, *self.shapes, *sql])
+        parts = [self.workload, faults, nodes, *self.shapes]
+        if self.sql_variations:
+            parts.append(f"SQL: {self.sql_variations}")
+        return ", ".join(parts)
 
     @property
     def takes_turns(self) -> bool:
@@ -104,7 +108,7 @@ class Mix(Struct, frozen=True):
     @property
     def shapes(self) -> tuple[str, ...]:
         """Return how the run differs from a default run, such as by many keys or long faults."""
-        has = {
+        has_shape = {
             MANY_KEYS: (self.keys or 0) > SPREAD_KEYS,
             HOT_KEY: self.keys == 1,
             LARGE_VALUES: self.value_bytes > 0,
@@ -112,13 +116,13 @@ class Mix(Struct, frozen=True):
             LONG_FAULTS: self.stretch > 1,
             BACKGROUND: self.background_maintenance,
         }
-        return tuple(shape for shape in has if has[shape])
+        return tuple(shape for shape in has_shape if has_shape[shape])
 
     def without(self, *shapes: str) -> Mix:
         """Return a copy of this mix in which the given variations, such as a hot key, are reset to their defaults."""
-        plain = Mix("", (), 0)
-        fields = [SHAPE_FIELDS[it] for it in shapes if it in self.shapes]
-        return structs.replace(self, **{field: getattr(plain, field) for field in fields})
+        default_mix = Mix("", (), 0)
+        fields = [SHAPE_FIELDS[shape] for shape in shapes if shape in self.shapes]
+        return structs.replace(self, **{field: getattr(default_mix, field) for field in fields})
 
 
 class Attempt(Struct, frozen=True):
@@ -293,8 +297,8 @@ class Outcome(Struct, tag="run", omit_defaults=True):
         mix = self.attempt.mix
         if not self.is_judged or not self.faults:
             return ()
-        all_did = (self.ending == "yes" and not mix.takes_turns) or len(mix.nemeses) == 1
-        return mix.nemeses if all_did else self.effective
+        all_took_effect = (self.ending == "yes" and not mix.takes_turns) or len(mix.nemeses) == 1
+        return mix.nemeses if all_took_effect else self.effective
 
 
 class Journal:
@@ -312,14 +316,15 @@ class Journal:
             self.close()
             raise RecordError(f"the hunt in {directory} is still running; stop it first") from None
         self._file.seek(0)
-        self._file.truncate(self._file.read().rfind(b"\n") + 1)  # a kill may have torn the last line
+        # A kill may have torn the last line, so cut the file after its last newline.
+        self._file.truncate(self._file.read().rfind(b"\n") + 1)
 
     def append(self, entry: Options | Outcome) -> None:
-        rest = msgspec.json.encode(entry) + b"\n"
+        unwritten = msgspec.json.encode(entry) + b"\n"
         size = self._file.seek(0, os.SEEK_END)
         try:
-            while rest:
-                rest = rest[self._file.write(rest) :]
+            while unwritten:
+                unwritten = unwritten[self._file.write(unwritten) :]
             os.fsync(self._file)
         except OSError as error:
             with contextlib.suppress(OSError):  # a part of a line would spoil the next one
@@ -336,7 +341,9 @@ def read(directory: Path) -> tuple[Options, list[Outcome]]:
     if not file.is_file():
         raise RecordError(f"{directory}: no hunt is saved there; start one with `crosswind hunt --system=…`")
     try:
-        entries = msgspec.json.Decoder(Options | Outcome).decode_lines(file.read_bytes().rpartition(b"\n")[0])
+        # Ignore a last line that is incomplete.
+        whole_lines, _, _ = file.read_bytes().rpartition(b"\n")
+        entries = msgspec.json.Decoder(Options | Outcome).decode_lines(whole_lines)
     except (OSError, ValueError, msgspec.DecodeError) as error:
         raise RecordError(f"{file} cannot be read ({error}); start a new hunt") from None
     options = [entry for entry in entries if isinstance(entry, Options)]

@@ -47,7 +47,9 @@ class Name(Struct, frozen=True):
 
     def covers(self, other: Name, workload: str) -> bool:
         """Return whether this name, used as a pattern, matches a failure named `other` that occurred in `workload`."""
-        if not any(fnmatchcase(it, self.symptom) for it in (other.symptom, other.symptom.partition(":")[0])):
+        # A pattern may leave out the detail that follows a colon, as in "unexpected-exit:out-of-memory".
+        symptoms = other.symptom, other.symptom.partition(":")[0]
+        if not any(fnmatchcase(symptom, self.symptom) for symptom in symptoms):
             return False
         if self.faults == (NO_FAULT,):
             # The same symptom under faults may be another bug.
@@ -55,7 +57,9 @@ class Name(Struct, frozen=True):
                 return False
             workloads = (workload, *workloads_in(workload))
             return any(fnmatchcase(slug(name), self.place or "*") for name in workloads)
-        has_faults = all(any(fnmatchcase(it, fault) for it in other.faults) for fault in self.faults)
+        has_faults = all(
+            any(fnmatchcase(fault, pattern) for fault in other.faults) for pattern in self.faults
+        )
         return has_faults and fnmatchcase(other.place, self.place or "*")
 
 
@@ -65,13 +69,19 @@ def name_of(checker: str, anomaly: Anomaly, faults: Iterable[str], point: str, w
     if anomaly.kind == FAILED_CHECK:
         symptom += f":{slug(checker)}"
     elif anomaly.kind == "log-pattern":
-        symptom += f":{slug(anomaly.message.partition('`')[2].partition('` (')[0])}"
+        # The message quotes the pattern in backticks.
+        _, _, after_backtick = anomaly.message.partition("`")
+        pattern, _, _ = after_backtick.partition("` (")
+        symptom += f":{slug(pattern)}"
     elif anomaly.kind == "unexpected-exit":
-        said = [word.strip(":,.") for word in anomaly.message.partition("it said: ")[2].lower().split()]
-        if plain := [word for word in said if word.isalpha()]:  # without times, paths and numbers
-            symptom += f":{'-'.join(plain[:_WORDS_OF_A_CRASH])}"
-    if acted := harms(faults):
-        return Name(symptom, acted, slug(point))
+        _, _, last_output = anomaly.message.partition("it said: ")
+        tokens = [token.strip(":,.") for token in last_output.lower().split()]
+        # Leave out times, paths and numbers, which differ from run to run.
+        if plain_words := [token for token in tokens if token.isalpha()]:
+            symptom += f":{'-'.join(plain_words[:_WORDS_OF_A_CRASH])}"
+
+    if fault_names := harms(faults):
+        return Name(symptom, fault_names, slug(point))
     return Name(symptom, (NO_FAULT,), slug(workload))
 
 
@@ -85,7 +95,7 @@ def harms(nemeses: Iterable[str]) -> tuple[str, ...]:
 
     The result is sorted and has no targets. A fault at a crash point is replaced by the fault in its `counts_as`.
     """
-    names = (Aimed.parse(word).name.replace(" ", "-") for word in nemeses)
+    names = (Aimed.parse(nemesis).name.replace(" ", "-") for nemesis in nemeses)
     return tuple(sorted({does_of(name).counts_as or name for name in names}))
 
 
@@ -93,11 +103,11 @@ def includes(one: str, other: str) -> bool:
     """Return whether fault `one` has all the effects of `other`. For example, `power-off` includes `kill`."""
     if one == other or one not in NEMESES or other not in NEMESES or other == NO_FAULT:
         return one == other
-    harms = does_of(one).harms
-    others = does_of(other).harms
+    effects = does_of(one).harms
+    other_effects = does_of(other).harms
     # Each fault of single connections leaves callers without their answers.
-    return harms == others == {"connections"} or (
-        others <= harms and NEMESES[other].needs <= NEMESES[one].needs
+    return effects == other_effects == {"connections"} or (
+        other_effects <= effects and NEMESES[other].needs <= NEMESES[one].needs
     )
 
 

@@ -91,25 +91,29 @@ class Summary:
             return Validity.NO, f"{count(len(self.findings), 'finding')} in {runs}, which tried {extent}"
         if not self.complete:
             return Validity.UNKNOWN, f"Nothing found so far in {extent}"
-        if any(it.unit == RUNS and it.effect is Effect.UNKNOWN for it in account):
+        if any(entry.unit == RUNS and entry.effect is Effect.UNKNOWN for entry in account):
             missed = account.count(RUNS).missed
             return (
                 Validity.UNKNOWN,
                 f"{missed} of {runs} neither passed nor failed; the others tried {extent}",
             )
         if validity is Validity.VACUOUS:
-            said = f"{extent} tried. See the reasons, or raise --time-limit"
-            if self.spent_s < EARLY * self.options.time_s:
-                said = f"{extent} tried. The hunt ended early, since no further run was possible; see the reasons"
-            if known := sum(outcome.ending == "excluded" for outcome in self.outcomes):
-                said = (
-                    f"{count(known, 'run')} ended in a known finding, which hides all others."
-                    " Draw other faults with --nemesis, or mend the finding"
-                )
-            return validity, f"No run passed under faults: {said}"
+            return validity, f"No run passed under faults: {self._why_vacuous(extent)}"
         if validity is Validity.UNKNOWN:
             return validity, f"Not all that was asked for was tried; nothing found in {extent}"
         return validity, f"Nothing {('new ' if self.excluded else '')}found in {extent}"
+
+    def _why_vacuous(self, extent: str) -> str:
+        """Say why no run passed under faults, and what to do. extent: how many faults and workloads were tried"""
+        excluded_runs = sum(outcome.ending == "excluded" for outcome in self.outcomes)
+        if excluded_runs:
+            return (
+                f"{count(excluded_runs, 'run')} ended in a known finding, which hides all others."
+                " Draw other faults with --nemesis, or mend the finding"
+            )
+        if self.spent_s < EARLY * self.options.time_s:
+            return f"{extent} tried. The hunt ended early, since no further run was possible; see the reasons"
+        return f"{extent} tried. See the reasons, or raise --time-limit"
 
     @property
     def overrun(self) -> str:
@@ -117,23 +121,22 @@ class Summary:
         limit_s = self.options.time_s
         if self.spent_s <= LATE * limit_s:
             return ""
-        late = [f"run {outcome.attempt.number}" for outcome in self.outcomes if outcome.at_s > limit_s] or [
-            "the last run"
-        ]
+        late_runs = [f"run {outcome.attempt.number}" for outcome in self.outcomes if outcome.at_s > limit_s]
+        late_runs = late_runs or ["the last run"]
         return (
-            f"the hunt took {self.spent_s - limit_s:.0f} s more than its limit, since {listed(late)}"
+            f"the hunt took {self.spent_s - limit_s:.0f} s more than its limit, since {listed(late_runs)}"
             " still had to heal faults, stop nodes and be judged"
         )
 
     @property
     def stalls(self) -> str:
         """Say how long the machine kept the runs waiting; "" if it did not."""
-        stalled = [outcome for outcome in self.outcomes if outcome.stall_s]
-        if not stalled:
+        stalled_runs = [outcome for outcome in self.outcomes if outcome.stall_s]
+        if not stalled_runs:
             return ""
         return (
-            f"the machine stalled {len(stalled)} of {count(len(self.outcomes), 'run')}, for"
-            f" {sum(it.stall_s for it in stalled):.0f} s in all, so the hunt tried less;"
+            f"the machine stalled {len(stalled_runs)} of {count(len(self.outcomes), 'run')}, for"
+            f" {sum(run.stall_s for run in stalled_runs):.0f} s in all, so the hunt tried less;"
             " stop other work, or raise --time-limit"
         )
 
@@ -145,16 +148,19 @@ class Summary:
     @cached_property
     def tries(self) -> Counter[tuple[str, str]]:
         """Count the runs that tried each case. The keys are (unit, case), such as ("kinds of fault", "kill")."""
-        tried = (cases_tried(it).items() for it in self.outcomes)
-        return Counter((unit, case) for units in tried for unit, cases in units for case in cases)
+        tries = Counter[tuple[str, str]]()
+        for outcome in self.outcomes:
+            for unit, cases in cases_tried(outcome).items():
+                tries.update((unit, case) for case in cases)
+        return tries
 
     def entries(self, unit: str) -> list[Entry]:
-        return [it for it in self.account if it.unit == unit]
+        return [entry for entry in self.account if entry.unit == unit]
 
     @property
     def endings(self) -> str:
-        seen = Counter[str](outcome.ending for outcome in self.outcomes)
-        return ", ".join(f"{seen[ending]} {word}" for ending, word in ENDINGS.items() if seen[ending])
+        counts = Counter[str](outcome.ending for outcome in self.outcomes)
+        return ", ".join(f"{counts[ending]} {label}" for ending, label in ENDINGS.items() if counts[ending])
 
     @property
     def faults(self) -> int:
@@ -193,13 +199,13 @@ class Summary:
     @property
     def suspicions(self) -> list[str]:
         """Describe each failure that is no finding because the machine may have caused it, unless `doubts` has it."""
-        found = {case.failure.name for finding in self.findings for case in finding.cases}
+        finding_names = {case.failure.name for finding in self.findings for case in finding.cases}
         return [
             f"run {run.attempt.number} also showed {failure.name}, which a stall of the machine or another cluster"
             f" may have caused: {failure.headline}"
             for run in self.outcomes
             for failure in run.suspects
-            if failure.name not in found
+            if failure.name not in finding_names
         ]
 
     @cached_property
@@ -208,14 +214,16 @@ class Summary:
 
         The result is {"workloads", "faults" or "nodes": {name: {outcome: number of runs}}}.
         """
-        tried = {kind: {it: Counter[str]() for it in offered} for kind, offered in self.offered.items()}
+        endings = {kind: {name: Counter[str]() for name in names} for kind, names in self.offered.items()}
         for outcome in self.outcomes:
+            if outcome.attempt.purpose != "search":
+                continue
             mix = outcome.attempt.mix
-            drawn = {"workloads": list(mix.workloads), "faults": list(mix.nemeses), "nodes": [str(mix.nodes)]}
-            for kind in drawn if outcome.attempt.purpose == "search" else ():
-                for word in drawn[kind]:
-                    tried[kind].setdefault(word, Counter())[outcome.ending] += 1
-        return tried
+            choices = {"workloads": mix.workloads, "faults": mix.nemeses, "nodes": (str(mix.nodes),)}
+            for kind, names in choices.items():
+                for name in names:
+                    endings[kind].setdefault(name, Counter())[outcome.ending] += 1
+        return endings
 
     @cached_property
     def points(self) -> list[dict[str, Any]]:
@@ -239,27 +247,30 @@ class Summary:
     @property
     def gaps(self) -> list[str]:
         """Return a line for each reason why something was not tested."""
-        gaps = [it for it in self.account if it.is_gap and it.unit != RUNS]
-        named = {gap.case for gap in gaps if gap.unit in LISTED}
-        reasons: dict[tuple[str, bool], list[Entry]] = {}
-        for entry in gaps:
-            is_told = entry.effect is Effect.UNKNOWN and not self.findings  # as a blocker
-            if not is_told and not (entry.unit == COMBINATIONS and entry.case in named):
-                reasons.setdefault((entry.reason, entry.unit == PAIRS), []).append(entry)
-        return [f"{_names(entries)}: {why}" for (why, _), entries in reasons.items()]
+        gaps = [entry for entry in self.account if entry.is_gap and entry.unit != RUNS]
+        listed_cases = {gap.case for gap in gaps if gap.unit in LISTED}
+        # Pairs of faults get their own line, even if other gaps have the same reason.
+        groups: dict[tuple[str, bool], list[Entry]] = {}
+        for gap in gaps:
+            is_shown_as_blocker = gap.effect is Effect.UNKNOWN and not self.findings
+            is_duplicate = gap.unit == COMBINATIONS and gap.case in listed_cases
+            if not is_shown_as_blocker and not is_duplicate:
+                groups.setdefault((gap.reason, gap.unit == PAIRS), []).append(gap)
+        return [f"{_case_names(entries)}: {reason}" for (reason, _), entries in groups.items()]
 
 
-def _names(entries: Sequence[Entry]) -> str:
+def _case_names(entries: Sequence[Entry]) -> str:
     if entries[0].unit == POINTS:
         return count(len(entries), "crash point")
     if entries[0].unit == PAIRS and len(entries) > DOUBTS_TOLD:
         return count(len(entries), "ordered pair")
-    return ", ".join(
-        f"{count(entry.size - entry.tried, 'combination')} of {entry.case}"
-        if entry.unit == COMBINATIONS
-        else entry.case
-        for entry in entries
-    )
+    names = []
+    for entry in entries:
+        if entry.unit == COMBINATIONS:
+            names.append(f"{count(entry.size - entry.tried, 'combination')} of {entry.case}")
+        else:
+            names.append(entry.case)
+    return ", ".join(names)
 
 
 def _distinct_names(failures: Sequence[Failure]) -> list[str]:
@@ -294,29 +305,33 @@ def clock(seconds: float) -> str:
 
 def frequency(finding: Group) -> str:
     """Say how often a finding occurred and was reproduced, how far it was shrunk, and which cases may be other bugs."""
-    case = finding.cases[0]
-    repeats = [came for it in finding.cases for came in it.repeats]
-    before = failure_of(case.first).faults
-    after = case.failure.faults
-    merged = {
-        str(it.failure.name)
-        for it in finding.cases
-        if not finding.name.covers(it.failure.name, it.first.failed_workload)
-    }
-    runs = {it.first.attempt.number for it in finding.cases}
-    others = finding.other_symptoms
-    return "; ".join(
-        [
-            f"found in {count(len(runs), 'run')}, first after {clock(finding.found_s)}",
-            f"came back in {sum(repeats)} of {count(len(repeats), 'repeat')}"
-            if repeats
-            else "not repeated yet",
-            f"shrunk from {count(before, 'fault')} to {after}" if after < before else count(after, "fault"),
-            *([f"also showed as {listed(others)}"] if others else []),
-            *(f"{name} needs no fault, and may be the same bug" for name in case.fault_free_names),
-            *(f"{it} was not shrunk, and may be another bug" for it in sorted(merged)),
-        ]
+    run_numbers = {case.first.attempt.number for case in finding.cases}
+    parts = [f"found in {count(len(run_numbers), 'run')}, first after {clock(finding.found_s)}"]
+
+    repeats = [came_back for case in finding.cases for came_back in case.repeats]
+    parts.append(
+        f"came back in {sum(repeats)} of {count(len(repeats), 'repeat')}" if repeats else "not repeated yet"
     )
+
+    main_case = finding.cases[0]
+    faults_before = failure_of(main_case.first).faults
+    faults_after = main_case.failure.faults
+    if faults_after < faults_before:
+        parts.append(f"shrunk from {count(faults_before, 'fault')} to {faults_after}")
+    else:
+        parts.append(count(faults_after, "fault"))
+
+    if other_symptoms := finding.other_symptoms:
+        parts.append(f"also showed as {listed(other_symptoms)}")
+    parts += [f"{name} needs no fault, and may be the same bug" for name in main_case.fault_free_names]
+    # These cases joined the finding by a guess, although its name does not cover them.
+    guessed_names = {
+        str(case.failure.name)
+        for case in finding.cases
+        if not finding.name.covers(case.failure.name, case.first.failed_workload)
+    }
+    parts += [f"{name} was not shrunk, and may be another bug" for name in sorted(guessed_names)]
+    return "; ".join(parts)
 
 
 def order(finding: Group) -> str:
@@ -326,24 +341,29 @@ def order(finding: Group) -> str:
     """
     case = finding.cases[0]
     injects = {step["number"]: step for step in case.failure.schedule if step["action"] == "inject"}
-    seconds = [
+    second_faults = [
         inject for inject in injects.values() if "follows" in inject and inject["follows"]["step"] in injects
     ]
-    if not seconds:
+    if not second_faults:
         return ""
-    second = seconds[-1]
-    follows = seconds[-1]["follows"]
+    second = second_faults[-1]
+    follows = second["follows"]
     first = injects[follows["step"]]["nemesis"]
     when = f"while {first} lasted" if follows["when"] == DURING else f"in the recovery from {first}"
     where = {SAME: ", on the same node", OTHERS: ", on another node"}.get(follows["on"], "")
-    said = f"{second['nemesis']} began {when}{where}"
+    description = f"{second['nemesis']} began {when}{where}"
     if len(injects) > 2:
-        return f"in the last pair, {said}"
-    passed = [
-        {step["number"] for step in it.attempt.schedule or ()} for it in case.follow_ups if it.ending == "yes"
+        return f"in the last pair, {description}"
+
+    # Both faults are needed if, for each of them, a run with only that fault has passed.
+    passed_schedules = [run.attempt.schedule or () for run in case.follow_ups if run.ending == "yes"]
+    faults_of_passes = [
+        {step["number"] for step in schedule} & injects.keys() for schedule in passed_schedules
     ]
-    needs_both = all(any(it & injects.keys() == {half} for it in passed) for half in injects)
-    return f"{said}; {'each of them alone passed' if needs_both else 'it is not known yet whether both are needed'}"
+    needs_both = all({number} in faults_of_passes for number in injects)
+    if needs_both:
+        return f"{description}; each of them alone passed"
+    return f"{description}; it is not known yet whether both are needed"
 
 
 def needed_sql(finding: Group) -> str:
@@ -352,13 +372,18 @@ def needed_sql(finding: Group) -> str:
     mix = case.smallest.attempt.mix
     if not mix.variations:
         return "only plain SQL" if mix.sql_variations else ""
-    passed = [
-        set(mix.variations) - set(it.attempt.mix.variations) for it in case.follow_ups if it.ending == "yes"
-    ]
-    if not case.repeats or not all(case.repeats):  # such a run may have passed by chance
-        passed = []
+
+    # For each smaller run that passed, collect the variations that it left out. If the failure does not always come
+    # back, such a run may have passed by chance.
+    left_out_in_passes = []
+    if case.repeats and all(case.repeats):
+        left_out_in_passes = [
+            set(mix.variations) - set(run.attempt.mix.variations)
+            for run in case.follow_ups
+            if run.ending == "yes"
+        ]
     return ", ".join(
-        f"{name} (a run without it passed)" if {name} in passed else f"perhaps {name}"
+        f"{name} (a run without it passed)" if {name} in left_out_in_passes else f"perhaps {name}"
         for name in mix.variations
     )
 
@@ -369,9 +394,9 @@ def line(outcome: Outcome) -> str:
     purpose = "" if attempt.of is None else f" ({attempt.purpose}s run {attempt.of})"
     purpose += "" if attempt.rechecks is None else f" (run {attempt.rechecks} again, alone)"
     ending = "broke" if outcome.broke else ENDINGS[outcome.ending]
-    said = failure_names(outcome) if outcome.failure else words.shorten(outcome.why, WIDTH)
-    begin = f"{clock(outcome.at_s):>6}  run {attempt.number:<3} {ending:<9}"
-    return words.visible(f"{begin} {attempt.mix}{purpose}{said and ': '}{said}")
+    details = failure_names(outcome) if outcome.failure else words.shorten(outcome.why, WIDTH)
+    text = f"{clock(outcome.at_s):>6}  run {attempt.number:<3} {ending:<9} {attempt.mix}{purpose}"
+    return words.visible(f"{text}: {details}" if details else text)
 
 
 def text(summary: Summary) -> str:
@@ -385,32 +410,8 @@ def text(summary: Summary) -> str:
     for blocker in summary.blockers:
         lines += _field("because", blocker)
     for finding in summary.findings:
-        run = finding.cases[0].shown
-        lines += ["", str(finding.name), *_field("  what", failure_of(run).headline)]
-        lines += _field("  with", str(run.attempt.mix)) + _field("  order", order(finding))
-        lines += _field("  needs", needed_sql(finding))
-        lines += [it for sql in failure_of(run).sql[:DOUBTS_TOLD] for it in _field("  SQL", sql)]
-        lines += _field("  seen", frequency(finding))
-        lines += _runs_of(finding, directory)
-        if run.reached == "start":
-            remedy = "if the system cannot run so, leave that node count or fault out with --without"
-            lines += _field("  start", f"it failed while it started for {run.attempt.mix}; {remedy}")
-        name = finding.name
-        if name.place and name.faults != (NO_FAULT,):
-            lines.append(
-                f"  exclude:  by its name, or at any crash point with --known={Name(name.symptom, name.faults)}"
-            )
-    lines += ["", *_field("runs", summary.endings), *_field("in all", summary.totals)]
-    for unit, label in LISTED.items():
-        tried = [it.case for it in summary.entries(unit) if it.tried]
-        lines += _field(
-            label, ", ".join(f"{case.removeprefix('nodes=')} ({summary.tries[unit, case]})" for case in tried)
-        )
-    if summary.entries(PAIRS):
-        lines += _field("pairs", f"{summary.account.count(PAIRS)} tried")
-    if summary.points:
-        lines += _field("points", f"{summary.account.count(POINTS)} tried")
-    lines += _field("excluded", ", ".join(f"{name} ({n})" for name, n in summary.excluded.items()))
+        lines += ["", *_finding_lines(finding, directory)]
+    lines += ["", *_coverage_lines(summary)]
     for run in summary.doubts[:DOUBTS_TOLD]:
         lines += _field(run.ending, f"run {run.attempt.number} ({run.attempt.mix}): {run.why}")
     for suspicion in summary.suspicions:
@@ -421,6 +422,47 @@ def text(summary: Summary) -> str:
         lines += _field("warning", warning)
     lines += _field("not saved", summary.unsaved)
     return "\n".join(map(words.visible, [*lines, f"page:       {directory}/report.html"]))
+
+
+def _finding_lines(finding: Group, directory: str) -> list[str]:
+    """Return a finding's name, its details, and the lines that lead to its runs in the hunt's directory."""
+    run = finding.cases[0].shown
+    failure = failure_of(run)
+    name = finding.name
+    lines = [str(name)]
+    lines += _field("  what", failure.headline)
+    lines += _field("  with", str(run.attempt.mix))
+    lines += _field("  order", order(finding))
+    lines += _field("  needs", needed_sql(finding))
+    for statement in failure.sql[:DOUBTS_TOLD]:
+        lines += _field("  SQL", statement)
+    lines += _field("  seen", frequency(finding))
+    lines += _runs_of(finding, directory)
+
+    if run.reached == "start":
+        remedy = "if the system cannot run so, leave that node count or fault out with --without"
+        lines += _field("  start", f"it failed while it started for {run.attempt.mix}; {remedy}")
+    has_crash_point = name.place and name.faults != (NO_FAULT,)
+    if has_crash_point:
+        lines.append(
+            f"  exclude:  by its name, or at any crash point with --known={Name(name.symptom, name.faults)}"
+        )
+    return lines
+
+
+def _coverage_lines(summary: Summary) -> list[str]:
+    """Return the lines that say how the runs ended, and what they tried."""
+    lines = _field("runs", summary.endings) + _field("in all", summary.totals)
+    for unit, label in LISTED.items():
+        tried_cases = [entry.case for entry in summary.entries(unit) if entry.tried]
+        counts = [f"{case.removeprefix('nodes=')} ({summary.tries[unit, case]})" for case in tried_cases]
+        lines += _field(label, ", ".join(counts))
+    if summary.entries(PAIRS):
+        lines += _field("pairs", f"{summary.account.count(PAIRS)} tried")
+    if summary.points:
+        lines += _field("points", f"{summary.account.count(POINTS)} tried")
+    lines += _field("excluded", ", ".join(f"{name} ({runs})" for name, runs in summary.excluded.items()))
+    return lines
 
 
 def _runs_of(finding: Group, directory: str) -> list[str]:
@@ -463,10 +505,11 @@ def page(summary: Summary) -> str:
     )
 
 
-def _field(label: str, said: str) -> list[str]:
+def _field(label: str, value: str) -> list[str]:
+    """Return the wrapped lines of a labelled value. An empty value gives no lines."""
     indent = f"{label + ':':<12}"
     return textwrap.wrap(
-        words.visible(said),
+        words.visible(value),
         WIDTH,
         initial_indent=indent,
         subsequent_indent=" " * 12,

@@ -29,14 +29,18 @@ def cases_drawn(outcome: Outcome) -> dict[str, Sequence[str]]:
 
 def cases_tried(outcome: Outcome) -> dict[str, Sequence[str]]:
     """Return the cases that a run actually tried, grouped by coverage unit, such as workloads or faults."""
-    drawn = cases_drawn(outcome)
-    judged = outcome.is_judged
-    workloads = {"start": (), "rehearsal": outcome.culprits or drawn[WORKLOADS], "load": drawn[WORKLOADS]}
+    drawn_cases = cases_drawn(outcome)
+    is_judged = outcome.is_judged
+    workloads_by_phase = {
+        "start": (),
+        "rehearsal": outcome.culprits or drawn_cases[WORKLOADS],
+        "load": drawn_cases[WORKLOADS],
+    }
     return {
-        WORKLOADS: workloads[outcome.reached] if judged else (),
+        WORKLOADS: workloads_by_phase[outcome.reached] if is_judged else (),
         FAULTS: outcome.faults_tried,
-        NODES: drawn[NODES] if judged else (),
-        SHAPES: drawn[SHAPES] if judged and outcome.reached == "load" else (),
+        NODES: drawn_cases[NODES] if is_judged else (),
+        SHAPES: drawn_cases[SHAPES] if is_judged and outcome.reached == "load" else (),
     }
 
 

@@ -49,22 +49,25 @@ class _Frame:
     scale: TimeScale
     marks: Sequence[Mark]
 
-    def draw(self, height: float, inside: Sequence[Markup], labels: Sequence[Markup], label: str) -> Chart:
-        """Draw bands and grid first, then the content, then axis and marks."""
+    def draw(
+        self, height: float, content: Sequence[Markup], tooltips: Markup, labels: Sequence[Markup], label: str
+    ) -> Chart:
+        """Draw bands and grid first, then the content, then axis and marks. labels: those beside the plot"""
         bottom = TOP + height
-        total = TOP + height + AXIS_HEIGHT - 10
-        below = [_bands(self, height), grid(self.scale, TOP, bottom), _band_names(self)]
-        above = [axis(self.scale, bottom), mark_lines(self.scale, self.marks, bottom)]
+        total_height = TOP + height + AXIS_HEIGHT - 10
+        background = [_bands(self, height), grid(self.scale, TOP, bottom), _band_names(self)]
+        foreground = [axis(self.scale, bottom), mark_lines(self.scale, self.marks, bottom)]
         gutter = element(
-            "svg", *labels, width=GUTTER_WIDTH, height=total, class_="gutter", aria_hidden="true"
+            "svg", *labels, width=GUTTER_WIDTH, height=total_height, class_="gutter", aria_hidden="true"
         )
-        # Targets that the pointer finds come last of all, so that nothing covers them.
-        *drawn, targets = inside
-        return Chart(gutter, plot(total, *below, *drawn, *above, targets, label=label), self.scale.range_us)
+        # The areas with tooltips come last of all, so that nothing hides them from the pointer.
+        picture = plot(total_height, *background, *content, *foreground, tooltips, label=label)
+        return Chart(gutter, picture, self.scale.range_us)
 
 
 def charts(measured: Measured, marks: Sequence[Mark], scale: TimeScale) -> tuple[Chart, Chart] | None:
     """Return the latency and the throughput chart; None if no operation completed."""
+    # Each row has the earliest and latest end, and the shortest and longest latency, of one chunk of operations.
     extremes = np.array(
         [(ends.min(), ends.max(), took.min(), took.max()) for ends, took, _ in completions(measured)]
     )
@@ -73,10 +76,10 @@ def charts(measured: Measured, marks: Sequence[Mark], scale: TimeScale) -> tuple
     ends_ns = extremes[:, :2]
     took_ns = extremes[:, 2:]
     frame = _Frame(measured, scale, marks)
-    most = min(MOST_BINS, max(10, measured.counts["ok"] // LEAST_PER_BIN))
-    fine = bins(measured, nice_width_ns(int(np.ptp(ends_ns)), most))
-    seconds = bins(measured, max(1_000_000_000, nice_width_ns(measured.duration_ns, 2 * MOST_BINS)))
-    return _latency_chart(frame, fine, took_ns), _throughput_chart(frame, seconds)
+    max_bins = min(MOST_BINS, max(10, measured.counts["ok"] // LEAST_PER_BIN))
+    latency_bins = bins(measured, nice_width_ns(int(np.ptp(ends_ns)), max_bins))
+    throughput_bins = bins(measured, max(1_000_000_000, nice_width_ns(measured.duration_ns, 2 * MOST_BINS)))
+    return _latency_chart(frame, latency_bins, took_ns), _throughput_chart(frame, throughput_bins)
 
 
 def _bands(frame: _Frame, height: float) -> Markup:
@@ -84,18 +87,22 @@ def _bands(frame: _Frame, height: float) -> Markup:
 
     Faults that took effect share one layer, so that overlapping bands do not hide the chart.
     """
-    layers: dict[bool, list[Markup]] = {True: [], False: []}
-    for window in frame.measured.faults:
+    proven_bands: list[Markup] = []
+    unproven_bands: list[Markup] = []
+    for fault in frame.measured.faults:
         band = element(
             "rect",
-            x=frame.scale.x(window.inject_ns),
-            width=frame.scale.width(window.inject_ns, fault_end_ns(frame.measured, window)),
+            x=frame.scale.x(fault.inject_ns),
+            width=frame.scale.width(fault.inject_ns, fault_end_ns(frame.measured, fault)),
             y=TOP,
             height=height,
-            class_="band" if window.took_effect else "band unproven",
+            class_="band" if fault.took_effect else "band unproven",
         )
-        layers[window.took_effect].append(band)
-    return element("g", *layers[True], class_="bands") + join(layers[False])
+        if fault.took_effect:
+            proven_bands.append(band)
+        else:
+            unproven_bands.append(band)
+    return element("g", *proven_bands, class_="bands") + join(unproven_bands)
 
 
 def _band_names(frame: _Frame) -> Markup:
@@ -103,14 +110,15 @@ def _band_names(frame: _Frame) -> Markup:
     if len(frame.measured.faults) > MOST_NAMED:
         return Markup("")
     parts = []
+    # These positions are percentages of the plot's width.
     free_from = -1.0
-    for window in frame.measured.faults:
-        begins = frame.scale.percent(window.inject_ns)
-        wide = len(window.nemesis) / CHARACTERS_A_PERCENT + 0.6
-        if begins >= free_from and begins + wide <= 100:
-            x = frame.scale.x(window.inject_ns)
-            parts.append(element("text", window.nemesis, x=x, dx=2, y=TOP - 6, class_="band-name"))
-            free_from = begins + wide
+    for fault in frame.measured.faults:
+        left = frame.scale.percent(fault.inject_ns)
+        width = len(fault.nemesis) / CHARACTERS_A_PERCENT + 0.6
+        if left >= free_from and left + width <= 100:
+            x = frame.scale.x(fault.inject_ns)
+            parts.append(element("text", fault.nemesis, x=x, dx=2, y=TOP - 6, class_="band-name"))
+            free_from = left + width
     return join(parts)
 
 
@@ -118,10 +126,10 @@ class LogScale:
     """A logarithmic scale that maps durations to heights. It starts and ends at a power of ten."""
 
     def __init__(self, values: Numbers, height: float) -> None:
-        least = max(1, int(values.min()))
-        most = max(2, int(values.max()))
-        self.low = math.floor(math.log10(least))
-        self.high = max(self.low + 1, math.ceil(math.log10(most)))
+        min_value = max(1, int(values.min()))
+        max_value = max(2, int(values.max()))
+        self.low = math.floor(math.log10(min_value))
+        self.high = max(self.low + 1, math.ceil(math.log10(max_value)))
         self._height = height
 
     def y(self, value: Any) -> Any:
@@ -130,148 +138,175 @@ class LogScale:
 
     def ticks(self) -> list[tuple[int, bool]]:
         """Return the axis ticks at 1, 2 and 5 times each power of ten, as (value, whether it is a power of ten)."""
-        values = [(f * 10**p, f == 1) for p in range(self.low, self.high) for f in (1, 2, 5)]
+        values = [
+            (factor * 10**power, factor == 1) for power in range(self.low, self.high) for factor in (1, 2, 5)
+        ]
         return [*values, (10**self.high, True)]
 
 
-def _latency_chart(frame: _Frame, stretches: Sequence[Bin], extremes_ns: Numbers) -> Chart:
+def _latency_chart(frame: _Frame, intervals: Sequence[Bin], extremes_ns: Numbers) -> Chart:
+    """Draw each operation's latency as a dot, and the percentiles of each interval as lines."""
     height = LATENCY_HEIGHT
     scale = frame.scale
-    log = LogScale(extremes_ns, height)
+    log_scale = LogScale(extremes_ns, height)
     lines = []
     labels = [_title("latency")]
-    for value, decade in log.ticks():
-        y = TOP + log.y(value)
-        lines.append(_level(y, "grid" if decade else "grid minor"))
-        if decade or log.high - log.low <= 3:
-            labels.append(_tick(words.tick_duration(value), y, "tick" if decade else "tick minor"))
-    picture = stretched(height, *_dots(frame, log), *_percentiles(scale, log, stretches), y=TOP)
-    names = _percentile_names(scale, log, stretches)
-    targets = _targets(frame, stretches, height, _say_latency)
+    for value, is_power_of_ten in log_scale.ticks():
+        y = TOP + log_scale.y(value)
+        lines.append(_horizontal_line(y, "grid" if is_power_of_ten else "grid minor"))
+        if is_power_of_ten or log_scale.high - log_scale.low <= 3:
+            labels.append(_tick(words.tick_duration(value), y, "tick" if is_power_of_ten else "tick minor"))
+    picture = stretched(height, *_dots(frame, log_scale), *_percentiles(scale, log_scale, intervals), y=TOP)
+    names = _percentile_names(scale, log_scale, intervals)
+    tooltips = _tooltip_areas(frame, intervals, height, _describe_latency)
     label = "Latency of operations over time, on a logarithmic scale"
-    return frame.draw(height, [*lines, picture, names, targets], labels, label)
+    return frame.draw(height, [*lines, picture, names], tooltips, labels, label)
 
 
-def _dots(frame: _Frame, log: LogScale) -> list[Markup]:
+def _dots(frame: _Frame, log_scale: LogScale) -> list[Markup]:
     """Draw the operations as dots, with one SVG path per outcome. Operations that would overlap share a dot.
 
     Each dot is a stroke of length 0 with round ends.
     """
     scale = frame.scale
-    wide = (scale.end_ns - scale.start_ns) * DOT_X / PATH_WIDTH
-    taken = np.zeros((len(OUTCOMES), PATH_WIDTH // DOT_X + 1, LATENCY_HEIGHT // DOT_Y + 1), int)
+    column_ns = (scale.end_ns - scale.start_ns) * DOT_X / PATH_WIDTH
+    # Count the operations by outcome, column and row.
+    counts = np.zeros((len(OUTCOMES), PATH_WIDTH // DOT_X + 1, LATENCY_HEIGHT // DOT_Y + 1), int)
     for times_ns, latencies_ns, outcomes in completions(frame.measured):
-        shown = (times_ns >= scale.start_ns) & (times_ns <= scale.end_ns)
-        columns = ((times_ns[shown] - scale.start_ns) / wide).astype(np.int64)
-        rows = (log.y(latencies_ns[shown]) / DOT_Y).astype(np.int64)
-        np.add.at(taken, (outcomes[shown], columns, rows), 1)
-    refused = taken[1:3]  # redirected and fail
-    refused[(taken[0] >= CROWDED) & (refused < taken[0])] = 0
+        is_shown = (times_ns >= scale.start_ns) & (times_ns <= scale.end_ns)
+        columns = ((times_ns[is_shown] - scale.start_ns) / column_ns).astype(np.int64)
+        rows = (log_scale.y(latencies_ns[is_shown]) / DOT_Y).astype(np.int64)
+        np.add.at(counts, (outcomes[is_shown], columns, rows), 1)
+
+    # A few refused operations must not cover the dot of many successful ones.
+    ok_counts = counts[OUTCOMES.index("ok")]
+    for outcome in ("redirected", "fail"):
+        refused_counts = counts[OUTCOMES.index(outcome)]
+        refused_counts[(ok_counts >= CROWDED) & (refused_counts < ok_counts)] = 0
+
     paths = []
-    for outcome, dots in zip(OUTCOMES, taken, strict=True):
+    for outcome, dots in zip(OUTCOMES, counts, strict=True):
         data = "".join(f"M{column * DOT_X} {row * DOT_Y}h0" for column, row in np.argwhere(dots).tolist())
         paths.append(element("path", d=data, class_=f"dots {outcome}"))
     return paths
 
 
-def _percentiles(scale: TimeScale, log: LogScale, stretches: Sequence[Bin]) -> list[Markup]:
-    return [
-        polyline(
-            [
-                (scale.path_x((b.start_ns + b.end_ns) // 2), log.y(b.percentiles[per_cent]))
-                if b.percentiles
-                else None
-                for b in stretches
-            ],
-            f"percentile p{per_cent}",
-        )
-        for per_cent in (99, 95, 50)
-    ]
+def _percentiles(scale: TimeScale, log_scale: LogScale, intervals: Sequence[Bin]) -> list[Markup]:
+    """Draw a line for each percentile. It has a gap at each interval in which no operation succeeded."""
+    lines = []
+    for per_cent in (99, 95, 50):
+        points: list[tuple[float, float] | None] = []
+        for interval in intervals:
+            if interval.percentiles:
+                x = scale.path_x((interval.start_ns + interval.end_ns) // 2)
+                points.append((x, log_scale.y(interval.percentiles[per_cent])))
+            else:
+                points.append(None)
+        lines.append(polyline(points, f"percentile p{per_cent}"))
+    return lines
 
 
-def _percentile_names(scale: TimeScale, log: LogScale, stretches: Sequence[Bin]) -> Markup:
+def _percentile_names(scale: TimeScale, log_scale: LogScale, intervals: Sequence[Bin]) -> Markup:
     """Write the percentiles' names where their lines end, without overlaps."""
-    last = next((b for b in reversed(stretches) if b.percentiles), None)
-    if last is None:
+    last_interval = next((interval for interval in reversed(intervals) if interval.percentiles), None)
+    if last_interval is None:
         return Markup("")
-    x = scale.x((last.start_ns + last.end_ns) // 2)
+    x = scale.x((last_interval.start_ns + last_interval.end_ns) // 2)
     parts = []
-    free_until = math.inf
+    max_y = math.inf
     for per_cent in (50, 95, 99):
-        y = min(TOP + log.y(last.percentiles[per_cent]), free_until)
-        free_until = y - 13
+        y = min(TOP + log_scale.y(last_interval.percentiles[per_cent]), max_y)
+        max_y = y - 13
         parts.append(
             element("text", f"p{per_cent}", x=x, dx=7, y=f"{y:.1f}", dy="0.35em", class_="line-name")
         )
     return join(parts)
 
 
-def _throughput_chart(frame: _Frame, stretches: Sequence[Bin]) -> Chart:
+def _throughput_chart(frame: _Frame, intervals: Sequence[Bin]) -> Chart:
+    """Draw the operations per second of each interval, as bars that are stacked by outcome."""
     height = THROUGHPUT_HEIGHT
-    rates = [{o: n * 1e9 / (b.end_ns - b.start_ns) for o, n in b.counts.items()} for b in stretches]
-    most = max(sum(rate.values()) for rate in rates)
-    step = next(f * 10**p for p in range(8) for f in (1, 2, 5) if f * 10**p * 4 >= most)
-    top = step * max(1, math.ceil(most / step))
+    rates = [_rates(interval) for interval in intervals]
+    max_rate = max(sum(rate.values()) for rate in rates)
+    # The axis has at most four steps of a round size.
+    round_steps = (factor * 10**power for power in range(8) for factor in (1, 2, 5))
+    step = next(step for step in round_steps if step * 4 >= max_rate)
+    axis_max = step * max(1, math.ceil(max_rate / step))
+
     lines = []
     labels = [_title("ops a second")]
-    for value in range(0, top + 1, step):
-        y = TOP + height * (1 - value / top)
-        lines.append(_level(y, "grid"))
+    for value in range(0, axis_max + 1, step):
+        y = TOP + height * (1 - value / axis_max)
+        lines.append(_horizontal_line(y, "grid"))
         labels.append(_tick(f"{value:,}", y, "tick"))
+
     areas = []
-    below = [float(height)] * len(rates)
+    bottoms = [float(height)] * len(rates)
     for outcome in OUTCOMES:
-        above = [y - rate[outcome] * height / top for y, rate in zip(below, rates, strict=True)]
-        areas.append(_steps(frame.scale, stretches, below, above, f"area {outcome}"))
-        below = above
-    targets = _targets(frame, stretches, height, _say_throughput)
-    inside = [*lines, stretched(height, *areas, y=TOP), targets]
-    return frame.draw(height, inside, labels, "Operations completed a second over time")
+        tops = [y - rate[outcome] * height / axis_max for y, rate in zip(bottoms, rates, strict=True)]
+        areas.append(_bars(frame.scale, intervals, bottoms, tops, f"area {outcome}"))
+        bottoms = tops
+    tooltips = _tooltip_areas(frame, intervals, height, _describe_throughput)
+    content = [*lines, stretched(height, *areas, y=TOP)]
+    return frame.draw(height, content, tooltips, labels, "Operations completed a second over time")
 
 
-def _steps(
-    scale: TimeScale, stretches: Sequence[Bin], below: Sequence[float], above: Sequence[float], class_: str
+def _rates(interval: Bin) -> dict[str, float]:
+    """Return {outcome: operations per second}."""
+    return {
+        outcome: count * 1e9 / (interval.end_ns - interval.start_ns)
+        for outcome, count in interval.counts.items()
+    }
+
+
+def _bars(
+    scale: TimeScale, intervals: Sequence[Bin], bottoms: Sequence[float], tops: Sequence[float], class_: str
 ) -> Markup:
     """Draw one bar for each time interval. All bars form a single SVG path."""
     bars = [
-        f"M{scale.path_x(b.start_ns)} {low:.1f}V{high:.1f}H{scale.path_x(b.end_ns)}V{low:.1f}z"
-        for b, low, high in zip(stretches, below, above, strict=True)
-        if high < low
+        f"M{scale.path_x(interval.start_ns)} {bottom:.1f}V{top:.1f}H{scale.path_x(interval.end_ns)}V{bottom:.1f}z"
+        for interval, bottom, top in zip(intervals, bottoms, tops, strict=True)
+        if top < bottom
     ]
     return element("path", d="".join(bars), class_=class_) if bars else Markup("")
 
 
-def _targets(frame: _Frame, stretches: Sequence[Bin], height: float, say: Callable[[Bin], str]) -> Markup:
+def _tooltip_areas(
+    frame: _Frame, intervals: Sequence[Bin], height: float, describe: Callable[[Bin], str]
+) -> Markup:
     """Draw an invisible rectangle over each time interval, with the interval's statistics as a tooltip."""
     return join(
         element(
             "rect",
-            element("title", f"{between(frame.measured, b.start_ns, b.end_ns)}: {say(b)}"),
-            x=frame.scale.x(b.start_ns),
-            width=frame.scale.width(b.start_ns, b.end_ns),
+            element(
+                "title",
+                f"{between(frame.measured, interval.start_ns, interval.end_ns)}: {describe(interval)}",
+            ),
+            x=frame.scale.x(interval.start_ns),
+            width=frame.scale.width(interval.start_ns, interval.end_ns),
             y=TOP,
             height=height,
             class_="target",
         )
-        for b in stretches
-        if any(b.counts.values())
+        for interval in intervals
+        if any(interval.counts.values())
     )
 
 
-def _say_latency(stretch: Bin) -> str:
-    figures = ", ".join(f"p{p} {words.duration(ns)}" for p, ns in stretch.percentiles.items())
-    return f"{figures or 'no operation succeeded'}; {_say_throughput(stretch)}"
+def _describe_latency(interval: Bin) -> str:
+    figures = ", ".join(f"p{per_cent} {words.duration(ns)}" for per_cent, ns in interval.percentiles.items())
+    return f"{figures or 'no operation succeeded'}; {_describe_throughput(interval)}"
 
 
-def _say_throughput(stretch: Bin) -> str:
+def _describe_throughput(interval: Bin) -> str:
     return ", ".join(
-        f"{stretch.counts[outcome]:,} {outcome}"
+        f"{interval.counts[outcome]:,} {outcome}"
         for outcome in OUTCOMES
-        if stretch.counts[outcome] or outcome == "ok"
+        if interval.counts[outcome] or outcome == "ok"
     )
 
 
-def _level(y: float, class_: str) -> Markup:
+def _horizontal_line(y: float, class_: str) -> Markup:
     return element("line", x1=0, x2="100%", y1=f"{y:.1f}", y2=f"{y:.1f}", class_=class_)
 
 

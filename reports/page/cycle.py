@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 from collections.abc import Sequence
 from dataclasses import dataclass
+from typing import NamedTuple
 
 from markupsafe import Markup
 
@@ -15,10 +16,23 @@ from crosswind.reports.measure import Measured
 from crosswind.reports.page.svg import element
 
 WIDTH = 860
-_BOX = (236, 46)
-# Larger cycles have no room for what the transactions did; the table of operations has it.
-_MOST_TOLD = 6
-_MOST = 24
+# The transactions of a longer cycle get small boxes without a description. The table of operations has that.
+_MAX_DESCRIBED = 6
+_MAX_STEPS = 24
+
+
+class _Point(NamedTuple):
+    x: float
+    y: float
+
+
+class _Size(NamedTuple):
+    width: int
+    height: int
+
+
+_LARGE_BOX = _Size(236, 46)
+_SMALL_BOX = _Size(64, 26)
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,21 +46,22 @@ class Picture:
 def picture(measured: Measured, anomaly: Anomaly) -> Picture | None:
     """Draw an anomaly's dependency cycle. Return None if there is no cycle, or if the cycle is too long to draw."""
     steps = anomaly.cycle
-    if not 1 < len(steps) <= _MOST:
+    if not 1 < len(steps) <= _MAX_STEPS:
         return None
     ops = list(dict.fromkeys(step.source for step in steps))
-    # As invoked, since the answers would not fit; the steps have those that matter.
-    told = {
+    # Describe each transaction as it was invoked, since its results would not fit. The edges have those that matter.
+    descriptions = {
         call.invoke.index: words.describe_call(Call(call.invoke, None), 32)
         for call in measured.calls
         if call.invoke.index in ops
     }
-    box = _BOX if len(ops) <= _MOST_TOLD else (64, 26)
+
+    box = _LARGE_BOX if len(ops) <= _MAX_DESCRIBED else _SMALL_BOX
     height = 190 if len(ops) == 2 else 300 + 20 * max(0, len(ops) - 4)
-    places = _places(len(ops), box, height)
-    at = dict(zip(ops, places, strict=True))
-    edges = [_edge(at[step.source], at[step.target], step, box, height) for step in steps]
-    boxes = [_box(op, at[op], box, told.get(op, "")) for op in ops]
+    centres = dict(zip(ops, _centres(len(ops), box, height), strict=True))
+    edges = [_edge(centres[step.source], centres[step.target], step, box, height) for step in steps]
+    boxes = [_box(op, centres[op], box, descriptions.get(op, "")) for op in ops]
+    edges_text = ", ".join(f"#{step.source} {step.relation} #{step.target}" for step in steps)
     graph = element(
         "svg",
         *edges,
@@ -54,70 +69,79 @@ def picture(measured: Measured, anomaly: Anomaly) -> Picture | None:
         view_box=f"0 0 {WIDTH} {height}",
         class_="cycle",
         role="img",
-        aria_label="Cycle of transactions: "
-        + ", ".join(f"#{s.source} {s.relation} #{s.target}" for s in steps),
+        aria_label=f"Cycle of transactions: {edges_text}",
     )
-    rows = [(f"#{s.source}", f"#{s.target}", s.relation, words.readable(s.why)) for s in steps]
+    rows = [(f"#{step.source}", f"#{step.target}", step.relation, words.readable(step.why)) for step in steps]
     return Picture(graph, rows)
 
 
-_Place = tuple[float, float]
-
-
-def _places(count: int, box: tuple[int, int], height: int) -> list[_Place]:
+def _centres(count: int, box: _Size, height: int) -> list[_Point]:
     """Return the centres of the boxes, placed clockwise on an ellipse.
 
     The first box is on the left if there are two boxes, and at the top if there are more.
     """
-    begin = math.pi if count == 2 else -math.pi / 2
-    wide = WIDTH / 2 - box[0] / 2 - 4
-    high = height / 2 - box[1] / 2 - 14
-    angles = [begin + 2 * math.pi * at / count for at in range(count)]
-    return [(WIDTH / 2 + wide * math.cos(a), height / 2 + high * math.sin(a)) for a in angles]
+    first_angle = math.pi if count == 2 else -math.pi / 2
+    radius_x = WIDTH / 2 - box.width / 2 - 4
+    radius_y = height / 2 - box.height / 2 - 14
+    angles = [first_angle + 2 * math.pi * index / count for index in range(count)]
+    return [
+        _Point(WIDTH / 2 + radius_x * math.cos(angle), height / 2 + radius_y * math.sin(angle))
+        for angle in angles
+    ]
 
 
-def _edge(a: _Place, b: _Place, step: Dependency, box: tuple[int, int], height: int) -> Markup:
+def _edge(source: _Point, target: _Point, step: Dependency, box: _Size, height: int) -> Markup:
     """Draw a dependency as a labelled arrow that curves away from the centre of the graph."""
-    middle = ((a[0] + b[0]) / 2, (a[1] + b[1]) / 2)
-    dx = b[0] - a[0]
-    dy = b[1] - a[1]
+    middle = _Point((source.x + target.x) / 2, (source.y + target.y) / 2)
+    dx = target.x - source.x
+    dy = target.y - source.y
     length = math.hypot(dx, dy)
-    bend = 70 if abs(middle[1] - height / 2) < 1 and abs(dy) < 1 else 26
-    # To the left of the arrow, which is outside, since the boxes go round clockwise.
-    control = (middle[0] + bend * dy / length, middle[1] - bend * dx / length)
-    start = _border(a, control, box, 2)
-    end = _border(b, control, box, 7)
-    x = (start[0] + 2 * control[0] + end[0]) / 4
-    y = (start[1] + 2 * control[1] + end[1]) / 4
-    path = f"M{start[0]:.0f} {start[1]:.0f}Q{control[0]:.0f} {control[1]:.0f} {end[0]:.0f} {end[1]:.0f}"
+    is_on_centre_line = abs(middle.y - height / 2) < 1 and abs(dy) < 1
+    bend = 70 if is_on_centre_line else 26
+
+    # The arrow is a quadratic Bézier curve. Its control point lies to its left, which is outside, since the boxes go
+    # round clockwise.
+    control = _Point(middle.x + bend * dy / length, middle.y - bend * dx / length)
+    start = _border(source, control, box, gap=2)
+    end = _border(target, control, box, gap=7)
+    path = f"M{start.x:.0f} {start.y:.0f}Q{control.x:.0f} {control.y:.0f} {end.x:.0f} {end.y:.0f}"
+    # The label is at the middle of the curve.
+    label_x = (start.x + 2 * control.x + end.x) / 4
+    label_y = (start.y + 2 * control.y + end.y) / 4
     return element(
         "g",
         element("title", words.readable(step.why)),
         element("path", d=path),
-        element("text", words.shorten(step.relation, 24), x=f"{x:.0f}", y=f"{y:.0f}", dy="0.35em"),
+        element(
+            "text", words.shorten(step.relation, 24), x=f"{label_x:.0f}", y=f"{label_y:.0f}", dy="0.35em"
+        ),
         class_=f"edge {step.relation.partition(' ')[0]}",
     )
 
 
-def _border(centre: _Place, towards: _Place, box: tuple[int, int], gap: float) -> _Place:
-    """Return the point where a line from a box's centre to `towards` crosses the box's border."""
-    dx = towards[0] - centre[0]
-    dy = towards[1] - centre[1]
-    far = min(
-        (box[0] / 2 + gap) / abs(dx) if dx else math.inf,
-        (box[1] / 2 + gap) / abs(dy) if dy else math.inf,
+def _border(centre: _Point, towards: _Point, box: _Size, gap: float) -> _Point:
+    """Return the point where a line from a box's centre to `towards` is `gap` outside the box's border."""
+    dx = towards.x - centre.x
+    dy = towards.y - centre.y
+    fraction = min(
+        (box.width / 2 + gap) / abs(dx) if dx else math.inf,
+        (box.height / 2 + gap) / abs(dy) if dy else math.inf,
         1.0,
     )
-    return centre[0] + far * dx, centre[1] + far * dy
+    return _Point(centre.x + fraction * dx, centre.y + fraction * dy)
 
 
-def _box(op: int, at: _Place, box: tuple[int, int], told: str) -> Markup:
-    x = at[0] - box[0] / 2
-    y = at[1] - box[1] / 2
-    small = box[0] < _BOX[0]
-    inside = [
-        element("rect", width=box[0], height=box[1], rx=6),
-        element("text", f"#{op}", x=box[0] / 2, y=box[1] / 2 if small else 16, dy="0.35em", class_="op"),
+def _box(op: int, centre: _Point, box: _Size, description: str) -> Markup:
+    """Draw a transaction as a box with its index. A large box has its description too."""
+    x = centre.x - box.width / 2
+    y = centre.y - box.height / 2
+    is_large = box == _LARGE_BOX
+    children = [
+        element("rect", width=box.width, height=box.height, rx=6),
+        element(
+            "text", f"#{op}", x=box.width / 2, y=16 if is_large else box.height / 2, dy="0.35em", class_="op"
+        ),
     ]
-    inside += [] if small else [element("text", told, x=box[0] / 2, y=33, dy="0.35em", class_="told")]
-    return element("g", *inside, transform=f"translate({x:.0f} {y:.0f})", class_="transaction")
+    if is_large:
+        children.append(element("text", description, x=box.width / 2, y=33, dy="0.35em", class_="told"))
+    return element("g", *children, transform=f"translate({x:.0f} {y:.0f})", class_="transaction")

@@ -25,8 +25,9 @@ def rows(run: Run) -> list[tuple[str, str]]:
 
 
 def _rows(run: Run) -> Iterator[tuple[str, str]]:
+    """Yield (name, value) for each row of the table. The value is empty if it was not recorded."""
     meta = run.meta
-    facts = run.history.facts
+    run_details = run.history.facts
     host = _dict(meta.get("host"))
     yield "status", str(meta.get("status", ""))
     yield "plan", _plan(words.plan_of(meta))
@@ -41,44 +42,47 @@ def _rows(run: Run) -> Iterator[tuple[str, str]]:
         yield "clock", "virtual: simulated nodes, network and disks, in one process"
         yield "not exercised", f"{NOT_SIMULATED}: simulated ones stood in their place"
     elif meta.get("clock"):
-        yield "clock", f"{meta['clock']}, {'of the harness' if facts.get('machines') else 'one host'}"
+        yield "clock", f"{meta['clock']}, {'of the harness' if run_details.get('machines') else 'one host'}"
         yield "time zero", _time_zero(_dict(meta.get("time_zero")))
         yield "host lag", _host_lag(run)
-    for node, machine in _dict(facts.get("machines")).items():
+    for node, machine in _dict(run_details.get("machines")).items():
         yield f"machine of {node}", _machine(_dict(machine))
+    if run_details.get("loop_lag_ns"):
+        yield "event loop lag", f"at most {words.duration(run_details['loop_lag_ns'])}"
+    yield "the cluster can", ", ".join(map(str, run_details.get("capabilities") or []))
+    yield "errors of faults", "; ".join(map(str, run_details.get("errors") or []))
+    restarts = Counter(str(restart["node"]) for restart in run_details.get("restarts") or [])
     yield (
-        "event loop lag",
-        f"at most {words.duration(facts['loop_lag_ns'])}" if facts.get("loop_lag_ns") else "",
+        "ended and restarted",
+        "; ".join(f"{node}: {count(times, 'time')}" for node, times in restarts.items()),
     )
-    yield "the cluster can", ", ".join(map(str, facts.get("capabilities") or []))
-    yield "errors of faults", "; ".join(map(str, facts.get("errors") or []))
-    restarts = Counter(str(it["node"]) for it in facts.get("restarts") or [])
-    yield "ended and restarted", "; ".join(f"{node}: {count(n, 'time')}" for node, n in restarts.items())
-    yield "unexpected exits", "; ".join(words.compact(exit_) for exit_ in facts.get("exits") or [])
+    yield (
+        "unexpected exits",
+        "; ".join(words.compact(node_exit) for node_exit in run_details.get("exits") or []),
+    )
 
 
 def _plan(plan: dict[str, Any]) -> str:
-    said = {
+    settings = {
         name: ", ".join(map(str, value)) if isinstance(value, list) else value for name, value in plan.items()
     }
-    if "seed" in said:
-        said["seed"] = str(said["seed"])  # to be copied, so without commas
+    if "seed" in settings:
+        settings["seed"] = str(settings["seed"])  # to be copied, so without commas
     return "; ".join(
-        " ".join(words.figure(name, value)) for name, value in said.items() if value not in (None, "", {})
+        " ".join(words.figure(name, value)) for name, value in settings.items() if value not in (None, "", {})
     )
 
 
 def _machine(machine: dict[str, Any]) -> str:
+    parts = [_text(machine.get("name")), _text(machine.get("address"))]
+    if machine.get("python"):
+        parts.append(f"Python {machine['python']}, {'as' if machine.get('is_root') else 'not as'} root")
     lag_ns = machine.get("worst_lag_ns")
-    said = [
-        _text(machine.get("name")),
-        _text(machine.get("address")),
-        machine.get("python")
-        and f"Python {machine['python']}, {'as' if machine.get('is_root') else 'not as'} root",
-        isinstance(lag_ns, int) and lag_ns and f"stalled for at most {words.duration(lag_ns)}",
-        machine.get("lost") and f"lost: {machine['lost']}",
-    ]
-    return "; ".join(str(it) for it in said if it)
+    if isinstance(lag_ns, int) and lag_ns:
+        parts.append(f"stalled for at most {words.duration(lag_ns)}")
+    if machine.get("lost"):
+        parts.append(f"lost: {machine['lost']}")
+    return "; ".join(part for part in parts if part)
 
 
 def _dict(value: Any) -> dict[str, Any]:
@@ -113,8 +117,8 @@ def _host_lag(run: Run) -> str:
         return (
             "none over 5 ms was measured" if (run.path / "nodes" / "lag.jsonl").exists() else "not measured"
         )
-    worst = max(lag_ns for _, lag_ns in run.history.lag)
-    return f"at most {words.duration(worst)}; {count(len(run.history.lag), 'moment')} over 5 ms"
+    worst_ns = max(lag_ns for _, lag_ns in run.history.lag)
+    return f"at most {words.duration(worst_ns)}; {count(len(run.history.lag), 'moment')} over 5 ms"
 
 
 def began(meta: dict[str, Any]) -> str:
@@ -127,10 +131,10 @@ def began(meta: dict[str, Any]) -> str:
 
 def commit(meta: dict[str, Any]) -> tuple[str, str]:
     """Return the commit's short id, and whether the working tree differed from it."""
-    found = _dict(_dict(meta.get("host")).get("commit"))
-    if not found.get("id"):
+    details = _dict(_dict(meta.get("host")).get("commit"))
+    if not details.get("id"):
         return "unknown", "not a working tree"
-    return str(found["id"])[:10], "with uncommitted changes" if found.get("dirty") else "clean"
+    return str(details["id"])[:10], "with uncommitted changes" if details.get("dirty") else "clean"
 
 
 @dataclass(frozen=True, slots=True)
@@ -150,18 +154,17 @@ def files(path: Path, seen_from: Path) -> list[tuple[str, list[File]]]:
     """
     folders: dict[str, list[File]] = {}
     base = path if path.is_dir() else path.parent
-    for found in sorted(path.rglob("*"))[:MOST_FILES] if path.is_dir() else [path]:
-        name = found.relative_to(base)
-        if (
-            found.is_file()
-            and found.stat().st_size
-            and not name.name.startswith(".")
-            and str(name) != "report.html"
-        ):
-            parent = "" if len(name.parts) == 1 else str(name.parent)
-            link = Path(os.path.relpath(found, seen_from)).as_posix()
-            file = File(name.name, quote(link), _size(found.stat().st_size))
-            folders.setdefault(parent, []).append(file)
+    file_paths = sorted(path.rglob("*"))[:MOST_FILES] if path.is_dir() else [path]
+    for file_path in file_paths:
+        relative_path = file_path.relative_to(base)
+        is_temporary = relative_path.name.startswith(".")
+        is_this_page = str(relative_path) == "report.html"
+        if is_temporary or is_this_page or not file_path.is_file() or not file_path.stat().st_size:
+            continue
+        folder = "" if len(relative_path.parts) == 1 else str(relative_path.parent)
+        link = Path(os.path.relpath(file_path, seen_from)).as_posix()
+        file = File(relative_path.name, quote(link), _size(file_path.stat().st_size))
+        folders.setdefault(folder, []).append(file)
     return sorted(folders.items())
 
 

@@ -15,7 +15,7 @@ from markupsafe import Markup
 from crosswind.checkers.formats.bulk import collector_paused
 from crosswind.checkers.linearizability import NAME as LINEARIZABILITY
 from crosswind.checkers.runs.progress import has_leaders
-from crosswind.checkers.verdict import Validity, Verdict
+from crosswind.checkers.verdict import Anomaly, Validity, Verdict
 from crosswind.checkers.words import count
 from crosswind.reports import points, words
 from crosswind.reports.context import cause_since_ns
@@ -59,8 +59,10 @@ def render(run: Run, *, objects: Objects | None = None, into: Path | None = None
     objects: describes the objects that the operations act on, if the history is not from a built-in workload
     into:    the folder in which the page will be saved; None for the run's directory
     """
-    measured = measure(run.history, _dict(run.meta.get("time_zero")).get("monotonic_ns"), run.verdicts or ())
-    findings = find(measured, run.verdicts or ())
+    verdicts = run.verdicts or ()
+    time_zero_ns = _dict(run.meta.get("time_zero")).get("monotonic_ns")
+    measured = measure(run.history, time_zero_ns, verdicts)
+    findings = find(measured, verdicts)
     marks = [
         Mark(finding.time_ns, str(finding.number), f"{finding.at}: {finding.title}")
         for finding in findings
@@ -78,20 +80,12 @@ def render(run: Run, *, objects: Objects | None = None, into: Path | None = None
         reproduction=words.reproduction(run.meta),
         problem=measured.problem,
         findings=findings,
-        anomalies=counted(run.verdicts or ()),
-        listed=sum(len(verdict.anomalies) for verdict in run.verdicts or ()),
-        pictures=[
-            _pictures(
-                measured.of(finding.workload),
-                finding,
-                objects,
-                detailed=finding.number <= MOST_PICTURES,
-                ordered=objects is not None
-                or not ("model" in run.meta or measured.own_workload or finding.anomaly.kind == FAILED_CHECK),
-            )
-            for finding in findings
+        anomalies=counted(verdicts),
+        listed=sum(len(verdict.anomalies) for verdict in verdicts),
+        pictures=[_pictures(run, measured.of(finding.workload), finding, objects) for finding in findings],
+        outputs=[
+            excerpts(run, measured, _output_span(measured, finding)) for finding in findings[:MOST_PICTURES]
         ],
-        outputs=[excerpts(run, measured, _output_span(measured, it)) for it in findings[:MOST_PICTURES]],
         last_output=excerpts(run, measured, None) if run.validity is Validity.UNKNOWN else [],
         redirects=bool(measured.counts.get("redirected")),
         open_findings=OPEN_FINDINGS,
@@ -99,9 +93,9 @@ def render(run: Run, *, objects: Objects | None = None, into: Path | None = None
         most_rows=MOST_ROWS,
         most_consequences=MOST_CONSEQUENCES,
         readable=words.readable,
-        doubts=[v for v in run.verdicts or () if v.valid in (Validity.UNKNOWN, Validity.VACUOUS)],
-        warnings=[(v.name, warning) for v in run.verdicts or () for warning in v.warnings],
-        verdicts=sorted(run.verdicts or (), key=lambda verdict: _WORST_FIRST.index(verdict.valid)),
+        doubts=[verdict for verdict in verdicts if verdict.valid in (Validity.UNKNOWN, Validity.VACUOUS)],
+        warnings=[(verdict.name, warning) for verdict in verdicts for warning in verdict.warnings],
+        verdicts=sorted(verdicts, key=lambda verdict: _WORST_FIRST.index(verdict.valid)),
         evidence=_evidence,
         cluster=cluster_chart(measured, marks, scale) if measured.timed else None,
         legend=LEGEND,
@@ -165,42 +159,47 @@ def _output_span(measured: Measured, finding: Finding) -> tuple[int, int] | None
     return max(start_ns, measured.start_ns), min(end_ns, measured.end_ns)
 
 
-def _pictures(
-    measured: Measured, finding: Finding, objects: Objects | None, *, detailed: bool, ordered: bool
-) -> dict[str, Any]:
-    """Return the illustrations for a finding.
+def _pictures(run: Run, measured: Measured, finding: Finding, objects: Objects | None) -> dict[str, Any]:
+    """Return the illustrations for a finding, under the names that the template uses.
 
     These are the cluster's timeline, the merged event log, the Raft logs, a linearization, and the dependency cycle.
     """
-    cycle = picture(measured, finding.anomaly) if detailed else None
-    if not detailed or finding.time_ns is None:
+    has_pictures = finding.number <= MOST_PICTURES
+    cycle = picture(measured, finding.anomaly) if has_pictures else None
+    if not has_pictures or finding.time_ns is None:
         return {"lanes": None, "window": None, "logs": None, "order": [], "order_title": "", "cycle": cycle}
+
+    # A linearization needs a model of the objects. Without `objects`, there is one only for built-in workloads.
+    is_user_defined = "model" in run.meta or measured.own_workload or finding.anomaly.kind == FAILED_CHECK
+    anomaly = _anomaly_to_linearize(finding) if objects is not None or not is_user_defined else None
+    steps = partial_order(measured, anomaly, objects) if anomaly is not None else []
+    fitting_count = sum(not step.problem for step in steps)
+    left_out = max(0, fitting_count - MOST_STEPS)
+    # If all operations fit, the anomaly is about more than these, and their order would explain nothing.
+    shown_steps = steps[left_out:] if fitting_count < len(steps) else []
+    # The linearization gets a title if it belongs to a consequence with other operations than the finding's.
+    order_title = ""
+    if anomaly is not None and set(anomaly.ops).isdisjoint(finding.anomaly.ops):
+        order_title = " at ".join(filter(None, (anomaly.kind, measured.at(anomaly.time_ns or 0))))
+
     scale = TimeScale(*_span(measured, finding, finding.time_ns, BEFORE_NS), measured.start_ns)
     mark = Mark(finding.time_ns, str(finding.number), finding.title)
-    told = [
-        (finding.checker, finding.anomaly),
-        *((consequence.checker, consequence.anomaly) for consequence in finding.consequences),
-    ]
-    seen = [anomaly for checker, anomaly in told if checker == LINEARIZABILITY or anomaly is finding.anomaly]
-    judged = next((anomaly for anomaly in seen if ordered and len(anomaly.ops) > 1), None)
-    order = partial_order(measured, judged, objects) if judged is not None else []
-    fitting = sum(not step.problem for step in order)
-    if fitting == len(order):
-        order = []  # the anomaly is about more than these operations
-    left_out = max(0, fitting - MOST_STEPS)
-    shown = order[left_out:]
-    same = judged is not None and not set(judged.ops).isdisjoint(finding.anomaly.ops)
     return {
         "cycle": cycle,
         "lanes": cluster_chart(measured, [mark], scale, workers=False) if measured.nodes else None,
         "window": window(measured, finding),
         "logs": logs_at(measured, finding.anomaly),
-        "order": list(zip(shown, _bars([step.row for step in shown]), strict=True)),
+        "order": list(zip(shown_steps, _bars([step.row for step in shown_steps]), strict=True)),
         "left_out": left_out,
-        "order_title": ""
-        if same or judged is None
-        else " at ".join(filter(None, (judged.kind, measured.at(judged.time_ns or 0)))),
+        "order_title": order_title,
     }
+
+
+def _anomaly_to_linearize(finding: Finding) -> Anomaly | None:
+    """Return the finding's anomaly, or else a consequence that violates linearizability. It needs two operations."""
+    anomalies = [finding.anomaly]
+    anomalies += [effect.anomaly for effect in finding.consequences if effect.checker == LINEARIZABILITY]
+    return next((anomaly for anomaly in anomalies if len(anomaly.ops) > 1), None)
 
 
 def _may_fail_over(measured: Measured) -> bool:
@@ -208,49 +207,42 @@ def _may_fail_over(measured: Measured) -> bool:
 
 
 def _headline(run: Run, measured: Measured) -> str:
-    proven = sum(window.took_effect for window in measured.faults)
+    proven_count = sum(fault.took_effect for fault in measured.faults)
     covered = count(len(measured.table), "operation")
     if words.plan_of(run.meta):
         changes = count(leader_changes(run.history), "leader change")
-        faults = f"{count(proven, 'fault')} that took effect"
+        faults = f"{count(proven_count, 'fault')} that took effect"
         covered += f", {faults} and {changes}" if _may_fail_over(measured) else f" and {faults}"
     return words.headline(run.validity, run.verdicts or (), covered, str(run.meta.get("status", "")))
 
 
 def _figures(run: Run, measured: Measured) -> Iterator[tuple[str, str, str]]:
     """Yield (name, value, detail) for each key statistic that is shown below the report's banner."""
-    counts = measured.counts
-    yield (
-        "operations",
-        f"{len(measured.table):,}",
-        " · ".join(f"{n:,} {outcome}" for outcome, n in counts.items() if n),
-    )
+    outcome_counts = " · ".join(f"{calls:,} {outcome}" for outcome, calls in measured.counts.items() if calls)
+    yield "operations", f"{len(measured.table):,}", outcome_counts
+
+    # An imported history has no plan, and no proof of its faults.
     plan = words.plan_of(run.meta)
-    proven = sum(window.took_effect for window in measured.faults)
-    names = ", ".join(dict.fromkeys(window.nemesis for window in measured.faults))
-    if plan or measured.faults:
-        yield (
-            "faults",
-            f"{len(measured.faults):,}",
-            (f"{names}; {proven:,} took effect" if plan else names)
-            if measured.faults
-            else "none was injected",
-        )
+    if measured.faults:
+        detail = ", ".join(dict.fromkeys(fault.nemesis for fault in measured.faults))
+        if plan:
+            detail += f"; {sum(fault.took_effect for fault in measured.faults):,} took effect"
+        yield "faults", f"{len(measured.faults):,}", detail
+    elif plan:
+        yield "faults", "0", "none was injected"
     if plan and _may_fail_over(measured):
         yield "leader changes", f"{leader_changes(run.history):,}", "after the first leader"
     if measured.timed:
-        yield (
-            "duration",
-            words.duration(measured.duration_ns) if measured.duration_ns > LEAST_NS else "unknown",
-            environment.began(run.meta),
-        )
+        duration = words.duration(measured.duration_ns) if measured.duration_ns > LEAST_NS else "unknown"
+        yield "duration", duration, environment.began(run.meta)
+
     if not plan and "model" in run.meta:
         yield "judged as", words.compact(run.meta["model"]), words.compact(run.meta.get("options") or "")
         return
     system = plan.get("system") or "orchestrator"
     where = plan.get("cluster", "?") if system == "orchestrator" else system
-    shape = f"{words.compact(plan.get('workload', '?'))} on {words.compact(where)}"
-    yield "seed", words.compact(run.meta.get("seed")), shape
+    setup = f"{words.compact(plan.get('workload', '?'))} on {words.compact(where)}"
+    yield "seed", words.compact(run.meta.get("seed")), setup
     commit, detail = environment.commit(run.meta)
     if commit != "unknown":
         yield "commit", commit, detail
@@ -278,8 +270,8 @@ def _dict(value: Any) -> dict[str, Any]:
 
 def _evidence(verdict: Verdict) -> list[tuple[str, str]]:
     """Return a verdict's evidence as texts, such as ("bound", "15 s") for {"bound_s": 15}."""
-    shown = {name: value for name, value in verdict.evidence.items() if value not in (None, "", [], {})}
-    return [words.figure(name, value) for name, value in shown.items() if name != "own"]
+    evidence = {name: value for name, value in verdict.evidence.items() if value not in (None, "", [], {})}
+    return [words.figure(name, value) for name, value in evidence.items() if name != "own"]
 
 
 def _faults(measured: Measured) -> Iterator[dict[str, Any]]:

@@ -22,7 +22,7 @@ _HEAD_BYTES = 200
 
 
 @dataclass(frozen=True, slots=True)
-class Entry:
+class IndexEntry:
     """One run in the list. `validity` is None while it runs, or if it ended without a verdict."""
 
     validity: Validity | None
@@ -38,12 +38,12 @@ def write_index(runs: Path) -> Path:
     """Write the index of a folder of runs and return its path. It reads two small files of each run."""
     page = page_of("index.html", entries=list_runs(runs))
     path = runs / INDEX
-    part = runs / f".{INDEX}.{os.getpid()}.part"
-    part.write_text(page, encoding="utf-8", errors="backslashreplace")
-    return part.replace(path)
+    temporary_path = runs / f".{INDEX}.{os.getpid()}.part"
+    temporary_path.write_text(page, encoding="utf-8", errors="backslashreplace")
+    return temporary_path.replace(path)
 
 
-def list_runs(runs: Path) -> list[Entry]:
+def list_runs(runs: Path) -> list[IndexEntry]:
     """Return the folder's runs, newest first. Skip entries that are not runs, and runs that are being deleted."""
     entries = []
     for path in sorted(runs.iterdir(), reverse=True):
@@ -58,32 +58,32 @@ def list_runs(runs: Path) -> list[Entry]:
     return entries
 
 
-def _entry(path: Path, meta: dict[str, Any]) -> Entry:
+def _entry(path: Path, meta: dict[str, Any]) -> IndexEntry:
     plan = words.plan_of(meta)
     system = plan.get("system") or "orchestrator"
     where = f"{system} on {plan.get('cluster', '?')}" if system == "orchestrator" else str(system)
     bug = f", planted bug {plan['mutant']}" if plan.get("mutant") else ""
-    zero = meta.get("time_zero")
-    wall_ns = zero.get("wall_ns") if isinstance(zero, dict) else None
+    time_zero = meta.get("time_zero")
+    wall_ns = time_zero.get("wall_ns") if isinstance(time_zero, dict) else None
     began = (
         f"{datetime.fromtimestamp(wall_ns / 1e9, UTC):%Y-%m-%d %H:%M:%S}" if isinstance(wall_ns, int) else ""
     )
     nemeses = plan.get("nemeses")
-    return Entry(
-        _validity(path),
-        words.compact(where + bug),
-        words.compact(plan.get("workload", "")),
-        words.compact(", ".join(map(str, nemeses)) if isinstance(nemeses, list) else ""),
-        words.compact(meta.get("seed", "")),
-        began,
-        f"{quote(path.name)}/report.html" if (path / "report.html").exists() else "",
+    return IndexEntry(
+        validity=_validity(path),
+        system=words.compact(where + bug),
+        workload=words.compact(plan.get("workload", "")),
+        nemesis=words.compact(", ".join(map(str, nemeses)) if isinstance(nemeses, list) else ""),
+        seed=words.compact(meta.get("seed", "")),
+        began=began,
+        link=f"{quote(path.name)}/report.html" if (path / "report.html").exists() else "",
     )
 
 
 def _validity(path: Path) -> Validity | None:
     try:
         with (path / "results.json").open("rb") as file:
-            found = _VERDICT.search(file.read(_HEAD_BYTES))
-        return Validity(found[1].decode()) if found else None
+            match = _VERDICT.search(file.read(_HEAD_BYTES))
+        return Validity(match[1].decode()) if match else None
     except (OSError, ValueError):
         return None

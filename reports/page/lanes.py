@@ -8,6 +8,7 @@ from dataclasses import dataclass
 
 from markupsafe import Markup
 
+from crosswind.checkers.history import FaultWindow
 from crosswind.reports.measure import Measured, phases
 from crosswind.reports.page.svg import TimeScale, clipped, element, join, plot
 from crosswind.reports.spans import (
@@ -70,34 +71,37 @@ def cluster_chart(
 ) -> Chart | None:
     """Draw fault lanes, then a lane per node, then one per worker; None if there is nothing to show."""
     groups = [_fault_lanes(measured, scale), _node_lanes(measured, scale)]
-    groups += [_worker_lanes(measured, scale)] if workers else []
-    y = float(MARKS_HEIGHT)
-    placed = []
-    labels = []
+    if workers:
+        groups.append(_worker_lanes(measured, scale))
     if not any(groups):
         return None
+
+    # Stack the lanes from the top, with a gap after each group.
+    y = float(MARKS_HEIGHT)
+    lanes = []
+    labels = []
     for group in filter(None, groups):
         for lane in group:
-            placed.append(element("svg", lane.bars, y=f"{y:g}", width="100%", height=lane.height))
+            lanes.append(element("svg", lane.bars, y=f"{y:g}", width="100%", height=lane.height))
             labels.append(_label(lane.label, y + lane.height / 2, f"lane {lane.kind}"))
             y += lane.height
         y += 12
+
+    bottom = y - 4
     height = y + AXIS_HEIGHT - 6
-    body = [
-        grid(scale, MARKS_HEIGHT - 4, y - 4),
-        *placed,
-        _phases(measured, scale, y - 4),
-        axis(scale, y - 4),
-    ]
     picture = plot(
         height,
-        *body,
-        mark_lines(scale, marks, y - 4),
+        grid(scale, MARKS_HEIGHT - 4, bottom),
+        *lanes,
+        _phases(measured, scale, bottom),
+        axis(scale, bottom),
+        mark_lines(scale, marks, bottom),
         label="Faults and the states of the nodes over time",
     )
     gutter = element(
         "svg", *labels, width=GUTTER_WIDTH, height=f"{height:g}", class_="gutter", aria_hidden="true"
     )
+    # The legend lists only the classes of bars that the picture has.
     kinds = frozenset(re.findall(r'<g class="([a-z ]+)"', picture))
     return Chart(gutter, picture, scale.range_us, kinds)
 
@@ -119,29 +123,31 @@ def grid(scale: TimeScale, top: float, bottom: float) -> Markup:
 def axis(scale: TimeScale, y: float) -> Markup:
     """Draw the time axis, in seconds since the run began."""
     ticks = scale.ticks()
-    labels = [
-        element(
-            "text",
-            f"{label} s" if i + 1 == len(ticks) else label,
-            x=scale.x(ns),
-            y=f"{y + 16:g}",
-            text_anchor="start" if i == 0 else "middle" if scale.percent(ns) < 98 else "end",
-            class_="tick",
+    labels = []
+    for index, (ns, seconds) in enumerate(ticks):
+        # The labels at the ends of the axis must not stick out of the plot.
+        anchor = "middle"
+        if index == 0:
+            anchor = "start"
+        elif scale.percent(ns) >= 98:
+            anchor = "end"
+        text = f"{seconds} s" if index == len(ticks) - 1 else seconds
+        labels.append(
+            element("text", text, x=scale.x(ns), y=f"{y + 16:g}", text_anchor=anchor, class_="tick")
         )
-        for i, (ns, label) in enumerate(ticks)
-    ]
     return element("line", x1=0, x2="100%", y1=f"{y:g}", y2=f"{y:g}", class_="axis") + join(labels)
 
 
 def mark_lines(scale: TimeScale, marks: Sequence[Mark], bottom: float, top: float = 12) -> Markup:
     """Draw a line and a numbered flag at each mark; flags do not overlap."""
     parts = []
-    free = 0.0
+    free_from_px = 0.0
     for mark in sorted(marks, key=lambda mark: mark.time_ns):
-        at = scale.percent(mark.time_ns) * _PIXELS_A_PERCENT
-        place = max(at, free)
-        free = place + 20
-        x = round(place - at)
+        # A flag moves to the right of its line if the previous flag is in the way.
+        line_px = scale.percent(mark.time_ns) * _PIXELS_A_PERCENT
+        flag_px = max(line_px, free_from_px)
+        free_from_px = flag_px + 20
+        x = round(flag_px - line_px)
         inside = [
             element("title", mark.title),
             element("line", x1=0, x2=0, y1=top, y2=bottom),
@@ -158,34 +164,37 @@ def _phases(measured: Measured, scale: TimeScale, bottom: float) -> Markup:
     The phase's name goes into the lowest of three rows that has room. If none has, only the tooltip shows the name.
     """
     parts = []
-    free_from = [-1.0, -1.0, -1.0]
+    # For each row, where its last name ends. All these positions are percentages of the plot's width.
+    row_ends = [-1.0, -1.0, -1.0]
     for name, ns in phases(measured.history).items():
         if not scale.overlaps(ns, ns):
             continue
-        at = scale.percent(ns)
-        wide = (len(name) + 1) / CHARACTERS_A_PERCENT
-        begins = at - wide if at + wide > 100 else at
-        row = next((row for row, free in enumerate(free_from) if begins > free), None)
+        line_at = scale.percent(ns)
+        name_width = (len(name) + 1) / CHARACTERS_A_PERCENT
+        fits_right = line_at + name_width <= 100
+        name_at = line_at if fits_right else line_at - name_width
+        row = next((row for row, row_end in enumerate(row_ends) if name_at > row_end), None)
+
         y = MARKS_HEIGHT - 10 - 15 * (row or 0)
         inside = [
             element("title", f"{name}: {measured.at(ns)}"),
             element("line", x1=scale.x(ns), x2=scale.x(ns), y1=y - 9, y2=f"{bottom:g}"),
         ]
         if row is not None:
-            free_from[row] = begins + wide
-            anchor, dx = ("start", 4) if begins == at else ("end", -4)
+            row_ends[row] = name_at + name_width
+            anchor, dx = ("start", 4) if fits_right else ("end", -4)
             inside.append(element("text", name, x=scale.x(ns), dx=dx, y=y, text_anchor=anchor))
         parts.append(element("g", *inside, class_="phase"))
     return join(parts)
 
 
 def _bar(
-    scale: TimeScale, span: Span, rows: tuple[float, float], class_: str, title: str, *, label: str = ""
+    scale: TimeScale, span: Span, y_range: tuple[float, float], class_: str, title: str, *, label: str = ""
 ) -> Markup:
-    """Draw a bar with a tooltip, and with its label if that fits."""
+    """Draw a bar with a tooltip, and with its label if that fits. y_range: its top and bottom within the lane"""
     if not scale.overlaps(span.start_ns, span.end_ns):
         return Markup("")
-    top, bottom = rows
+    top, bottom = y_range
     inside = [element("title", title), element("rect", width="100%", height="100%", rx=2)]
     if _fits(scale, span, label):
         inside.append(element("text", label, x=6, y="50%", dy="0.35em"))
@@ -207,77 +216,90 @@ def between(measured: Measured, start_ns: int, end_ns: int) -> str:
 
 
 def _fault_lanes(measured: Measured, scale: TimeScale) -> list[Lane]:
+    """Return a lane for each kind of fault that is visible on the time axis."""
+    visible_faults = [
+        fault for fault in measured.faults if scale.overlaps(fault.inject_ns, fault_end_ns(measured, fault))
+    ]
     lanes = []
-    shown = [w for w in measured.faults if scale.overlaps(w.inject_ns, fault_end_ns(measured, w))]
-    for name in dict.fromkeys(window.nemesis for window in shown):
-        bars = []
-        for window in (w for w in shown if w.nemesis == name):
-            span = Span(window.inject_ns, fault_end_ns(measured, window), "fault")
-            proof = "" if window.took_effect else "; no proof that it took effect"
-            nodes = ", ".join(window.nodes) or "no node"
-            title = (
-                f"{name} {window.target} on {nodes}, {between(measured, span.start_ns, span.end_ns)}{proof}"
-            )
-            class_ = "fault" if window.took_effect else "fault unproven"
-            bars.append(_bar(scale, span, (3, 21), class_, title, label=window.target))
+    for name in dict.fromkeys(fault.nemesis for fault in visible_faults):
+        bars = [_fault_bar(measured, scale, fault) for fault in visible_faults if fault.nemesis == name]
         lanes.append(Lane(name, 24, join(bars), "fault"))
     return lanes
 
 
+def _fault_bar(measured: Measured, scale: TimeScale, fault: FaultWindow) -> Markup:
+    span = Span(fault.inject_ns, fault_end_ns(measured, fault), "fault")
+    nodes = ", ".join(fault.nodes) or "no node"
+    title = f"{fault.nemesis} {fault.target} on {nodes}, {between(measured, span.start_ns, span.end_ns)}"
+    if not fault.took_effect:
+        title += "; no proof that it took effect"
+    class_ = "fault" if fault.took_effect else "fault unproven"
+    return _bar(scale, span, (3, 21), class_, title, label=fault.target)
+
+
 def _node_lanes(measured: Measured, scale: TimeScale) -> list[Lane]:
-    won = leaderships(measured.history)
-    winners = {leader.term: leader.node for leader in won}
-    rivals = {leader.term for leader in won if leader.node != winners[leader.term]}
+    """Return a lane with each node's roles and faults, followed by a lane with its versions if these are known."""
+    elections = leaderships(measured.history)
+    last_leader_of_term = {election.term: election.node for election in elections}
+    terms_with_two_leaders = {
+        election.term for election in elections if election.node != last_leader_of_term[election.term]
+    }
+
     lanes = []
     for node in nodes_of(measured.history):
-        bars = [_role_bar(measured, scale, span, rivals) for span in role_spans(measured, node)]
-        # The roles say already when it was down.
+        bars = [
+            _role_bar(measured, scale, span, terms_with_two_leaders) for span in role_spans(measured, node)
+        ]
+        # The roles already show when the node was down.
         spans = [span for span in fault_spans(measured, node) if span.state != "down"]
-        for span, title in _said(measured, node, spans, " by a fault"):
-            bars.append(
-                _bar(scale, span, (22, 28) if span.state == "paused" else (29, 32), span.state, title)
-            )
+        for span, title in _with_tooltips(measured, node, spans, " by a fault"):
+            y_range = (22, 28) if span.state == "paused" else (29, 32)
+            bars.append(_bar(scale, span, y_range, span.state, title))
         lanes.append(Lane(node, 36, join(bars), "node"))
-        if versions := version_spans(measured, node):
-            bars = [
-                _bar(scale, span, (0, 16), "version" + " newest" * is_newest, title, label=span.state)
-                for span, is_newest in versions
-                for title in [
-                    f"{node} ran version {span.state}, {between(measured, span.start_ns, span.end_ns)}"
-                ]
-            ]
-            lanes.append(Lane("version", 24, join(bars), "worker"))
+
+        version_bars = []
+        for span, is_newest in version_spans(measured, node):
+            title = f"{node} ran version {span.state}, {between(measured, span.start_ns, span.end_ns)}"
+            class_ = "version newest" if is_newest else "version"
+            version_bars.append(_bar(scale, span, (0, 16), class_, title, label=span.state))
+        if version_bars:
+            lanes.append(Lane("version", 24, join(version_bars), "worker"))
     return lanes
 
 
-def _role_bar(measured: Measured, scale: TimeScale, span: Span, rivals: set[int]) -> Markup:
-    term = "" if span.term is None else f" of term {span.term}"
-    rival = span.state == "leader" and span.term in rivals
-    title = f"{span.state}{term}, {between(measured, span.start_ns, span.end_ns)}"
-    title += "; another node was leader of the same term" if rival else ""
-    term_label = "" if span.term is None else f"term {span.term}"
-    label = span.state if span.term is None else term_label
-    if span.term is not None and not _fits(scale, span, label):
-        label = str(span.term)
-    return _bar(scale, span, (4, 28), f"{span.state}{' rival' if rival else ''}", title, label=label)
+def _role_bar(measured: Measured, scale: TimeScale, span: Span, terms_with_two_leaders: set[int]) -> Markup:
+    label = span.state
+    title = span.state
+    if span.term is not None:
+        title += f" of term {span.term}"
+        label = f"term {span.term}"
+        if not _fits(scale, span, label):
+            label = str(span.term)
+    title += f", {between(measured, span.start_ns, span.end_ns)}"
+
+    class_ = span.state
+    if span.state == "leader" and span.term in terms_with_two_leaders:
+        title += "; another node was leader of the same term"
+        class_ += " rival"
+    return _bar(scale, span, (4, 28), class_, title, label=label)
 
 
 def _worker_lanes(measured: Measured, scale: TimeScale) -> list[Lane]:
     lanes = []
     for worker in workers_of(measured.history):
         bars = [
-            _bar(scale, span, (3, 15), f"worker {'online' if span.state == 'online' else 'offline'}", said)
-            for span, said in _said(measured, worker, worker_spans(measured, worker), "")
+            _bar(scale, span, (3, 15), f"worker {'online' if span.state == 'online' else 'offline'}", title)
+            for span, title in _with_tooltips(measured, worker, worker_spans(measured, worker), "")
         ]
         bars += [
-            _bar(scale, span, (15, 17), "touched", said)
-            for span, said in _said(measured, worker, fault_spans(measured, worker), " by a fault")
+            _bar(scale, span, (15, 17), "touched", title)
+            for span, title in _with_tooltips(measured, worker, fault_spans(measured, worker), " by a fault")
         ]
         lanes.append(Lane(worker, 18, join(bars), "worker"))
     return lanes
 
 
-def _said(measured: Measured, name: str, spans: Sequence[Span], why: str) -> list[tuple[Span, str]]:
+def _with_tooltips(measured: Measured, name: str, spans: Sequence[Span], why: str) -> list[tuple[Span, str]]:
     """Return each span with its tooltip."""
     return [
         (span, f"{name} {span.state}{why}, {between(measured, span.start_ns, span.end_ns)}") for span in spans

@@ -17,12 +17,12 @@ from crosswind.reports.measure import Measured
 from crosswind.reports.rows import Row, call_row
 
 # The search gives up after this many configurations: then no order is shown, since a longer one may fit.
-_MOST = 20_000
-_MOST_OPERATIONS = 60
+_MAX_CONFIGURATIONS = 20_000
+_MAX_OPERATIONS = 60
 
 
 @dataclass(frozen=True, slots=True)
-class Step:
+class LinearizationStep:
     """One operation of a linearization, or an operation that does not fit into it.
 
     state:       the object's state after the operation
@@ -48,66 +48,88 @@ class Objects:
     keyed: bool | None = None
 
 
-def partial_order(measured: Measured, anomaly: Anomaly, objects_of: Objects | None = None) -> list[Step]:
+def partial_order(
+    measured: Measured, anomaly: Anomaly, objects_of: Objects | None = None
+) -> list[LinearizationStep]:
     """Return the longest valid linearization of an anomaly's operations, followed by the operations that do not fit.
 
     The writes whose values these operations read are included. The result is empty unless all act on one object.
 
     objects_of: None for a Crosswind run, which uses lists and registers with keys
     """
-    named = [call for call in measured.calls if call.invoke.index in anomaly.ops]
-    calls = (
-        _with_sources(measured, named) if objects_of is None else {call.invoke.index: call for call in named}
-    )
-    if not 1 < len(calls) <= _MOST_OPERATIONS:
-        return []
+    calls = {call.invoke.index: call for call in measured.calls if call.invoke.index in anomaly.ops}
     if objects_of is None:
+        calls = _with_sources(measured, list(calls.values()))
         objects_of = Objects(APPEND if any(map(_is_list, calls.values())) else CAS_REGISTER, keyed=True)
+    if not 1 < len(calls) <= _MAX_OPERATIONS:
+        return []
+
     model = objects_of.model
     nil_is_unrecorded = measured.history.facts.get("nil_reads") == "unrecorded"
     try:
-        found = objects(
+        by_object = objects(
             model, list(calls.values()), keyed=objects_of.keyed, nil_is_unrecorded=nil_is_unrecorded
         )
     except HistoryError:
         return []
-    if len(found) != 1:
+    if len(by_object) != 1:
         return []
-    (operations,) = found.values()
+    (operations,) = by_object.values()
     order = _longest(model, operations)
     if order is None:
         return []
+
     state: Any = model.initial
     steps = []
-    for at in order:
-        state = model.step(state, operations[at])
-        steps.append(Step(call_row(measured, calls[operations[at].index]), _shown(state)))
-    left = [at for at in range(len(operations)) if at not in order and not operations[at].crashed]
-    left.sort(key=lambda at: operations[at].returned)
-    for at in left:
-        problem = _problem(model, operations[at], state)
-        comes_later = operations[at].invoked > operations[left[0]].returned
+    for position in order:
+        operation = operations[position]
+        state = model.step(state, operation)
+        steps.append(LinearizationStep(call_row(measured, calls[operation.index]), _shown(state)))
+
+    # An operation with an unknown outcome need not take effect, so it cannot be a misfit.
+    misfits = [
+        operation
+        for position, operation in enumerate(operations)
+        if position not in order and not operation.crashed
+    ]
+    misfits.sort(key=lambda operation: operation.returned)
+    for operation in misfits:
+        problem = _problem(model, operation, state)
+        comes_later = operation.invoked > misfits[0].returned
         steps.append(
-            Step(call_row(measured, calls[operations[at].index]), _shown(state), problem, comes_later)
+            LinearizationStep(call_row(measured, calls[operation.index]), _shown(state), problem, comes_later)
         )
     return steps
 
 
-def _with_sources(measured: Measured, named: Sequence[Call]) -> dict[int, Call]:
-    """Return the operations in `named`, plus the writes of the values that they read, keyed by history index."""
-    values = {_key(call): set[str]() for call in named}
-    for call in named:
+def _with_sources(measured: Measured, calls: Sequence[Call]) -> dict[int, Call]:
+    """Return the given operations, plus the writes of the values that they read, keyed by history index."""
+    # {key: the values that were read}. Both are stored as their repr, since they may be unhashable.
+    values_read = {_key(call): set[str]() for call in calls}
+    for call in calls:
         if call.invoke.f == "read" and call.type == "ok" and call.completion is not None:
-            value = call.completion.value
-            seen = value[-1] if isinstance(value, list) and value else None
-            values[_key(call)] |= set(map(repr, seen if isinstance(seen, list) else [seen]))
-    found = {call.invoke.index: call for call in named}
-    for call in measured.calls if any(values.values()) else ():
-        written = call.invoke.value[-1] if isinstance(call.invoke.value, list) and call.invoke.value else None
-        written = written[-1] if call.invoke.f == "cas" and isinstance(written, list) and written else written
-        if call.invoke.f != "read" and repr(written) in values.get(_key(call), ()):
-            found[call.invoke.index] = call
-    return dict(sorted(found.items()))
+            result = _last_item(call.completion.value)
+            values_read[_key(call)] |= set(map(repr, result if isinstance(result, list) else [result]))
+
+    calls_by_index = {call.invoke.index: call for call in calls}
+    if any(values_read.values()):
+        for call in measured.calls:
+            if call.invoke.f != "read" and repr(_written_value(call)) in values_read.get(_key(call), ()):
+                calls_by_index[call.invoke.index] = call
+    return dict(sorted(calls_by_index.items()))
+
+
+def _last_item(value: Any) -> Any:
+    """Return what follows the key in a value of the form [key, …], or None if the value has another form."""
+    return value[-1] if isinstance(value, list) and value else None
+
+
+def _written_value(call: Call) -> Any:
+    argument = _last_item(call.invoke.value)
+    # The argument of a compare-and-set is [old value, new value].
+    if call.invoke.f == "cas" and isinstance(argument, list) and argument:
+        return argument[-1]
+    return argument
 
 
 def _key(call: Call) -> str:
@@ -116,37 +138,38 @@ def _key(call: Call) -> str:
 
 
 def _is_list(call: Call) -> bool:
-    done = call.completion
-    return call.invoke.f == "append" or (
-        done is not None
-        and isinstance(done.value, list)
-        and bool(done.value)
-        and isinstance(done.value[-1], list)
-    )
+    """Tell whether an operation acts on a list, as opposed to a register."""
+    if call.invoke.f == "append":
+        return True
+    return call.completion is not None and isinstance(_last_item(call.completion.value), list)
 
 
 def _longest(model: Model, operations: Sequence[Operation]) -> list[int] | None:
     """Return the longest valid linearization, found by depth-first search, or None if the search hits its limit."""
-    best: list[int] = []
-    seen: set[tuple[int, Any]] = set()
+    longest_order: list[int] = []
+    # A configuration is (a bit mask of the operations that are linearized, the object's state).
+    visited: set[tuple[int, Any]] = set()
     stack: list[tuple[int, Any, tuple[int, ...]]] = [(0, model.initial, ())]
     while stack:
-        if len(seen) == _MOST:
+        if len(visited) == _MAX_CONFIGURATIONS:
             return None
-        done, state, order = stack.pop()
-        if (done, state) in seen:
+        done_mask, state, order = stack.pop()
+        if (done_mask, state) in visited:
             continue
-        seen.add((done, state))
-        if len(order) > len(best):
-            best = list(order)
-        left = [at for at in range(len(operations)) if not done >> at & 1]
-        until = min((operations[at].returned for at in left), default=0)
-        for at in reversed(left):
-            if operations[at].invoked < until or operations[at].returned == until:
-                after = model.step(state, operations[at])
-                if after is not IMPOSSIBLE:
-                    stack.append((done | 1 << at, after, (*order, at)))
-    return best
+        visited.add((done_mask, state))
+        if len(order) > len(longest_order):
+            longest_order = list(order)
+
+        # An operation may come next only if no remaining operation returned before it was invoked.
+        remaining = [position for position in range(len(operations)) if not done_mask & (1 << position)]
+        first_return = min((operations[position].returned for position in remaining), default=0)
+        for position in reversed(remaining):
+            operation = operations[position]
+            if operation.invoked < first_return or operation.returned == first_return:
+                next_state = model.step(state, operation)
+                if next_state is not IMPOSSIBLE:
+                    stack.append((done_mask | (1 << position), next_state, (*order, position)))
+    return longest_order
 
 
 def _problem(model: Model, operation: Operation, state: Any) -> str:
@@ -155,18 +178,25 @@ def _problem(model: Model, operation: Operation, state: Any) -> str:
     if model.step(state, operation) is not IMPOSSIBLE:
         return "it fits the state, but not the times of the other operations"
     if operation.f == "read" and isinstance(state, (tuple, frozenset)):
-        seen = list(result or ())
-        lacks = [element for element in state if element not in seen]
-        extra = [element for element in seen if element not in state]
-        said = [f"its result lacks {_few(lacks)}"] if lacks else []
-        said += [f"its result also has {_few(extra)}"] if extra else []
-        twice = [element for at, element in enumerate(seen) if element in seen[:at]]
-        said += [f"its result has {_few(twice)} twice"] if twice else []
-        return "; ".join(said) or "its result has the elements in another order"
+        return _problem_of_elements(list(result or ()), state)
     if operation.f == "read":
         return f"it returned {words.compact(result)}, but the value is {words.compact(state)}"
     what = "" if result is None or operation.f in ("cas", "miss") else f" {words.compact(result)}"
     return f"its result{what} is impossible in the state {_shown(state)}"
+
+
+def _problem_of_elements(read_elements: list[Any], state: tuple[Any, ...] | frozenset[Any]) -> str:
+    """Say how the elements that a read returned differ from those of a list or set."""
+    problems = []
+    if missing := [element for element in state if element not in read_elements]:
+        problems.append(f"its result lacks {_few(missing)}")
+    if extra := [element for element in read_elements if element not in state]:
+        problems.append(f"its result also has {_few(extra)}")
+    if duplicates := [
+        element for index, element in enumerate(read_elements) if element in read_elements[:index]
+    ]:
+        problems.append(f"its result has {_few(duplicates)} twice")
+    return "; ".join(problems) or "its result has the elements in another order"
 
 
 def _few(elements: Sequence[Any]) -> str:

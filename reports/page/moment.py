@@ -5,6 +5,7 @@ from __future__ import annotations
 from bisect import bisect_right
 from collections.abc import Sequence
 from dataclasses import dataclass, field
+from itertools import chain
 from typing import Any
 
 from crosswind.checkers.raft.node_log import NodeLog
@@ -91,43 +92,68 @@ def window(measured: Measured, finding: Finding) -> Window | None:
         return None
     moment_ns = finding.time_ns
     anomaly = finding.anomaly
-    listed = decisive = {_id(event) for event in anomaly.events}
     events = list(measured.events)
+    decisive_ids = {_event_id(event) for event in anomaly.events}
     if events and not any(event.get("time_ns") == moment_ns for event in anomaly.events):
-        # No node logged anything at this moment.
+        # No node logged anything at this moment, so add an event that stands for the anomaly itself.
         node = finding.nodes[0] if finding.nodes else "clients"
-        itself = {"event": "anomaly", "node": node, "time_ns": moment_ns, "message": finding.title}
-        decisive = {_id(itself)}
-        events.insert(bisect_right(events, moment_ns, key=lambda event: event["time_ns"]), itself)
+        stand_in = {"event": "anomaly", "node": node, "time_ns": moment_ns, "message": finding.title}
+        decisive_ids = {_event_id(stand_in)}
+        events.insert(bisect_right(events, moment_ns, key=lambda event: event["time_ns"]), stand_in)
+
     indices = log_indices(anomaly)[:1]
-    groups: list[list[Event]] = []
-    exists = False
+    groups = _grouped_by_step(_relevant_events(events, anomaly, moment_ns, indices))
+    if not groups:
+        return None
+    lines = [_line(measured, moment_ns, group, decisive_ids, indices) for group in groups]
+    lines_before = bisect_right([group[0]["time_ns"] for group in groups], moment_ns)
+    shown_positions = _lines_to_show(lines, lines_before)
+    shown_before = sum(position < lines_before for position in shown_positions)
+    return Window(
+        [lines[position] for position in shown_positions], before=lines_before - shown_before, after=0
+    )
+
+
+def _relevant_events(
+    events: Sequence[Event], anomaly: Anomaly, moment_ns: int, indices: Sequence[int]
+) -> list[Event]:
+    """Return the events near the moment, those that the anomaly lists, and earlier ones that involve its log entry."""
+    listed_ids = {_event_id(event) for event in anomaly.events}
+    relevant_events = []
+    entry_exists = False
     for event in events:
-        near = moment_ns - BEFORE_NS <= event["time_ns"] <= moment_ns + AFTER_NS
         # What nodes deleted before any of them had the entry has nothing to do with it.
-        concerns = _touches(event, indices) and (exists or event["event"] != "truncate")
-        exists |= concerns
-        if not (near or _id(event) in listed or (event["time_ns"] <= moment_ns and concerns)):
-            continue
-        last = groups[-1] if groups else []
-        if last and _same_step(last[-1], event):
-            last.append(event)
+        involves_entry = _touches(event, indices) and (entry_exists or event["event"] != "truncate")
+        if involves_entry:
+            entry_exists = True
+        is_near = moment_ns - BEFORE_NS <= event["time_ns"] <= moment_ns + AFTER_NS
+        if is_near or _event_id(event) in listed_ids or (involves_entry and event["time_ns"] <= moment_ns):
+            relevant_events.append(event)
+    return relevant_events
+
+
+def _grouped_by_step(events: Sequence[Event]) -> list[list[Event]]:
+    """Group consecutive events that one node wrote in one step."""
+    groups: list[list[Event]] = []
+    for event in events:
+        if groups and _same_step(groups[-1][-1], event):
+            groups[-1].append(event)
         else:
             groups.append([event])
-    lines = [_line(measured, moment_ns, group, decisive, indices) for group in groups]
-    split = bisect_right([group[0]["time_ns"] for group in groups], moment_ns)
-    kept = _kept(lines, split)
-    return Window([lines[at] for at in kept], split - sum(at < split for at in kept), 0) if lines else None
+    return groups
 
 
-def _kept(lines: Sequence[Line], split: int) -> list[int]:
-    """Return the indices of the lines to show: the lines about the anomaly, and the lines closest to it in time."""
-    marked = {at for at, line in enumerate(lines) if line.decisive or line.related}
-    near = set(range(max(0, split - MOST_BEFORE), min(len(lines), split + MOST_AFTER)))
-    return sorted(near | set(sorted(marked)[-MOST_BEFORE:]))
+def _lines_to_show(lines: Sequence[Line], lines_before: int) -> list[int]:
+    """Return the positions of the lines about the anomaly, and of the lines closest to it in time.
+
+    lines_before: how many lines are not later than the anomaly
+    """
+    marked_positions = [position for position, line in enumerate(lines) if line.decisive or line.related]
+    near_positions = range(max(0, lines_before - MOST_BEFORE), min(len(lines), lines_before + MOST_AFTER))
+    return sorted({*near_positions, *marked_positions[-MOST_BEFORE:]})
 
 
-def _id(event: Event) -> tuple[Any, Any, Any]:
+def _event_id(event: Event) -> tuple[Any, Any, Any]:
     return event.get("node"), event.get("boot"), event.get("seq")
 
 
@@ -150,30 +176,31 @@ def _line(
     measured: Measured,
     moment_ns: int,
     group: Sequence[Event],
-    decisive: set[tuple[Any, Any, Any]],
+    decisive_ids: set[tuple[Any, Any, Any]],
     indices: Sequence[int],
 ) -> Line:
+    """Turn the events of one step of a node into a line of the merged log."""
     ns = group[0]["time_ns"]
     node = str(group[0].get("node"))
     offset_ns = ns - moment_ns
     sign = "−" if offset_ns < 0 else "+"
     return Line(
-        measured.at(ns),
-        f"{sign}{words.duration(abs(offset_ns))}" if offset_ns else "0",
-        words.compact(node),
-        measured.nodes.index(node) if node in measured.nodes else 0,
-        _together(group),
-        any(_id(event) in decisive for event in group),
-        any(event.get("event") == "truncate" or _touches(event, indices) for event in group),
+        at=measured.at(ns),
+        offset=f"{sign}{words.duration(abs(offset_ns))}" if offset_ns else "0",
+        node=words.compact(node),
+        place=measured.nodes.index(node) if node in measured.nodes else 0,
+        text=_describe_group(group),
+        decisive=any(_event_id(event) in decisive_ids for event in group),
+        related=any(event.get("event") == "truncate" or _touches(event, indices) for event in group),
     )
 
 
-def _together(group: Sequence[Event]) -> str:
+def _describe_group(group: Sequence[Event]) -> str:
     """Describe a group of events that a node logged in one step. If there are many, omit the middle ones."""
-    said = [words.describe_event(event) for event in group]
-    if len(said) > 6:
-        said[3:-2] = [f"… {len(said) - 5} more …"]
-    return "; ".join(said)
+    descriptions = [words.describe_event(event) for event in group]
+    if len(descriptions) > 6:
+        descriptions[3:-2] = [f"… {len(descriptions) - 5} more …"]
+    return "; ".join(descriptions)
 
 
 def logs_at(measured: Measured, anomaly: Anomaly) -> Logs | None:
@@ -185,20 +212,21 @@ def logs_at(measured: Measured, anomaly: Anomaly) -> Logs | None:
     nodes = measured.nodes
     if anomaly.time_ns is None or not indices or not nodes:
         return None
-    states = [_state(measured, node, anomaly.time_ns) for node in nodes]
-    last = max(max(state.log.last_index, state.applied) for state in states)
-    focus = indices[0]
-    differing = [i for i in range(max(1, focus - _AROUND), focus + 1) if len(_terms(states, i)) > 1]
-    focus = min(differing, default=focus)
+    states = [_replay(measured, node, anomaly.time_ns) for node in nodes]
+    last_index = max(max(state.log.last_index, state.applied) for state in states)
+    anomaly_index = indices[0]
+    candidates = range(max(1, anomaly_index - _AROUND), anomaly_index + 1)
+    centre = next((index for index in candidates if len(_terms(states, index)) > 1), anomaly_index)
+
     rows = []
-    for index in range(max(1, focus - _AROUND), min(last, focus + _AROUND) + 1):
+    for index in range(max(1, centre - _AROUND), min(last_index, centre + _AROUND) + 1):
         differs = len(_terms(states, index)) > 1
         rows.append((index, [_cell(state, index, differs=differs) for state in states]))
     return Logs(measured.at(anomaly.time_ns), [words.compact(node) for node in nodes], rows) if rows else None
 
 
 @dataclass(slots=True)
-class _State:
+class _NodeState:
     """A node's log, commit index and applied index at one moment.
 
     terms:   {log index: term} for the entries that the node has applied
@@ -212,15 +240,15 @@ class _State:
     deleted: dict[int, int | None] = field(default_factory=dict)
 
 
-def _state(measured: Measured, node: str, until_ns: int) -> _State:
+def _replay(measured: Measured, node: str, until_ns: int) -> _NodeState:
     """Replay a node's events up to a moment."""
-    state = _State()
-    for event in (event for boot in measured.history.events.get(node, ()) for event in boot):
+    state = _NodeState()
+    for event in chain.from_iterable(measured.history.events.get(node, ())):
         if event["time_ns"] > until_ns:
             break
         if event["event"] == "truncate":
-            gone = range(event["from_index"], state.log.last_index + 1)
-            state.deleted |= {index: state.log.term(index) for index in gone}
+            deleted_indices = range(event["from_index"], state.log.last_index + 1)
+            state.deleted |= {index: state.log.term(index) for index in deleted_indices}
         state.log.take(event)
         if event["event"] == "boot":
             state.commit = state.applied = event.get("base_index", 0)
@@ -232,20 +260,23 @@ def _state(measured: Measured, node: str, until_ns: int) -> _State:
     return state
 
 
-def _terms(states: Sequence[_State], index: int) -> set[int]:
+def _terms(states: Sequence[_NodeState], index: int) -> set[int]:
     """Return the set of terms that the nodes have at a log index, either in their logs or in their applied entries."""
-    found = {state.log.term(index) for state in states} | {state.terms.get(index) for state in states}
-    return {term for term in found if term is not None}
+    terms = {state.log.term(index) for state in states} | {state.terms.get(index) for state in states}
+    return {term for term in terms if term is not None}
 
 
-def _cell(state: _State, index: int, *, differs: bool) -> Cell:
+def _cell(state: _NodeState, index: int, *, differs: bool) -> Cell:
     term = state.log.term(index)
     if index < state.log.base_index:
         return Cell("in its snapshot", "missing", differs=False)
     if term is None:
-        deleted = index in state.deleted
-        applied = index in state.terms
-        text = f"deleted (term {state.deleted[index]})" if deleted else "missing" if applied else "—"
-        return Cell(text, "missing", deleted or applied)
-    reached = "applied" if index <= state.applied else "committed" if index <= state.commit else "held"
-    return Cell(f"term {term}", reached, differs)
+        if index in state.deleted:
+            return Cell(f"deleted (term {state.deleted[index]})", "missing", differs=True)
+        if index in state.terms:
+            # The node has applied the entry, but its log lacks it.
+            return Cell("missing", "missing", differs=True)
+        return Cell("—", "missing", differs=False)
+    if index <= state.applied:
+        return Cell(f"term {term}", "applied", differs)
+    return Cell(f"term {term}", "committed" if index <= state.commit else "held", differs)

@@ -12,7 +12,7 @@ from crosswind.reports.page.operations import differences, packed
 from crosswind.reports.spans import Span, fault_end_ns, fault_spans, role_spans
 
 # Commit indices are kept at so many moments at most; the last one of each is shown.
-_MOST_MOMENTS = 4_000
+_MAX_MOMENTS = 4_000
 
 
 def embedded(measured: Measured) -> str:
@@ -28,7 +28,7 @@ def embedded(measured: Measured) -> str:
     if not names or not measured.timed or not (measured.history.events or measured.history.observations):
         return ""
 
-    def us(ns: int) -> int:
+    def to_us(ns: int) -> int:
         return (ns - measured.start_ns) // 1000
 
     kinds = measured.history.facts.get("roles") or {}
@@ -36,9 +36,9 @@ def embedded(measured: Measured) -> str:
         {
             "name": words.visible(name),
             "kind": kinds.get(name) if len(set(kinds.values())) > 1 else None,
-            "roles": [[us(ns), state, term] for ns, state, term in _roles(role_spans(measured, name))],
+            "roles": [[to_us(ns), state, term] for ns, state, term in _roles(role_spans(measured, name))],
             "paused": [
-                [us(span.start_ns), us(span.end_ns)]
+                [to_us(span.start_ns), to_us(span.end_ns)]
                 for span in fault_spans(measured, name)
                 if span.state == "paused"
             ],
@@ -46,39 +46,45 @@ def embedded(measured: Measured) -> str:
         }
         for name in names
     ]
-    place = {name: at for at, name in enumerate(names)}
+
+    node_index = {name: index for index, name in enumerate(names)}
     cuts = []
     faults = []
     for fault in measured.faults:
-        since = us(fault.inject_ns)
-        until = us(fault_end_ns(measured, fault))
-        links = [[place[a], place[b]] for a, b in _links_cut(fault) if a in place and b in place]
+        since_us = to_us(fault.inject_ns)
+        until_us = to_us(fault_end_ns(measured, fault))
+        links = [
+            [node_index[source], node_index[target]]
+            for source, target in _links_cut(fault)
+            if source in node_index and target in node_index
+        ]
         if links:
-            cuts.append([us(fault.injected_ns), until, links])
-        on = f" on {', '.join(fault.nodes)}" if 0 < len(fault.nodes) < len(names) else ""
-        faults.append([since, until, words.visible(f"{fault.nemesis} {fault.target}{on}")])
-    return packed({"nodes": nodes, "cuts": cuts, "faults": faults, "end": us(measured.end_ns)})
+            cuts.append([to_us(fault.injected_ns), until_us, links])
+        where = f" on {', '.join(fault.nodes)}" if 0 < len(fault.nodes) < len(names) else ""
+        faults.append([since_us, until_us, words.visible(f"{fault.nemesis} {fault.target}{where}")])
+    return packed({"nodes": nodes, "cuts": cuts, "faults": faults, "end": to_us(measured.end_ns)})
 
 
 def _roles(spans: Sequence[Span]) -> Iterator[tuple[int, str, int | None]]:
     """Yield (start time, role, term) for each span. A gap between two spans gets the role "silent"."""
-    for at, span in enumerate(spans):
+    for index, span in enumerate(spans):
         yield span.start_ns, span.state, span.term
-        if at + 1 < len(spans) and spans[at + 1].start_ns > span.end_ns:
+        if index + 1 < len(spans) and spans[index + 1].start_ns > span.end_ns:
             yield span.end_ns, "silent", None
 
 
 def _commits(measured: Measured, node: str) -> list[list[int]]:
     """Return the changes of a node's commit index as two delta-encoded columns: the times and the indices."""
-    step_us = max(1, measured.duration_ns // 1000 // _MOST_MOMENTS)
-    last: dict[int, int] = {}
+    step_us = max(1, measured.duration_ns // 1000 // _MAX_MOMENTS)
+    # {a time, rounded down to a step: the last commit index within that step}
+    commit_indices: dict[int, int] = {}
     for boot in measured.history.events.get(node, ()):
         for event in boot:
-            index = {"boot": "base_index", "commit": "index"}.get(str(event.get("event")))
-            if index is not None and isinstance(event.get("time_ns"), int):
-                at = (event["time_ns"] - measured.start_ns) // 1000 // step_us * step_us
-                last[at] = int(event.get(index) or 0)
-    return [differences(list(last)), differences(list(last.values()))]
+            index_field = {"boot": "base_index", "commit": "index"}.get(str(event.get("event")))
+            if index_field is not None and isinstance(event.get("time_ns"), int):
+                time_us = (event["time_ns"] - measured.start_ns) // 1000
+                commit_indices[time_us // step_us * step_us] = int(event.get(index_field) or 0)
+    return [differences(list(commit_indices)), differences(list(commit_indices.values()))]
 
 
 def _links_cut(fault: FaultWindow) -> Iterator[tuple[str, str]]:
@@ -86,16 +92,16 @@ def _links_cut(fault: FaultWindow) -> Iterator[tuple[str, str]]:
 
     If the evidence has no list of cut links, yield the links that held back bytes and passed none.
     """
-    named: Any = fault.evidence.get("cut")
+    link_names: Any = fault.evidence.get("cut")
     links: Any = fault.evidence.get("links")
-    if not isinstance(named, list):
-        held = links.items() if isinstance(links, dict) else ()
-        named = [
+    if not isinstance(link_names, list):
+        link_counters = links.items() if isinstance(links, dict) else ()
+        link_names = [
             name
-            for name, said in held
-            if isinstance(said, dict) and said.get("held_bytes") and not said.get("passed_bytes")
+            for name, counters in link_counters
+            if isinstance(counters, dict) and counters.get("held_bytes") and not counters.get("passed_bytes")
         ]
-    for name in named:
+    for name in link_names:
         source, arrow, target = str(name).partition("->")
         if arrow:
             yield source, target

@@ -5,7 +5,7 @@ from __future__ import annotations
 import base64
 import gzip
 import json
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from typing import Any
 
@@ -17,9 +17,9 @@ from crosswind.reports.measure import Measured, Numbers
 from crosswind.reports.page.template import Verbatim
 
 # Longer texts end in "…"; the run's history.jsonl has them whole.
-_MOST_CHARACTERS = 160
+_MAX_CHARACTERS = 160
 # Bytes of a number in a column; the page's script reads as many.
-_WIDTH = 6
+_BYTES_PER_NUMBER = 6
 # A number that no operation has, to find where the description of an operation shows its own.
 _SAMPLE = 2**46 - 1
 
@@ -32,38 +32,42 @@ def embedded(measured: Measured) -> str:
     start, took: the time since the run began and the duration, in µs. `took` is -1 if the operation never completed
     process, ending, text: indices into the header's name lists. If a text has two parts, `number` goes between them
     """
-    # Without times, an operation's place in the history counts as a second.
+    # Times are converted from ns to µs. Without times, each position in the history counts as a second.
     factor, divisor = (1, 1000) if measured.timed else (1_000_000, 1)
-    texts, numbers, names = _texts(measured.calls, own=measured.own_workload)
-    processes: dict[Any, int] = {}
-    process = [processes.setdefault(call.invoke.process, len(processes)) for call in measured.calls]
-    endings: dict[tuple[int, str | None], int] = {}
+    text_indices, numbers, texts = _texts(measured.calls, own=measured.own_workload)
+    process_indices, processes = _dictionary_encoded([call.invoke.process for call in measured.calls])
     errors = [call.completion.error if call.completion is not None else None for call in measured.calls]
-    ending = [
-        endings.setdefault(one, len(endings)) for one in zip(measured.outcomes.tolist(), errors, strict=True)
-    ]
+    ending_indices, endings = _dictionary_encoded(zip(measured.outcomes.tolist(), errors, strict=True))
+
     columns = {
         "index": _differences([call.invoke.index for call in measured.calls]),
         "start": _differences((measured.starts_ns - measured.start_ns) * factor // divisor),
         "took": np.where(measured.took_ns < 0, -1, measured.took_ns * factor // divisor),
-        "ending": np.array(ending, np.int64),
-        "process": _differences(process),
-        "text": _differences(texts),
+        "ending": np.array(ending_indices, np.int64),
+        "process": _differences(process_indices),
+        "text": _differences(text_indices),
         "number": _differences(numbers),
     }
     length = measured.duration_ns if measured.timed else len(measured.history.ops)
-    about = {
+    header = {
         "count": len(measured.calls),
         "columns": list(columns),
         "names": {
-            "process": [words.shorten(str(name), _MOST_CHARACTERS) for name in processes],
-            "text": names,
-            "ending": [[outcome, words.shorten(error or "", _MOST_CHARACTERS)] for outcome, error in endings],
+            "process": [words.shorten(str(name), _MAX_CHARACTERS) for name in processes],
+            "text": texts,
+            "ending": [[outcome, words.shorten(error or "", _MAX_CHARACTERS)] for outcome, error in endings],
         },
         "end": length * factor // divisor,
         "timed": measured.timed,
     }
-    return packed(about, *map(_planes, columns.values()))
+    return packed(header, *map(_planes, columns.values()))
+
+
+def _dictionary_encoded(values: Iterable[Any]) -> tuple[list[int], list[Any]]:
+    """Return an index for each value, and the list of distinct values that these indices refer to."""
+    index_of: dict[Any, int] = {}
+    indices = [index_of.setdefault(value, len(index_of)) for value in values]
+    return indices, list(index_of)
 
 
 def _planes(values: Numbers) -> bytes:
@@ -72,14 +76,14 @@ def _planes(values: Numbers) -> bytes:
     The higher bytes are nearly all 0. The sign is stored in the lowest bit (zigzag encoding).
     """
     unsigned = np.where(values < 0, -2 * values - 1, 2 * values).astype("<u8")
-    return unsigned.view(np.uint8).reshape(-1, 8)[:, :_WIDTH].T.tobytes()
+    return unsigned.view(np.uint8).reshape(-1, 8)[:, :_BYTES_PER_NUMBER].T.tobytes()
 
 
 def _differences(values: Any) -> Numbers:
     column: Numbers = np.asarray(values, np.int64)
-    found = column.copy()
-    found[1:] -= column[:-1]
-    return found
+    deltas = column.copy()
+    deltas[1:] -= column[:-1]
+    return deltas
 
 
 def _texts(calls: Sequence[Call], *, own: bool) -> tuple[list[int], list[int], list[str | list[str]]]:
@@ -87,38 +91,44 @@ def _texts(calls: Sequence[Call], *, own: bool) -> tuple[list[int], list[int], l
 
     Most writes differ only in the number that they write, so all such writes to one object share a text.
     """
-    known: dict[Any, int] = {}
-    names: list[str | list[str]] = []
-    texts = []
+    # The key of a text is the text itself, or (function, object) for a text that several writes share.
+    text_index_of: dict[Any, int] = {}
+    texts: list[str | list[str]] = []
+    text_indices = []
     numbers = []
+    # An operation without a number repeats the previous one, which compresses best.
     number = 0
-    for call in calls:  # a million times, so without function calls where possible
+    # This loop may run a million times, so it avoids function calls where it can.
+    for call in calls:
         invoke = call.invoke
-        done = call.completion
+        completion = call.completion
         value = invoke.value
-        if (
+        # The value is [object, number], and the completion adds nothing to it.
+        writes_number = (
             type(value) is list
             and len(value) == 2
             and type(value[1]) is int
             and abs(value[1]) < _SAMPLE
             and type(value[0]) in (int, str)
-            and (done is None or done.type != "ok" or done.value == value)
-        ):
-            number = value[1]
-            shape: Any = (invoke.f, value[0])
-            if shape not in known:
-                known[shape] = len(names)
-                sample = Call(replace(invoke, value=[value[0], _SAMPLE]), None)
-                parts = words.describe_call(sample, _MOST_CHARACTERS, own=own).split(str(_SAMPLE))
-                names.append(parts if len(parts) == 2 else parts[0])
+            and (completion is None or completion.type != "ok" or completion.value == value)
+        )
+        if writes_number:
+            object_key, number = value
+            text_key: Any = (invoke.f, object_key)
+            if text_key not in text_index_of:
+                text_index_of[text_key] = len(texts)
+                # Describe a write of _SAMPLE, and split that text into the parts before and after the number.
+                sample = Call(replace(invoke, value=[object_key, _SAMPLE]), None)
+                parts = words.describe_call(sample, _MAX_CHARACTERS, own=own).split(str(_SAMPLE))
+                texts.append(parts if len(parts) == 2 else parts[0])
         else:
-            shape = words.describe_call(call, _MOST_CHARACTERS, own=own)
-            if shape not in known:
-                known[shape] = len(names)
-                names.append(shape)
-        texts.append(known[shape])
+            text_key = words.describe_call(call, _MAX_CHARACTERS, own=own)
+            if text_key not in text_index_of:
+                text_index_of[text_key] = len(texts)
+                texts.append(text_key)
+        text_indices.append(text_index_of[text_key])
         numbers.append(number)
-    return texts, numbers, names
+    return text_indices, numbers, texts
 
 
 def packed(value: Any, *columns: bytes) -> Verbatim:

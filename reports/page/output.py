@@ -56,52 +56,60 @@ class Excerpt:
 
 def excerpts(run: Run, measured: Measured, span: tuple[int, int] | None) -> list[Excerpt]:
     """Return the log lines that each node wrote during a time span. If `span` is None, return the end of each log."""
-    nodes = {*measured.nodes, *(it["node"] for it in run.history.facts.get("exits") or ())}
-    found = []
+    nodes = {*measured.nodes, *(node_exit["node"] for node_exit in run.history.facts.get("exits") or ())}
+    all_excerpts = []
     for path in sorted(path for pattern in LOGS for path in run.path.glob(pattern)):
         node, _, file = path.relative_to(run.path / "nodes").as_posix().partition("/")
         # A link in a run directory must not put other files into the page.
-        inside = path.is_file() and path.resolve().is_relative_to(run.path.resolve())
-        if inside and (not nodes or node in nodes):
+        is_inside_run = path.is_file() and path.resolve().is_relative_to(run.path.resolve())
+        if is_inside_run and (not nodes or node in nodes):
             try:
                 with path.open("rb") as log:
-                    found.append(_excerpt(run, measured, node, file, log, span))
+                    all_excerpts.append(_excerpt(run, measured, node, file, log, span))
             except OSError as error:
-                found.append(Excerpt(node, file, "cannot be read", [str(error.strerror)]))
-    return [excerpt for excerpt in found if excerpt.lines]
+                all_excerpts.append(Excerpt(node, file, "cannot be read", [str(error.strerror)]))
+    return [excerpt for excerpt in all_excerpts if excerpt.lines]
 
 
 def _excerpt(
     run: Run, measured: Measured, node: str, file: str, log: BinaryIO, span: tuple[int, int] | None
 ) -> Excerpt:
+    """Select the lines of one log for a time span, by the best method that the log allows."""
     size = os.fstat(log.fileno()).st_size
     if span is None:
-        return Excerpt(node, file, "the end of the log", _last(log, 0, size, LAST_LINES))
+        return Excerpt(node, file, "the end of the log", _last_lines(log, 0, size, LAST_LINES))
+
+    since_ns, until_ns = span
     if sizes := _sizes(measured, node, file):
         how = "by the log's recorded sizes"
-        since_ns, start = max((it for it in sizes if it[0] <= span[0]), default=(measured.start_ns, 0))
-        end_ns = span[1] + _COPIED_WITHIN_NS * ("/" in file)
-        until_ns, end = min((it for it in sizes if it[0] >= end_ns), default=(measured.end_ns, size))
-    elif offsets := _between(_timestamps(run, measured, log), span, size):
+        # A file in a subfolder is a copy of one of the node's own log files.
+        if "/" in file:
+            until_ns += _COPIED_WITHIN_NS
+        # Widen the span to the nearest times at which the size is known.
+        sizes_before = [(ns, size_then) for ns, size_then in sizes if ns <= since_ns]
+        sizes_after = [(ns, size_then) for ns, size_then in sizes if ns >= until_ns]
+        since_ns, start = max(sizes_before, default=(measured.start_ns, 0))
+        until_ns, end = min(sizes_after, default=(measured.end_ns, size))
+    elif offsets := _offsets_of_span(_timestamps(run, measured, log), span, size):
         how = "by the lines' timestamps"
-        (since_ns, until_ns) = span
-        (start, end) = offsets
+        start, end = offsets
     else:
         chosen = "the end of the log, since its lines have no timestamps of this run"
-        return Excerpt(node, file, chosen, _last(log, 0, size, LAST_LINES))
+        return Excerpt(node, file, chosen, _last_lines(log, 0, size, LAST_LINES))
+
     when = f"from {measured.at(since_ns)} to {measured.at(until_ns)}, {how}"
     if lines := _both_ends(log, start, end):
         return Excerpt(node, file, when, lines)
-    earlier = _last(log, 0, start, _EARLIER_LINES)
+    earlier = _last_lines(log, 0, start, _EARLIER_LINES)
     return Excerpt(node, file, f"nothing {when}; the last lines before", earlier, timely=False)
 
 
 def _sizes(measured: Measured, node: str, file: str) -> list[tuple[int, int]]:
     """Return the recorded sizes of a node's log file, as (time, size in bytes) pairs."""
     return [
-        (said["time_ns"], said["logs"][file])
-        for said in measured.history.observations
-        if said.get("node") == node and file in (said.get("logs") or ())
+        (observation["time_ns"], observation["logs"][file])
+        for observation in measured.history.observations
+        if observation.get("node") == node and file in (observation.get("logs") or ())
     ]
 
 
@@ -110,41 +118,57 @@ def _timestamps(run: Run, measured: Measured, log: BinaryIO) -> Iterator[tuple[i
 
     The time zone is inferred from the first such line.
     """
-    zero = run.meta.get("time_zero")
-    if not isinstance(zero, dict) or not all(type(zero.get(it)) is int for it in ("wall_ns", "monotonic_ns")):
+    time_zero = run.meta.get("time_zero")
+    if not isinstance(time_zero, dict):
         return
-    # A timestamp without a fraction is up to a second early.
+    if type(time_zero.get("wall_ns")) is not int or type(time_zero.get("monotonic_ns")) is not int:
+        return
+    # A timestamp without a fraction is up to a second early, so count from a second before the run.
     first_ns = measured.start_ns - 10**9
-    first_s = (zero["wall_ns"] + first_ns - zero["monotonic_ns"]) % (_DAY_S * 10**9) / 1e9
+    first_wall_ns = time_zero["wall_ns"] + first_ns - time_zero["monotonic_ns"]
+    first_time_of_day_s = first_wall_ns % (_DAY_S * 10**9) / 1e9
     length_s = (measured.end_ns - first_ns) / 1e9
+
     zone_s: float | None = None
+    for time_of_day_s, offset in _times_of_day(log):
+        # This is the time since `first_ns`, plus the offset of the log's time zone from UTC.
+        local_elapsed_s = (time_of_day_s - first_time_of_day_s) % _DAY_S
+        if zone_s is None:
+            if local_elapsed_s % _ZONE_STEP_S > length_s:
+                continue  # The line is outside the run in every time zone.
+            zone_s = 0 if local_elapsed_s <= length_s else local_elapsed_s - local_elapsed_s % _ZONE_STEP_S
+        elapsed_s = (local_elapsed_s - zone_s) % _DAY_S
+        if elapsed_s <= length_s:
+            yield first_ns + round(elapsed_s * 1e9), offset
+        elif elapsed_s <= length_s + _ZONE_STEP_S:
+            # The node wrote this line while it shut down.
+            yield measured.end_ns + 1, offset
+
+
+def _times_of_day(log: BinaryIO) -> Iterator[tuple[float, int]]:
+    """Yield (seconds since midnight, file offset) for each line that has a timestamp."""
     offset = 0
     while line := log.readline(_READ_BYTES):
-        if found := _TIMESTAMP.search(line, 0, _TIMESTAMP_WITHIN_BYTES):
-            hours, minutes, seconds, fraction = found.groups(b"0")
-            at_s = (
-                int(hours) * 3600 + int(minutes) * 60 + float(seconds + b"." + fraction) - first_s
-            ) % _DAY_S
-            if zone_s is None and at_s % _ZONE_STEP_S <= length_s:
-                zone_s = 0 if at_s <= length_s else at_s - at_s % _ZONE_STEP_S
-            if zone_s is not None and (at_s := (at_s - zone_s) % _DAY_S) <= length_s:
-                yield first_ns + round(at_s * 1e9), offset
-            elif zone_s is not None and at_s <= length_s + _ZONE_STEP_S:  # the node shuts down
-                yield measured.end_ns + 1, offset
+        if match := _TIMESTAMP.search(line, 0, _TIMESTAMP_WITHIN_BYTES):
+            hours, minutes, seconds, fraction = match.groups(b"0")
+            yield int(hours) * 3600 + int(minutes) * 60 + float(seconds + b"." + fraction), offset
         offset += len(line)
 
 
-def _between(times: Iterator[tuple[int, int]], span: tuple[int, int], size: int) -> tuple[int, int] | None:
+def _offsets_of_span(
+    times: Iterator[tuple[int, int]], span: tuple[int, int], size: int
+) -> tuple[int, int] | None:
     """Return the offsets at which a span of time starts and ends; None if no line has a time."""
+    since_ns, until_ns = span
     start = size
-    timed = False
+    has_times = False
     for ns, offset in times:
-        timed = True
-        if ns >= span[0]:
+        has_times = True
+        if ns >= since_ns:
             start = min(start, offset)
-        if ns > span[1]:
+        if ns > until_ns:
             return start, offset
-    return (start, size) if timed else None
+    return (start, size) if has_times else None
 
 
 def _both_ends(log: BinaryIO, start: int, end: int) -> list[str]:
@@ -152,11 +176,11 @@ def _both_ends(log: BinaryIO, start: int, end: int) -> list[str]:
     lines = _lines(log, start, min(end, start + _READ_BYTES))
     if end - start <= _READ_BYTES and len(lines) <= FIRST_LINES + LAST_LINES + 1:
         return lines
-    return [*lines[:FIRST_LINES], "… more lines are in the file …", *_last(log, start, end, LAST_LINES)]
+    return [*lines[:FIRST_LINES], "… more lines are in the file …", *_last_lines(log, start, end, LAST_LINES)]
 
 
-def _last(log: BinaryIO, start: int, end: int, most: int) -> list[str]:
-    return _lines(log, max(start, end - _READ_BYTES), end)[-most:]
+def _last_lines(log: BinaryIO, start: int, end: int, max_lines: int) -> list[str]:
+    return _lines(log, max(start, end - _READ_BYTES), end)[-max_lines:]
 
 
 def _lines(log: BinaryIO, start: int, end: int) -> list[str]:
@@ -166,7 +190,11 @@ def _lines(log: BinaryIO, start: int, end: int) -> list[str]:
     """
     if end <= start:
         return []
-    before = log.read(start - log.seek(max(0, start - _CONTEXT_BYTES)))
-    text = hide(_COLOUR.sub("", (before + log.read(end - start)).decode(errors="backslashreplace")))
-    lines = text.split("\n", before.count(b"\n"))[-1].splitlines()
+    context_start = max(0, start - _CONTEXT_BYTES)
+    log.seek(context_start)
+    context = log.read(start - context_start)
+    text = (context + log.read(end - start)).decode(errors="backslashreplace")
+    text = hide(_COLOUR.sub("", text))
+    # Drop the lines of the context again. Hiding secrets keeps the number of lines.
+    lines = text.split("\n", context.count(b"\n"))[-1].splitlines()
     return [words.shorten(line.expandtabs(4), _LINE_CHARACTERS) for line in lines if line.strip()]

@@ -23,18 +23,20 @@ from crosswind.reports.spans import fault_end_ns, role_spans
 from crosswind.reports.stored.record import Run
 
 COLOURS = {"ok": "#1c8a80", "redirected": "#a9b2bd", "fail": "#b0392b", "info": "#c97b00"}
-_EDGES = {"rw": "#c2340f", "wr": "#1c8a80", "ww": "#1f5fae"}
-_FAULT = "#7d4fa8"
+_EDGE_COLOURS = {"rw": "#c2340f", "wr": "#1c8a80", "ww": "#1f5fae"}
+_FAULT_COLOUR = "#7d4fa8"
 _WIDTH = 11
 # Larger graphs cannot be read.
-_MOST_TRANSACTIONS = 16
+_MAX_TRANSACTIONS = 16
 
 
 def draw(run: Run, into: Path, format: str = "png") -> list[Path]:
     """Save every plot for which the run has data, and return the paths of the files. Raises OSError."""
-    zero = run.meta.get("time_zero")
+    time_zero = run.meta.get("time_zero")
     measured = measure(
-        run.history, zero.get("monotonic_ns") if isinstance(zero, dict) else None, run.verdicts or ()
+        run.history,
+        time_zero.get("monotonic_ns") if isinstance(time_zero, dict) else None,
+        run.verdicts or (),
     )
     figures = {
         "latency": _latency(measured),
@@ -42,15 +44,15 @@ def draw(run: Run, into: Path, format: str = "png") -> list[Path]:
         "terms": _terms(measured),
         "transactions": _transactions(run, measured),
     }
-    written = []
+    paths = []
     for name, figure in figures.items():
         if figure is not None:
             path = into / f"{name}.{format}"
             # Without a date and random ids, the same run gives the same file.
             with mpl.rc_context({"svg.hashsalt": "crosswind"}):
                 figure.savefig(path, dpi=150, metadata={"Date": None} if format == "svg" else None)
-            written.append(path)
-    return written
+            paths.append(path)
+    return paths
 
 
 def _axes(measured: Measured, title: str, height: float = 4) -> tuple[Figure, Any]:
@@ -61,16 +63,21 @@ def _axes(measured: Measured, title: str, height: float = 4) -> tuple[Figure, An
     axes.set_xlabel("seconds since the start")
     axes.spines[["top", "right"]].set_visible(False)
     for fault in measured.faults:
-        since = _s(measured, fault.inject_ns)
-        until = _s(measured, fault_end_ns(measured, fault))
-        axes.axvspan(since, until, color=_FAULT, alpha=0.12, linewidth=0)
+        since = _seconds(measured, fault.inject_ns)
+        until = _seconds(measured, fault_end_ns(measured, fault))
+        axes.axvspan(since, until, color=_FAULT_COLOUR, alpha=0.12, linewidth=0)
         axes.annotate(
-            fault.nemesis, (since, 1), xycoords=("data", "axes fraction"), color=_FAULT, fontsize=8, va="top"
+            fault.nemesis,
+            (since, 1),
+            xycoords=("data", "axes fraction"),
+            color=_FAULT_COLOUR,
+            fontsize=8,
+            va="top",
         )
     return figure, axes
 
 
-def _s(measured: Measured, ns: int) -> float:
+def _seconds(measured: Measured, ns: int) -> float:
     return (ns - measured.start_ns) / 1e9
 
 
@@ -87,11 +94,11 @@ def _latency(measured: Measured) -> Figure | None:
             axes.scatter(
                 at_s, took_ms, s=5, color=COLOURS[outcome], label=outcome, linewidths=0, rasterized=True
             )
-    stretches = bins(measured, nice_width_ns(measured.duration_ns, 60))
+    intervals = bins(measured, nice_width_ns(measured.duration_ns, 60))
     for percentile, style in ((50, "-"), (95, "--"), (99, ":")):
         axes.plot(
-            [_s(measured, (b.start_ns + b.end_ns) // 2) for b in stretches],
-            [b.percentiles.get(percentile, math.nan) / 1e6 for b in stretches],
+            [_seconds(measured, (interval.start_ns + interval.end_ns) // 2) for interval in intervals],
+            [interval.percentiles.get(percentile, math.nan) / 1e6 for interval in intervals],
             style, color="black", linewidth=1.2, label=f"p{percentile}",
         )  # fmt: skip
     axes.set_yscale("log")
@@ -105,17 +112,19 @@ def _throughput(measured: Measured) -> Figure | None:
     if not measured.timed or not len(completed(measured)[0]):
         return None
     figure, axes = _axes(measured, "Throughput")
-    stretches = bins(measured, max(1_000_000_000, nice_width_ns(measured.duration_ns, 200)))
-    edges = [_s(measured, b.start_ns) for b in stretches] + [_s(measured, stretches[-1].end_ns)]
-    below = [0.0] * len(stretches)
+    intervals = bins(measured, max(1_000_000_000, nice_width_ns(measured.duration_ns, 200)))
+    edges = [_seconds(measured, interval.start_ns) for interval in intervals] + [
+        _seconds(measured, intervals[-1].end_ns)
+    ]
+    bottoms = [0.0] * len(intervals)
     for outcome in OUTCOMES:
-        above = [
-            low + b.counts[outcome] * 1e9 / (b.end_ns - b.start_ns)
-            for low, b in zip(below, stretches, strict=True)
+        tops = [
+            bottom + interval.counts[outcome] * 1e9 / (interval.end_ns - interval.start_ns)
+            for bottom, interval in zip(bottoms, intervals, strict=True)
         ]
-        if above != below:
-            axes.stairs(above, edges, baseline=below, fill=True, color=COLOURS[outcome], label=outcome)
-        below = above
+        if tops != bottoms:
+            axes.stairs(tops, edges, baseline=bottoms, fill=True, color=COLOURS[outcome], label=outcome)
+        bottoms = tops
     axes.set_ylabel("operations a second")
     axes.legend(loc="upper left", bbox_to_anchor=(1, 1), frameon=False)
     return figure
@@ -123,19 +132,22 @@ def _throughput(measured: Measured) -> Figure | None:
 
 def _terms(measured: Measured) -> Figure | None:
     """Draw each node's term over time, thick while it leads."""
-    spans = {node: role_spans(measured, node) for node in measured.nodes}
-    if not any(span.term is not None for found in spans.values() for span in found):
+    spans_by_node = {node: role_spans(measured, node) for node in measured.nodes}
+    if not any(span.term is not None for node_spans in spans_by_node.values() for span in node_spans):
         return None
     figure, axes = _axes(measured, "Terms (thick: leader)", 3.5)
-    for at, (node, found) in enumerate(spans.items()):
-        colour = f"C{at}"
-        shift = 0.08 * (at - (len(spans) - 1) / 2)
-        axes.plot([], [], color=colour, label=node)
-        for span in found:
+    for index, (node, node_spans) in enumerate(spans_by_node.items()):
+        colour = f"C{index}"
+        # Each node's line is shifted a little, so that equal terms do not cover each other.
+        shift = 0.08 * (index - (len(spans_by_node) - 1) / 2)
+        axes.plot([], [], color=colour, label=node)  # This only adds the node to the legend.
+        for span in node_spans:
             if span.term is not None:
-                ends = (_s(measured, span.start_ns), _s(measured, span.end_ns))
-                wide = 5 if span.state == "leader" else 1.5
-                axes.plot(ends, [span.term + shift] * 2, color=colour, linewidth=wide, solid_capstyle="butt")
+                ends = (_seconds(measured, span.start_ns), _seconds(measured, span.end_ns))
+                line_width = 5 if span.state == "leader" else 1.5
+                axes.plot(
+                    ends, [span.term + shift] * 2, color=colour, linewidth=line_width, solid_capstyle="butt"
+                )
     axes.set_ylabel("term")
     axes.yaxis.get_major_locator().set_params(integer=True)
     axes.legend(loc="upper left", bbox_to_anchor=(1, 1), frameon=False)
@@ -144,68 +156,82 @@ def _terms(measured: Measured) -> Figure | None:
 
 def _transactions(run: Run, measured: Measured) -> Figure | None:
     """Draw the dependency graph around the first cycle, or around the first transaction if there is no cycle."""
-    cycles = [
-        anomaly.cycle for verdict in run.verdicts or () for anomaly in verdict.anomalies if anomaly.cycle
-    ]
-    steps = _dependencies(run.history)
-    if not steps and not cycles:
+    anomalies = (anomaly for verdict in run.verdicts or () for anomaly in verdict.anomalies)
+    cycle = next((anomaly.cycle for anomaly in anomalies if anomaly.cycle), ())
+    dependencies = _dependencies(run.history)
+    if not dependencies and not cycle:
         return None
     graph = nx.MultiDiGraph()
-    for step in [*(cycles[0] if cycles else ()), *steps]:
+    for step in (*cycle, *dependencies):
         graph.add_edge(step.source, step.target, relation=step.relation)
-    shown = _nearest(graph, [step.source for step in cycles[0]] if cycles else [min(graph)])
-    graph = graph.subgraph(shown)
+    shown_transactions = _nearest(graph, [step.source for step in cycle] or [min(graph)])
+    graph = graph.subgraph(shown_transactions)
+
     figure = Figure(figsize=(_WIDTH, 8), layout="constrained")
     axes = figure.subplots()
     axes.set_axis_off()
-    left_out = len({end for step in steps for end in (step.source, step.target)} - shown)
+    all_transactions = {end for step in dependencies for end in (step.source, step.target)}
+    left_out = len(all_transactions - shown_transactions)
     more = f"; {left_out:,} more are not shown" if left_out else ""
     axes.set_title(f"Transactions: an arrow leads to the one that must come later{more}", loc="left")
-    place = nx.spring_layout(nx.Graph(graph), k=1.6 / len(graph) ** 0.5, iterations=300, seed=1)
-    texts = {call.invoke.index: measured.describe(call, 40) for call in measured.calls}
-    in_cycle = {(step.source, step.target) for step in (cycles[0] if cycles else ())}
-    nx.draw_networkx_nodes(
-        graph, place, ax=axes, node_size=500, edgecolors="#5a616c",
-        node_color=["#f6d5cb" if any(node in edge for edge in in_cycle) else "#f4f4f1" for node in graph],
-    )  # fmt: skip
-    nx.draw_networkx_labels(graph, place, {node: f"#{node}" for node in graph}, ax=axes, font_size=8)
-    for pair in dict.fromkeys(graph.edges()):
-        relations = ", ".join(dict.fromkeys(said["relation"] for said in graph.get_edge_data(*pair).values()))
-        colour = _EDGES.get(relations.partition(" ")[0], "#5a616c")
-        bend = "arc3,rad=0.15"
-        nx.draw_networkx_edges(
-            graph, place, edgelist=[(*pair, 0)], ax=axes, edge_color=colour, node_size=500, connectionstyle=bend,
-            width=2.5 if pair in in_cycle else 0.8,
-        )  # fmt: skip
-        if len(graph) <= _MOST_TRANSACTIONS // 2 or pair in in_cycle:
-            nx.draw_networkx_edge_labels(
-                nx.DiGraph([pair]), place, {pair: relations}, ax=axes, font_size=7, font_color=colour,
-                connectionstyle=bend,
-            )  # fmt: skip
+
+    layout = nx.spring_layout(nx.Graph(graph), k=1.6 / len(graph) ** 0.5, iterations=300, seed=1)
+    _draw_graph(axes, graph, layout, cycle_edges={(step.source, step.target) for step in cycle})
     if len(graph) <= 8:
+        # A small graph has room to say what each transaction did.
+        texts = {call.invoke.index: measured.describe(call, 40) for call in measured.calls}
         for node in graph:
-            axes.annotate(
-                texts.get(node, ""),
-                place[node],
-                (0, -20),
-                textcoords="offset points",
-                ha="center",
-                fontsize=8,
-            )
+            text = texts.get(node, "")
+            axes.annotate(text, layout[node], (0, -20), textcoords="offset points", ha="center", fontsize=8)
         axes.margins(0.25)
     return figure
 
 
+def _draw_graph(axes: Any, graph: nx.MultiDiGraph, layout: Any, cycle_edges: set[tuple[int, int]]) -> None:
+    """Draw the transactions, and one arrow for all dependencies between two of them. The cycle is highlighted."""
+    cycle_nodes = {node for edge in cycle_edges for node in edge}
+    node_colours = ["#f6d5cb" if node in cycle_nodes else "#f4f4f1" for node in graph]
+    nx.draw_networkx_nodes(
+        graph, layout, ax=axes, node_size=500, edgecolors="#5a616c", node_color=node_colours
+    )
+    nx.draw_networkx_labels(graph, layout, {node: f"#{node}" for node in graph}, ax=axes, font_size=8)
+
+    bend = "arc3,rad=0.15"
+    for edge in dict.fromkeys(graph.edges()):
+        relations = ", ".join(dict.fromkeys(data["relation"] for data in graph.get_edge_data(*edge).values()))
+        colour = _EDGE_COLOURS.get(relations.partition(" ")[0], "#5a616c")
+        nx.draw_networkx_edges(
+            graph,
+            layout,
+            edgelist=[(*edge, 0)],
+            ax=axes,
+            edge_color=colour,
+            node_size=500,
+            connectionstyle=bend,
+            width=2.5 if edge in cycle_edges else 0.8,
+        )
+        if len(graph) <= _MAX_TRANSACTIONS // 2 or edge in cycle_edges:
+            nx.draw_networkx_edge_labels(
+                nx.DiGraph([edge]),
+                layout,
+                {edge: relations},
+                ax=axes,
+                font_size=7,
+                font_color=colour,
+                connectionstyle=bend,
+            )
+
+
 def _nearest(graph: nx.MultiDiGraph, starts: Sequence[int]) -> set[int]:
     """Return the transactions closest to `starts` in the graph, ignoring the direction of edges."""
-    found = dict.fromkeys(starts)
-    queue = list(found)
-    for node in queue:  # grows while it is read
-        for other in sorted(nx.all_neighbors(graph, node)):
-            if other not in found and len(found) < _MOST_TRANSACTIONS:
-                found[other] = None
-                queue.append(other)
-    return set(found)
+    reached = dict.fromkeys(starts)
+    queue = list(reached)
+    for node in queue:  # This is a breadth-first search: the queue grows while it is read.
+        for neighbour in sorted(nx.all_neighbors(graph, node)):
+            if neighbour not in reached and len(reached) < _MAX_TRANSACTIONS:
+                reached[neighbour] = None
+                queue.append(neighbour)
+    return set(reached)
 
 
 def _dependencies(history: History) -> Sequence[Dependency]:

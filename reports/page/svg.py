@@ -20,13 +20,13 @@ def element(name: str, *children: Markup | str, **attributes: object) -> Markup:
 
     The keyword class_ becomes class, and view_box becomes viewBox. In other keywords, _ becomes -.
     """
-    said = "".join(
+    attribute_text = "".join(
         f' {_ATTRIBUTES.get(key) or key.replace("_", "-")}="{escape(value)}"'
         for key, value in attributes.items()
         if value is not None
     )
-    inside = "".join(escape(child) for child in children)
-    return Markup(f"<{name}{said}>{inside}</{name}>" if inside else f"<{name}{said}/>")
+    content = "".join(escape(child) for child in children)
+    return Markup(f"<{name}{attribute_text}>{content}</{name}>" if content else f"<{name}{attribute_text}/>")
 
 
 _ATTRIBUTES = {"class_": "class", "view_box": "viewBox", "preserve_aspect_ratio": "preserveAspectRatio"}
@@ -51,8 +51,8 @@ class TimeScale:
 
     def percent(self, ns: int) -> float:
         """Convert a time to a position from 0 to 100. Times outside the axis are clamped to its ends."""
-        place = 100 * (ns - self.start_ns) / (self.end_ns - self.start_ns)
-        return min(100.0, max(0.0, place))
+        position = 100 * (ns - self.start_ns) / (self.end_ns - self.start_ns)
+        return min(100.0, max(0.0, position))
 
     def x(self, ns: int) -> str:
         """Convert a time to an x coordinate for an SVG attribute, such as "12.345%"."""
@@ -76,7 +76,7 @@ class TimeScale:
         """Return up to about `most` axis ticks as (time, label), at round numbers of seconds after `zero_ns`."""
         zero_ns = self.start_ns if self.zero_ns is None else self.zero_ns
         span_s = (self.end_ns - self.start_ns) / 1e9
-        step_s = next(s for s in _STEPS_S if span_s / s <= most or s == _STEPS_S[-1])
+        step_s = next((step_s for step_s in _STEPS_S if span_s / step_s <= most), _STEPS_S[-1])
         first = math.ceil((self.start_ns - zero_ns) / 1e9 / step_s - 1e-9)
         last = math.floor((self.end_ns - zero_ns) / 1e9 / step_s + 1e-9)
         return [(zero_ns + round(i * step_s * 1e9), f"{i * step_s:g}") for i in range(first, last + 1)]
@@ -118,11 +118,15 @@ def polyline(points: Sequence[tuple[float, float] | None], class_: str) -> Marku
     """Return an SVG path that connects the points, for use inside `stretched`. A point that is None leaves a gap."""
     data = []
     pen_down = False
-    for i, point in enumerate(points):
+    for index, point in enumerate(points):
         if point is None:
             pen_down = False
             continue
-        alone = not pen_down and (i + 1 == len(points) or points[i + 1] is None)
-        data.append(f"{'L' if pen_down else 'M'}{point[0]:.0f} {point[1]:.1f}{'h0' if alone else ''}")
+        x, y = point
+        data.append(f"{'L' if pen_down else 'M'}{x:.0f} {y:.1f}")
+        # A point without neighbours is drawn as a line of length 0.
+        is_last_of_line = index + 1 == len(points) or points[index + 1] is None
+        if is_last_of_line and not pen_down:
+            data.append("h0")
         pen_down = True
     return element("path", d="".join(data), class_=class_) if data else Markup("")

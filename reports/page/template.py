@@ -79,10 +79,12 @@ def _shown(value: object) -> object:
     return words.visible(str(value))
 
 
-def _hidden(found: re.Match[str]) -> str:
-    text = html.unescape(found[2])
-    hidden = hide(text)
-    return found[0] if hidden == text else found[1] + str(escape(hidden))
+def _hidden(match: re.Match[str]) -> str:
+    """Hide the secrets in one match of _TEXT."""
+    prefix, escaped_text = match.groups()
+    text = html.unescape(escaped_text)
+    hidden_text = hide(text)
+    return match[0] if hidden_text == text else prefix + str(escape(hidden_text))
 
 
 @cache

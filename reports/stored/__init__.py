@@ -1,1 +1,1 @@
-"""The files of a run."""
+"""Writes the files of a run, and reads them back, so that the run can be judged and viewed again."""

@@ -42,20 +42,20 @@ def commit_facts(where: Path) -> dict[str, Any]:
 
     Both values are None if git is missing, or if the package is installed rather than part of a working tree.
     """
-    ours = _git(where, "ls-files", "--error-unmatch", "__init__.py")
-    commit = _git(where, "rev-parse", "HEAD") if ours else None
+    is_tracked = _git(where, "ls-files", "--error-unmatch", "__init__.py")
+    commit = _git(where, "rev-parse", "HEAD") if is_tracked else None
     status = _git(where, "status", "--porcelain", "--untracked-files=no") if commit else None
     return {"id": commit, "dirty": None if status is None else bool(status)}
 
 
 def _git(where: Path, *arguments: str) -> str | None:
     try:
-        done = subprocess.run(
+        process = subprocess.run(
             ["git", "-C", str(where), *arguments], capture_output=True, text=True, timeout=5, check=True
         )
     except (OSError, subprocess.SubprocessError):
         return None
-    return done.stdout.strip()
+    return process.stdout.strip()
 
 
 def _version(package: str) -> str | None:

@@ -61,7 +61,7 @@ DIGEST = "digest"
 # A longer history is read block by block. This is about 7,000 operations on registers.
 LONG_BYTES = 2_000_000
 # Workloads whose keys are judged one by one.
-_KEYED = ("register", "append", "storage")
+_KEYED_WORKLOADS = ("register", "append", "storage")
 
 
 class RecordError(Exception):
@@ -131,10 +131,10 @@ class RunDirectory:
 
     def mark_latest(self) -> None:
         """Atomically point the symlink `latest` to this run."""
-        new = self.path.parent / f".latest-{self.path.name}"
-        new.unlink(missing_ok=True)
-        new.symlink_to(self.path.name, target_is_directory=True)
-        new.replace(self.path.parent / LATEST)
+        new_link = self.path.parent / f".latest-{self.path.name}"
+        new_link.unlink(missing_ok=True)
+        new_link.symlink_to(self.path.name, target_is_directory=True)
+        new_link.replace(self.path.parent / LATEST)
 
     def write_run(self, meta: dict[str, Any]) -> None:
         """Write run.json, including its schema version.
@@ -150,7 +150,7 @@ class RunDirectory:
 
     def write_columns(self, ops: Sequence[Op]) -> None:
         """Write columns/."""
-        # With numpy, which would take half of the time that `crosswind --help` takes.
+        # This imports numpy, which would take half of the time of `crosswind --help`.
         from crosswind.checkers.formats.columns import write_columns
 
         self.write("columns", lambda path: write_columns(path, ops))
@@ -196,10 +196,12 @@ class RunDirectory:
 
     def write_results(self, verdicts: Sequence[Verdict]) -> None:
         """Write results.json: the run's validity and each checker's verdict. Also write hidden.json."""
-        said = [asdict(verdict) | {"valid": verdict.valid.value} for verdict in verdicts]
-        self._write_json("results.json", {"schema": SCHEMA, "valid": worst(verdicts).value, "verdicts": said})
-        if places := secret_places.find(self.path):
-            self._write_json(secret_places.FILE, places)
+        records = [asdict(verdict) | {"valid": verdict.valid.value} for verdict in verdicts]
+        self._write_json(
+            "results.json", {"schema": SCHEMA, "valid": worst(verdicts).value, "verdicts": records}
+        )
+        if secret_positions := secret_places.find(self.path):
+            self._write_json(secret_places.FILE, secret_positions)
 
     def write_report(self, page: str) -> Path:
         """Write report.html and return its path."""
@@ -218,19 +220,19 @@ class RunDirectory:
 
     def write(self, name: str, write: Callable[[Path], object]) -> Path:
         """Create a file or directory by calling `write` with a temporary path, and then rename it to `name`."""
-        final = self.path / name
-        part = self.path / f".{name}.{os.getpid()}.part"
+        final_path = self.path / name
+        temporary_path = self.path / f".{name}.{os.getpid()}.part"
         try:
-            write(part)
-            if final.is_dir():  # a directory cannot be replaced in one step
-                shutil.rmtree(final)
-            return part.replace(final)
+            write(temporary_path)
+            if final_path.is_dir():  # a directory cannot be replaced in one step
+                shutil.rmtree(final_path)
+            return temporary_path.replace(final_path)
         except OSError as error:
-            raise RecordError(f"{final} cannot be written: {error.strerror}") from None
+            raise RecordError(f"{final_path} cannot be written: {error.strerror}") from None
         finally:
-            if part.is_dir():
-                shutil.rmtree(part)
-            part.unlink(missing_ok=True)
+            if temporary_path.is_dir():
+                shutil.rmtree(temporary_path)
+            temporary_path.unlink(missing_ok=True)
 
 
 def _write_text(path: Path, text: str) -> None:
@@ -243,7 +245,7 @@ def load(path: Path) -> Run:
 
     Missing parts are left empty. Raises RecordError if a part that exists is damaged.
     """
-    return _run(path, _read_history)
+    return _read_run(path, _read_history)
 
 
 def skim(path: Path, *, afresh: bool = False) -> Run:
@@ -251,7 +253,7 @@ def skim(path: Path, *, afresh: bool = False) -> Run:
 
     afresh: scan the history again instead of using the run's saved digest
     """
-    return _run(path, partial(_skim_history, afresh=afresh) if is_long(path) else _read_history)
+    return _read_run(path, partial(_skim_history, afresh=afresh) if is_long(path) else _read_history)
 
 
 def is_long(path: Path) -> bool:
@@ -265,16 +267,17 @@ def is_long(path: Path) -> bool:
 def is_keyed(path: Path) -> bool:
     """Return whether a run's workload is judged key by key. Raises RecordError."""
     plan = _read_meta(path).get("plan")
-    return isinstance(plan, dict) and plan.get("workload") in _KEYED
+    return isinstance(plan, dict) and plan.get("workload") in _KEYED_WORKLOADS
 
 
-def _run(path: Path, read: Callable[[Path, bool], Sequence[Op]]) -> Run:
+def _read_run(path: Path, read_ops: Callable[[Path, bool], Sequence[Op]]) -> Run:
     meta = _read_meta(path)
     secret_places.recall(path)
-    torn = meta.get("status", "done") != "done"  # its files may end within a line
+    # If the run has not ended in order, its files may end within a line.
+    torn = meta.get("status", "done") != "done"
     try:
         history = History(
-            ops=read(path, torn),
+            ops=read_ops(path, torn),
             events=load_events(path / "nodes") if (path / "nodes").is_dir() else {},
             observations=_read_dicts(path / "observations.jsonl", torn=torn),
             worker_states=_read_dicts(path / "worker_states.jsonl"),
@@ -292,8 +295,8 @@ def _run(path: Path, read: Callable[[Path, bool], Sequence[Op]]) -> Run:
 
 def _read_meta(path: Path) -> dict[str, Any]:
     if not path.is_dir():
-        found = "not a directory" if path.exists() else "no such directory"
-        raise RecordError(f"{path}: {found}; expected a run directory, such as reports/runs/latest")
+        problem = "not a directory" if path.exists() else "no such directory"
+        raise RecordError(f"{path}: {problem}; expected a run directory, such as reports/runs/latest")
     if not (path / "run.json").exists():
         raise RecordError(f"{path}: not a run directory: it has no run.json")
     meta = _read_object(path / "run.json")
@@ -305,18 +308,23 @@ def _read_meta(path: Path) -> dict[str, Any]:
 def _read_history(path: Path, torn: bool) -> list[Op]:
     file = path / HISTORY
     raw = content(file) if file.exists() else b""
-    ops = sorted_ops(parse_ops(raw[: raw.rfind(b"\n") + 1] if torn else raw, file))
+    if torn:
+        raw = raw[: raw.rfind(b"\n") + 1]
+    ops = sorted_ops(parse_ops(raw, file))
     _expect_length(path, len(ops))
     return ops
 
 
 def _skim_history(path: Path, torn: bool, *, afresh: bool) -> Sequence[Op]:
+    """Return operations that are read on demand. If the history cannot be scanned, read it whole instead."""
     from crosswind.checkers.online.scan import IrregularError, Scan
     from crosswind.checkers.online.stored import StoredOps, read_digest
 
     file = path / HISTORY
     if not afresh and (digest := read_digest(file, path / DIGEST)):
         return StoredOps(file, path / DIGEST, digest)
+
+    # Make a new digest in a temporary folder.
     with contextlib.ExitStack() as stack:
         folder = Path(tempfile.mkdtemp(prefix="crosswind-digest-"))
         stack.callback(shutil.rmtree, folder, ignore_errors=True)
@@ -325,6 +333,7 @@ def _skim_history(path: Path, torn: bool, *, afresh: bool) -> Sequence[Op]:
             ops = StoredOps(file, folder, scan.finish())
             if torn or scan.bytes == file.stat().st_size:
                 _expect_length(path, len(ops))
+                # The operations need the folder, so remove it only when they are no longer used.
                 weakref.finalize(ops, stack.pop_all().close)
                 return ops
     return _read_history(path, torn)
@@ -336,10 +345,10 @@ def _expect_length(path: Path, length: int) -> None:
     Without this check, a history file that was truncated between two lines would look complete.
     """
     columns = path / "columns" / "columns.json"
-    promised = _read_object(columns).get("count") if columns.exists() else None
-    if promised is not None and promised != length:
+    expected_length = _read_object(columns).get("count") if columns.exists() else None
+    if expected_length is not None and expected_length != length:
         raise RecordError(
-            f"{path / HISTORY}: {length} operations; expected {promised}, the count in columns/;"
+            f"{path / HISTORY}: {length} operations; expected {expected_length}, the count in columns/;"
             " the file may have been cut short"
         )
 
@@ -353,8 +362,8 @@ def _read_object(path: Path) -> dict[str, Any]:
     except OSError as error:
         raise RecordError(f"{path}: {error.strerror}") from None
     if not isinstance(value, dict) or value.get("schema") != SCHEMA:
-        found = value.get("schema") if isinstance(value, dict) else None
-        raise RecordError(f"{path}: written with schema {found!r}; this version reads schema {SCHEMA}")
+        schema = value.get("schema") if isinstance(value, dict) else None
+        raise RecordError(f"{path}: written with schema {schema!r}; this version reads schema {SCHEMA}")
     return value
 
 
@@ -382,31 +391,32 @@ def _read_results(path: Path) -> tuple[Verdict, ...] | None:
         return None
     results = _read_object(path)
     try:
-        return tuple(_verdict(said) for said in results["verdicts"])
+        return tuple(_verdict(record) for record in results["verdicts"])
     except (KeyError, TypeError, ValueError) as error:
         raise RecordError(
             f"{path}: the verdicts are not in the format that this version writes ({error!r})"
         ) from None
 
 
-def _verdict(said: dict[str, Any]) -> Verdict:
+def _verdict(record: dict[str, Any]) -> Verdict:
+    """Convert one verdict of results.json. Fields that earlier releases did not write get their defaults."""
     anomalies = [
         Anomaly(
-            a["kind"],
-            a["message"],
-            tuple(a["ops"]),
-            tuple(a["events"]),
-            a["time_ns"],
-            tuple(Dependency(**step) for step in a.get("cycle", ())),
+            anomaly["kind"],
+            anomaly["message"],
+            tuple(anomaly["ops"]),
+            tuple(anomaly["events"]),
+            anomaly["time_ns"],
+            tuple(Dependency(**step) for step in anomaly.get("cycle", ())),
         )
-        for a in said["anomalies"]
+        for anomaly in record["anomalies"]
     ]
     return Verdict(
-        said["checker"],
-        Validity(said["valid"]),
-        said["summary"],
+        record["checker"],
+        Validity(record["valid"]),
+        record["summary"],
         tuple(anomalies),
-        said["evidence"],
-        warnings=tuple(said.get("warnings", ())),
-        workload=str(said.get("workload", "")),
+        record["evidence"],
+        warnings=tuple(record.get("warnings", ())),
+        workload=str(record.get("workload", "")),
     )

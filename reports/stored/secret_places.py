@@ -17,7 +17,7 @@ FILE = "hidden.json"
 # The nodes' output, and the log files that their class names.
 LOGS = ("nodes/*/std*.log", "nodes/*/logs/**/*")
 # The files whose text can enter a page.
-_SHOWN = ("run.json", "results.json", "history.jsonl", "observations.jsonl", *LOGS)
+_SHOWN_FILES = ("run.json", "results.json", "history.jsonl", "observations.jsonl", *LOGS)
 _LONGEST_BYTES = 65_536
 
 Place = tuple[str, int, int]
@@ -26,19 +26,21 @@ Place = tuple[str, int, int]
 def find(run: Path) -> list[Place]:
     """Return one (file, offset, length) for each known secret that occurs in a run's files."""
     learn()
-    missing = {value.encode(errors="backslashreplace") for value in known().values}
+    missing_secrets = {value.encode(errors="backslashreplace") for value in known().values}
     places = []
-    for path in (path for pattern in _SHOWN for path in sorted(run.glob(pattern)) if missing):
+    for path in (path for pattern in _SHOWN_FILES for path in sorted(run.glob(pattern))):
+        if not missing_secrets:
+            break
         with (
             contextlib.suppress(OSError, ValueError),  # an empty file cannot be mapped
             path.open("rb") as file,
             mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as content,
         ):
-            for value in sorted(missing):
+            for value in sorted(missing_secrets):
                 offset = content.find(value)
                 if offset >= 0:
                     places.append((path.relative_to(run).as_posix(), offset, len(value)))
-                    missing.remove(value)
+                    missing_secrets.remove(value)
     return places
 
 

@@ -11,26 +11,26 @@ from crosswind.checkers.verdict import Anomaly, Verdict
 from crosswind.reports.stored.record import Run
 
 STATEMENTS = "sql.jsonl"
-_MOST_OPERATIONS = 8
+_MAX_OPERATIONS = 8
 
 
 def with_statements(run: Run, verdicts: Sequence[Verdict]) -> list[Verdict]:
     """Add the statements of the anomalies' operations to the evidence of their verdicts."""
-    wanted = [
-        {op for anomaly in verdict.anomalies for op in anomaly.ops[:_MOST_OPERATIONS]} for verdict in verdicts
+    ops_by_verdict = [
+        {op for anomaly in verdict.anomalies for op in anomaly.ops[:_MAX_OPERATIONS]} for verdict in verdicts
     ]
-    if not any(wanted):
+    if not any(ops_by_verdict):
         return list(verdicts)
-    found: list[dict[str, list[str]]] = [{} for _ in verdicts]
+    sql_by_verdict: list[dict[str, list[str]]] = [{} for _ in verdicts]
     # Most runs have no such file, and a killed run may have torn its last line.
     with contextlib.suppress(OSError, ValueError, TypeError), (run.path / STATEMENTS).open("rb") as lines:
         for index, statements in map(json.loads, lines):
-            for ops, sql in zip(wanted, found, strict=True):
+            for ops, sql in zip(ops_by_verdict, sql_by_verdict, strict=True):
                 if index in ops:
                     sql[str(index)] = list(map(str, statements))
     return [
-        replace(it, evidence=it.evidence | {"sql": sql}) if sql else it
-        for it, sql in zip(verdicts, found, strict=True)
+        replace(verdict, evidence=verdict.evidence | {"sql": sql}) if sql else verdict
+        for verdict, sql in zip(verdicts, sql_by_verdict, strict=True)
     ]
 
 

@@ -24,11 +24,13 @@ def overrun(facts: Mapping[str, Any]) -> str:
     took_s = times["took"]
     if took_s - asked_s <= max(TOLERANCE_S, TOLERANCE * asked_s):
         return ""
-    said = f"Load and faults took {took_s:.1f} s, {took_s - asked_s:.1f} s more than the time limit of {asked_s:g} s"
+    message = f"Load and faults took {took_s:.1f} s, {took_s - asked_s:.1f} s more than the time limit of {asked_s:g} s"
     if "back_to_back" in facts:
-        return f"{said}: a fault that had begun was completed."
-    reasons = [f"the longest kind of fault needs a run of {planned_s:.0f} s"] if planned_s > asked_s else []
+        return f"{message}: a fault that had begun was completed."
+    reasons = []
+    if planned_s > asked_s:
+        reasons.append(f"the longest kind of fault needs a run of {planned_s:.0f} s")
     if not reasons or took_s - planned_s >= 1:
         reasons.append(f"slow injects and heals delayed the schedule by {took_s - planned_s:.1f} s")
     remedy = " --back-to-back keeps closer to the limit." if "system" in facts else ""
-    return f"{said}: {', and '.join(reasons)}.{remedy}"
+    return f"{message}: {', and '.join(reasons)}.{remedy}"

@@ -31,11 +31,11 @@ def shortfall(facts: Mapping[str, Any]) -> str:
         rate = facts["rate"]
         if rate["limit"] is None or (rate["is_default"] and not _is_far_off(rate)):
             return ""
-        asked = (
+        comparison = (
             " at full speed" if rate["asked"] >= _FULL_SPEED else f", not the {rate['asked']:,g} asked for"
         )
         reached = round(rate["reached"], 1 if rate["reached"] < 10 else 0)
-        return f"The load reached {reached:,g} operations a second{asked}. {_LIMITS[rate['limit']].format(**rate)}"
+        return f"The load reached {reached:,g} operations a second{comparison}. {_LIMITS[rate['limit']].format(**rate)}"
     except (KeyError, TypeError, ValueError):  # a run that has not measured it
         return ""
 

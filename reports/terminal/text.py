@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import re
 import textwrap
 from collections import Counter
@@ -32,8 +33,8 @@ _LIST_READ = re.compile(r"(?<= as )\[[^][]{12,} ([^][ ]+)\]")
 _COLOURS = {Validity.YES: "32", Validity.NO: "31;1", Validity.UNKNOWN: "33", Validity.VACUOUS: "35"}
 _HEADINGS = ("run", "verdict", "ok", "redirected", "fail", "info", "leader changes", "time", "report")
 # Columns that are left out where they are 0 in every run, as in systems without leaders.
-_OF_LEADERS = ("redirected", "leader changes")
-_RIGHT = frozenset(_HEADINGS[2:-1])
+_LEADER_COLUMNS = ("redirected", "leader changes")
+_RIGHT_ALIGNED = frozenset(_HEADINGS[2:-1])
 
 
 def paint(text: str, validity: Validity, *, colour: bool) -> str:
@@ -49,24 +50,34 @@ def verdict_lines(
     A checker's line has a symbol, the verdict, the checker's name and its result. If `history` is given, a failed
     check of transactions also shows the strongest consistency model that still holds.
     """
-    wide = max((len(verdict.name) for verdict in verdicts), default=0)
+    name_width = max((len(verdict.name) for verdict in verdicts), default=0)
     lines = []
     for verdict in verdicts:
         mark = paint(f"{words.MARK[verdict.valid]} {verdict.valid.value:<7}", verdict.valid, colour=colour)
-        name = words.visible(verdict.name)
-        found = words.readable(verdict.summary)
-        lines.append(f"{mark}  {name:<{wide}}  {found}")
-        kinds = Counter(anomaly.kind for anomaly in verdict.anomalies)
-        total = {**kinds, **(verdict.evidence.get("anomalies") or {})}
-        for kind in kinds:
-            first = next(anomaly for anomaly in verdict.anomalies if anomaly.kind == kind)
-            more = f" (and {total[kind] - 1:,} more of this kind)" if total[kind] > 1 else ""
-            common = isolation.name_of(verdict, first)
-            also = f" ({common})" if common.replace(" ", "-") not in ("", kind) else ""
-            lines.append(f"    {words.visible(kind + also)}: {words.readable(first.message)}{more}")
-        if history is not None and (holds := isolation.what_holds(history, verdict)):
-            lines.append(f"    {holds}")
+        lines.append(
+            f"{mark}  {words.visible(verdict.name):<{name_width}}  {words.readable(verdict.summary)}"
+        )
+        lines += _anomaly_lines(verdict)
+        holding_model = "" if history is None else isolation.what_holds(history, verdict)
+        if holding_model:
+            lines.append(f"    {holding_model}")
     return "\n".join(lines)
+
+
+def _anomaly_lines(verdict: Verdict) -> list[str]:
+    """Format the first anomaly of each kind, with the number of the others."""
+    listed_counts = Counter(anomaly.kind for anomaly in verdict.anomalies)
+    # A verdict may list only some anomalies. Its evidence then counts them all.
+    totals = {**listed_counts, **(verdict.evidence.get("anomalies") or {})}
+    lines = []
+    for kind in listed_counts:
+        first = next(anomaly for anomaly in verdict.anomalies if anomaly.kind == kind)
+        common_name = isolation.name_of(verdict, first)
+        has_other_name = common_name.replace(" ", "-") not in ("", kind)
+        label = f"{kind} ({common_name})" if has_other_name else kind
+        more = f" (and {totals[kind] - 1:,} more of this kind)" if totals[kind] > 1 else ""
+        lines.append(f"    {words.visible(label)}: {words.readable(first.message)}{more}")
+    return lines
 
 
 def failure(path: Path, *, colour: bool = False) -> str:
@@ -79,25 +90,36 @@ def failure(path: Path, *, colour: bool = False) -> str:
     measured, findings = findings_of(run)
     command, expectation = words.reproduction(run.meta)
     report = path / "report.html"
-    end = [
+    footer = [
         f"report: {report.relative_to(Path.cwd()) if report.is_relative_to(Path.cwd()) else report}",
         f"reproduce ({words.shorten(expectation, 60)}):",
         words.visible(command),
     ]
-    room = max(3, MOST_LINES - sum(-(-len(line) // WIDTH) for line in end))
+    # The footer is not wrapped here, but a long line still takes several on the terminal.
+    footer_height = sum(math.ceil(len(line) / WIDTH) for line in footer)
+    room = max(3, MOST_LINES - footer_height)
+
+    lines = _finding_lines(run, findings[0], room) if findings else _reasons(run, measured, room)
     outcome = words.OUTCOME[run.validity]
-    if findings:
-        room += 3 if findings[0].crash else 0
-        found = counted(run.verdicts or ())
-        lines = _wrapped(f"{outcome}  {findings[0].rule}" + (f"  ({found:,} anomalies)" if found > 1 else ""))
-        lines += story(findings[0], room - len(lines))
-        if findings[0].sql:
-            lines += _wrapped(f"SQL (--sql-variations={run.history.facts.get('sql_variations')}):")
-            lines += [line for sql in findings[0].sql[:MOST_ROWS] for line in _wrapped(sql, MOST_LINES)]
-    else:
-        lines = _reasons(run, measured, room)
     lines[0] = paint(outcome, run.validity, colour=colour) + lines[0].removeprefix(outcome)
-    return "\n".join([*lines, *end])
+    return "\n".join([*lines, *footer])
+
+
+def _finding_lines(run: Run, finding: Finding, room: int) -> list[str]:
+    """Explain a run's first finding in about `room` lines, starting with the run's outcome."""
+    if finding.crash:
+        room += 3
+    title = f"{words.OUTCOME[run.validity]}  {finding.rule}"
+    anomaly_count = counted(run.verdicts or ())
+    if anomaly_count > 1:
+        title += f"  ({anomaly_count:,} anomalies)"
+    lines = _wrapped(title)
+    lines += story(finding, room - len(lines))
+    if finding.sql:
+        lines += _wrapped(f"SQL (--sql-variations={run.history.facts.get('sql_variations')}):")
+        for statements in finding.sql[:MOST_ROWS]:
+            lines += _wrapped(statements, MOST_LINES)
+    return lines
 
 
 def figures(history: History) -> dict[str, int]:
@@ -107,47 +129,66 @@ def figures(history: History) -> dict[str, int]:
 
 def findings_of(run: Run) -> tuple[Measured, list[Finding]]:
     """Return a run's measured history, and its findings."""
-    zero = run.meta.get("time_zero")
+    time_zero = run.meta.get("time_zero")
     measured = measure(
-        run.history, zero.get("monotonic_ns") if isinstance(zero, dict) else None, run.verdicts or ()
+        run.history,
+        time_zero.get("monotonic_ns") if isinstance(time_zero, dict) else None,
+        run.verdicts or (),
     )
     return measured, find(measured, run.verdicts or ())
 
 
 def story(finding: Finding, room: int = 6) -> list[str]:
-    """Describe a finding in about `room` lines."""
-    holds = _wrapped(finding.holds, 2)
-    room -= len(holds)
-    reserved = len(_wrapped(finding.context, 2 if finding.loss else 1))
-    most = max(2, room - reserved - min(2, len(finding.rows)))
-    headline = finding.headline
-    if len(_wrapped(headline)) > most:  # its end often is the proof
-        headline = _LIST_READ.sub(r"[… \1]", _LONG_LIST.sub(r"\1\2", headline))
-    if finding.loss and len(_wrapped(headline)) > most:
-        headline = re.sub(r" \((?:process |#)\d[^()]*\)", "", headline)
-    said = _wrapped(headline, most)
-    rows = finding.first_rows(max(0, min(MOST_ROWS, room - len(said) - reserved)))
-    left = max(1, room - len(said) - len(rows))
+    """Describe a finding in about `room` lines: its headline, its rows, the model that holds, and its context."""
+    model_lines = _wrapped(finding.holds, 2)
+    room -= len(model_lines)
+    min_context_height = len(_wrapped(finding.context, 2 if finding.loss else 1))
+
+    # The headline comes first, but leaves room for the context and for two rows.
+    max_headline_height = max(2, room - min_context_height - min(2, len(finding.rows)))
+    headline_lines = _fitted_headline(finding, max_headline_height)
+    room -= len(headline_lines)
+    rows = finding.first_rows(max(0, min(MOST_ROWS, room - min_context_height)))
+
+    max_context_height = max(1, room - len(rows))
     context = finding.context
-    if len(_wrapped(context)) > left:
-        context = re.sub(r", for [^),]*", "", context)  # how long each leader has led
-    return [*said, *_table(rows), *holds, *_wrapped(context, left)]
+    if len(_wrapped(context)) > max_context_height:
+        # Leave out how long each leader has led.
+        context = re.sub(r", for [^),]*", "", context)
+    return [*headline_lines, *_table(rows), *model_lines, *_wrapped(context, max_context_height)]
 
 
-def _wrapped(text: str, most: int | None = None) -> list[str]:
-    return textwrap.wrap(hide(text), WIDTH, max_lines=most, placeholder=" …", break_on_hyphens=False)
+def _fitted_headline(finding: Finding, max_lines: int) -> list[str]:
+    """Wrap a finding's headline. If it is too long, first drop details from its middle, since its end is the proof."""
+    headline = finding.headline
+    if len(_wrapped(headline)) > max_lines:
+        # Shorten the lists.
+        headline = _LIST_READ.sub(r"[… \1]", _LONG_LIST.sub(r"\1\2", headline))
+    if finding.loss and len(_wrapped(headline)) > max_lines:
+        # Drop the parentheses that name a process or an operation.
+        headline = re.sub(r" \((?:process |#)\d[^()]*\)", "", headline)
+    return _wrapped(headline, max_lines)
+
+
+def _wrapped(text: str, max_lines: int | None = None) -> list[str]:
+    return textwrap.wrap(hide(text), WIDTH, max_lines=max_lines, placeholder=" …", break_on_hyphens=False)
 
 
 def _table(rows: Sequence[Row]) -> list[str]:
     """Format operations and events in aligned columns. Texts that are too long are shortened, usually in the middle."""
-    cells = [[row.at, row.name or row.who] for row in rows]
-    left = WIDTH - 6 - sum(max(len(cell[at]) for cell in cells) for at in (0, 1)) if cells else 0
-    for row, cell in zip(rows, cells, strict=True):
-        ended = f": {words.shorten(row.outcome, _OUTCOME_WIDTH)}" if row.name and row.outcome else ""
+    if not rows:
+        return []
+    time_width = max(len(row.at) for row in rows)
+    name_width = max(len(row.name or row.who) for row in rows)
+    # Two spaces come before each of the three columns.
+    text_width = WIDTH - 3 * 2 - time_width - name_width
+    cells = []
+    for row in rows:
+        outcome = f": {words.shorten(row.outcome, _OUTCOME_WIDTH)}" if row.name and row.outcome else ""
         # Without its middle, a transaction would show one key with the list of another.
-        fitted = words.shorten if "; " in row.what else words.without_middle
-        cell.append(fitted(row.what, left - len(ended)) + ended)
-    return [f"  {line}" for line in _aligned(cells, right=(0,))] if cells else []
+        shorten = words.shorten if "; " in row.what else words.without_middle
+        cells.append([row.at, row.name or row.who, shorten(row.what, text_width - len(outcome)) + outcome])
+    return [f"  {line}" for line in _aligned(cells, right=(0,))]
 
 
 def _reasons(run: Run, measured: Measured, room: int) -> list[str]:
@@ -155,21 +196,24 @@ def _reasons(run: Run, measured: Measured, room: int) -> list[str]:
     outcome = words.OUTCOME[run.validity]
     if measured.problem:
         return _wrapped(f"{outcome}  the history is not valid: {words.readable(measured.problem)}", room)
-    doubts = [verdict for verdict in run.verdicts or () if verdict.valid is not Validity.YES]
-    if not doubts:
-        status = str(run.meta.get("status", ""))
-        return _wrapped(
-            f"{outcome}  {words.headline(run.validity, run.verdicts or (), '', words.readable(status))}"
+    verdicts = [verdict for verdict in run.verdicts or () if verdict.valid is not Validity.YES]
+    if not verdicts:
+        status = words.readable(str(run.meta.get("status", "")))
+        return _wrapped(f"{outcome}  {words.headline(run.validity, run.verdicts or (), '', status)}")
+
+    # The verdict that decides the run comes first. Its reason is never cut, since it ends with the remedy.
+    first, *others = sorted(verdicts, key=lambda verdict: verdict.valid is not run.validity)
+    lines = _wrapped(f"{outcome}  {first.name}: {words.readable(first.summary)}")
+    for index, verdict in enumerate(others):
+        reason_lines = _wrapped(
+            f"{verdict.name}: {words.readable(verdict.summary)} ({verdict.valid.value})", 3
         )
-    doubts.sort(key=lambda verdict: verdict.valid is not run.validity)
-    lines: list[str] = []
-    for at, verdict in enumerate(doubts):
-        reason = f"{verdict.name}: {words.readable(verdict.summary)}"
-        # The first reason is never cut: it ends with the remedy.
-        said = _wrapped(f"{reason} ({verdict.valid.value})", 3) if at else _wrapped(f"{outcome}  {reason}")
-        if lines and len(lines) + len(said) + (at + 1 < len(doubts)) > room:
-            return [*lines, f"and {count(len(doubts) - at, 'other checker')}"]
-        lines += said
+        remaining_count = len(others) - index
+        # Unless this is the last verdict, keep one line free to count the rest.
+        reserved_lines = 1 if remaining_count > 1 else 0
+        if len(lines) + len(reason_lines) + reserved_lines > room:
+            return [*lines, f"and {count(remaining_count, 'other checker')}"]
+        lines += reason_lines
     return lines
 
 
@@ -186,25 +230,28 @@ def run_table(rows: Sequence[Mapping[str, Any]], width: int = 1000, *, colour: b
     """
     cells = [list(_HEADINGS)]
     for row in rows:
-        figures = [f"{row.get(name, 0):,}" for name in (*_HEADINGS[2:6], "leader_changes")]
+        counts = [f"{row.get(key, 0):,}" for key in ("ok", "redirected", "fail", "info", "leader_changes")]
         outcome = words.OUTCOME[Validity(row["verdict"])]
-        cells.append([row["run"], outcome, *figures, f"{row['duration_s']:.1f} s", str(row["report"])])
-    kept = [
-        i
-        for i, name in enumerate(_HEADINGS)
-        if name not in _OF_LEADERS or any(row[i] != "0" for row in cells[1:])
+        cells.append([row["run"], outcome, *counts, f"{row['duration_s']:.1f} s", str(row["report"])])
+
+    shown_columns = [
+        column
+        for column, heading in enumerate(_HEADINGS)
+        if heading not in _LEADER_COLUMNS or any(row_cells[column] != "0" for row_cells in cells[1:])
     ]
-    cells = [[row[i] for i in kept] for row in cells]
-    right = [i for i, heading in enumerate(cells[0]) if heading in _RIGHT]
-    lines = _aligned(cells, right)
-    last = []
+    cells = [[row_cells[column] for column in shown_columns] for row_cells in cells]
+    right_columns = [column for column, heading in enumerate(cells[0]) if heading in _RIGHT_ALIGNED]
+
+    lines = _aligned(cells, right_columns)
+    footer = []
     if max(map(len, lines)) > width:
-        lines = _aligned([row[:-1] for row in cells], right)
-        last = [f"report: {rows[0]['report']}" if len(rows) == 1 else "reports: crosswind report --all"]
+        lines = _aligned([row_cells[:-1] for row_cells in cells], right_columns)
+        footer = [f"report: {rows[0]['report']}" if len(rows) == 1 else "reports: crosswind report --all"]
     if colour:
-        painted = zip(lines[1:], rows, strict=True)
-        lines[1:] = [_paint_outcome(line, Validity(row["verdict"])) for line, row in painted]
-    return "\n".join(lines + last)
+        lines[1:] = [
+            _paint_outcome(line, Validity(row["verdict"])) for line, row in zip(lines[1:], rows, strict=True)
+        ]
+    return "\n".join(lines + footer)
 
 
 def _paint_outcome(line: str, validity: Validity) -> str:
@@ -213,12 +260,14 @@ def _paint_outcome(line: str, validity: Validity) -> str:
 
 
 def _aligned(rows: Sequence[Sequence[str]], right: Sequence[int]) -> list[str]:
-    """Align columns to their widest cell, two spaces apart."""
+    """Align columns to their widest cell, two spaces apart. right: the columns that are aligned to the right"""
     rows = [[words.visible(cell) for cell in row] for row in rows]
     widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
-    return [
-        "  ".join(
-            c.rjust(w) if i in right else c.ljust(w) for i, (c, w) in enumerate(zip(row, widths, strict=True))
-        ).rstrip()
-        for row in rows
-    ]
+    lines = []
+    for row in rows:
+        padded_cells = [
+            cell.rjust(widths[column]) if column in right else cell.ljust(widths[column])
+            for column, cell in enumerate(row)
+        ]
+        lines.append("  ".join(padded_cells).rstrip())
+    return lines
