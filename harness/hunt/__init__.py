@@ -1,1 +1,5 @@
-"""`crosswind hunt`: many different runs of one system on real processes."""
+"""`crosswind hunt`, which searches for bugs with many different runs of one system on real processes.
+
+space.py lists what a hunt may try, and choice.py chooses the next run from it. hunt.py drives the runs, each of which
+is a process of its own (job.py, runner.py). follow_up.py repeats and shrinks findings.
+"""

@@ -18,11 +18,11 @@ from crosswind.clusters.machine.usage import CLUSTER_BYTES, MOST_PER_CORE, Readi
 
 # A cluster that has just started shows its needs within this time.
 SETTLE_S = 2.5
-# So many cores must have been idle for the last moment.
+# Another run starts only if IDLE_CORES cores have been idle for the last MOMENT_S seconds.
 IDLE_CORES = 0.25
 MOMENT_S = 1.0
-# The cost of a cluster is averaged over the first time. A start costs more than a run, so a usual cost in cores counts
-# as if it had been seen for the second.
+# The CPU usage of a cluster is averaged over WINDOW_S. A start costs more than a run, so the average also includes
+# a usual usage of USUAL_CORES, as if that had been measured for USUAL_S.
 WINDOW_S = 12.0
 USUAL_S = 10.0
 USUAL_CORES = 0.5
@@ -37,50 +37,65 @@ class Capacity:
 
     def __init__(self, most: int, read: Callable[[], Reading] = read_machine) -> None:
         self._read = read
-        first = read()
-        self.most = max(1, min(most, math.floor(MOST_PER_CORE * first.cores)))
-        self._limit = self.most
-        self._limited_until_s = first.at_s
+        first_reading = read()
+        self.most = max(1, min(most, math.floor(MOST_PER_CORE * first_reading.cores)))
+        self._limit_after_stall = self.most
+        self._limited_until_s = first_reading.at_s
         # (a reading, the seconds that all clusters had run until then)
-        self._readings = deque([(first, 0.0)])
-        self._free_at_first = first.free_bytes
-        self._settled = 1
+        self._readings = deque([(first_reading, 0.0)])
+        self._free_bytes_without_clusters = first_reading.free_bytes
+        self._growth_limit = 1
         self._peak = 0
-        self._grown_s = first.at_s
+        self._grown_s = first_reading.at_s
         self._running = 0
 
     def has_room(self, running: int) -> bool:
         """Return whether another run may start while `running` runs are active. A single run may always start."""
-        readings = self._readings
-        now = self._read()
-        last, ran_s = readings[-1]
-        readings.append((now, ran_s + self._running * (now.at_s - last.at_s)))
-        self._running = running
-        while now.at_s - readings[1][0].at_s >= WINDOW_S:
-            readings.popleft()
+        now = self._take_reading(running)
         if not running:
-            self._free_at_first = now.free_bytes
+            self._free_bytes_without_clusters = now.free_bytes
             return True
+
         if now.at_s - self._grown_s >= SETTLE_S:
-            self._settled = 2 * self._peak
-        each_bytes = max(CLUSTER_BYTES, (self._free_at_first - now.free_bytes) / running)
-        limit = self._limit if now.at_s < self._limited_until_s else self.most
+            self._growth_limit = 2 * self._peak
+        limit = min(self.most, self._growth_limit)
+        if now.at_s < self._limited_until_s:
+            limit = min(limit, self._limit_after_stall)
+        bytes_per_cluster = max(CLUSTER_BYTES, (self._free_bytes_without_clusters - now.free_bytes) / running)
         return (
-            running < min(limit, self.most, self._settled)
-            and now.free_bytes >= 2 * each_bytes
+            running < limit
+            and now.free_bytes >= 2 * bytes_per_cluster
             and self._idle_cores() >= IDLE_CORES
-            and (running + 0.5) * self._cores_each() <= BUSY_SHARE * now.cores
+            and (running + 0.5) * self._cores_per_cluster() <= BUSY_SHARE * now.cores
         )
+
+    def _take_reading(self, running: int) -> Reading:
+        """Read the machine's usage, add it to the window of readings, and return it."""
+        now = self._read()
+        previous, cluster_seconds = self._readings[-1]
+        cluster_seconds += self._running * (now.at_s - previous.at_s)
+        self._readings.append((now, cluster_seconds))
+        self._running = running
+        # Drop the oldest reading for as long as the others still span the window.
+        while True:
+            second_oldest, _ = self._readings[1]
+            if now.at_s - second_oldest.at_s < WINDOW_S:
+                return now
+            self._readings.popleft()
 
     def _idle_cores(self) -> float:
         now, _ = self._readings[-1]
-        then = next((it for it, _ in reversed(self._readings) if now.at_s - it.at_s >= MOMENT_S), None)
-        return now.cores - (now.busy_s - then.busy_s) / (now.at_s - then.at_s) if then else 0.0
+        for earlier, _ in reversed(self._readings):
+            elapsed_s = now.at_s - earlier.at_s
+            if elapsed_s >= MOMENT_S:
+                return now.cores - (now.busy_s - earlier.busy_s) / elapsed_s
+        return 0.0
 
-    def _cores_each(self) -> float:
-        (first, ran_before_s) = self._readings[0]
-        (now, ran_s) = self._readings[-1]
-        return (now.busy_s - first.busy_s + USUAL_S * USUAL_CORES) / (ran_s - ran_before_s + USUAL_S)
+    def _cores_per_cluster(self) -> float:
+        oldest, cluster_seconds_before = self._readings[0]
+        now, cluster_seconds = self._readings[-1]
+        busy_s = now.busy_s - oldest.busy_s + USUAL_S * USUAL_CORES
+        return busy_s / (cluster_seconds - cluster_seconds_before + USUAL_S)
 
     def note_start(self) -> None:
         """Note that a run has started. The peak number of clusters may at most double within SETTLE_S."""
@@ -92,5 +107,5 @@ class Capacity:
     def note_end(self, running: int, *, stalled: bool) -> None:
         """Note that a run has ended. running: how many others go on"""
         if stalled:
-            self._limit = running
+            self._limit_after_stall = running
             self._limited_until_s = self._readings[-1][0].at_s + BACK_OFF_S

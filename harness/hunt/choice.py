@@ -45,6 +45,8 @@ from crosswind.system.sql import variations
 
 T = TypeVar("T")
 CRASH_POINT = "crash-point"
+# (fault, node count): a fault, and the size of the cluster on which a run may inject it.
+Candidate = tuple[str, int]
 
 # A list shows every lost, stale, repeated or reordered write; a counter or an id shows few of them.
 WORKLOADS = {
@@ -65,24 +67,26 @@ SUITED = {
     "maintenance": {"watch": 2},
     "clock": {"register": 2},
 }
-# The factor of a single node. It counts twice for faults that expect other nodes to take over.
+# The factor for the weight of a run on a single node. It counts twice for faults that expect other nodes to take over.
 ONE_NODE = 0.4
-# Its factor at crash points: it is back soonest, and no replica hides what it has lost.
+# The factor for a single node at crash points. One node restarts soonest, and no replica hides what it has lost.
 ONE_NODE_AT_POINTS = 1.3
 # Each failure multiplies the weight of its cause: a crash point that can be avoided, a fault, or a workload alone.
 # A fault without effect, such as a crash point in a system without files, counts as one that failed.
 FAILED_POINT = 0.7
 FAILED_FAULT = 0.2
 FAILED_WORKLOAD = 0.02
-# A deep run counts so much for other node counts, and for other harms at crash points.
+# A deep run counts as this fraction of a try for the same fault on other node counts, and for other faults at crash
+# points.
 KIN = 0.3
+# Scores are varied at random by up to this fraction.
 JITTER = 0.1
 # The shares of the runs, once each fault has had a turn.
 SHARES = {"pairs": 4, "deep": 2, "broad": 1}
-# On shards, one in so many runs of pairs only crashes nodes amid commits. It lasts as long as so many outages.
+# On shards, one in IN_DOUBT_EVERY pair runs only crashes nodes during commits. It lasts for IN_DOUBT_TURNS outages.
 IN_DOUBT_EVERY = 4
 IN_DOUBT_TURNS = 11
-# What was not tried yet goes first, up to so many times.
+# A workload, fault or load variation that is still untried goes first in up to this many runs.
 ASKED_TRIES = 3
 # The most kinds of fault, and the most workloads, in one run. Each run without a verdict halves that for its parts.
 MOST_KINDS = 12
@@ -96,9 +100,10 @@ USUAL_S = 10.0
 CRASH_POINTS_S = 30.0
 # A broad run's load lasts so many times as long as the start and the end of a run usually do; a deep run's half that.
 LOAD_PER_OVERHEAD = 4
-# The first guess for the turn of a plain outage: this time, and the second for each unit of pace.
+# The first guess for how long a plain outage takes: (a fixed time, the time for each unit of the system's pace).
 TURN_S = (1.0, 0.6)
-# Beside that, a turn that waits for elections or for a node to catch up; and one that lets the system serve.
+# Relative to a plain outage, a fault that waits for elections or for a node to catch up costs SLOW. A fault during
+# which the system still serves costs LIGHT.
 SLOW = 1.7
 SLOW_NEEDS = frozenset({"elections", "members", "points", "disk", "disk-files"})
 LIGHT = 0.3
@@ -108,10 +113,11 @@ OUTAGE_SHARE = 0.8
 # The largest share of the hunt for one run, unless its faults need more.
 # Crash points get twice that, and slow failovers three times.
 LARGEST_SHARE = 1 / 9
-# The share of the runs that get each of a hot key, large values and a quiet time; and one in so many has many keys.
+# The share of the runs that get each of a hot key, large values and a quiet time.
+# One run in MANY_KEYS_EVERY has many keys.
 SHAPE_SHARE = 0.15
 MANY_KEYS_EVERY = 12
-# Many keys are dear. They wait until each fault has had a turn, or until only so much time is left.
+# A run with many keys is slow. It waits until each fault has had a turn, or until only this much time is left.
 KEYS_LAST_S = 65.0
 # So many keys reach one given slot of a thousand in 98% of the runs.
 KEYS = 4000
@@ -125,35 +131,56 @@ class Chooser:
 
     def __init__(self, space: Space) -> None:
         self._space = space
-        self._running: list[Mix] = []
-        self._led = Counter[tuple[str, int]]()  # deep runs by their first fault and their nodes
-        self._runs = Counter[tuple[str, int]]()  # by their sort, as in SHARES, and their nodes
-        self._deep_finds = 0
+        self._running_mixes: list[Mix] = []
         self._pair_chooser = PairChooser(space)
-        self._has_calibrated = False  # a broad run has ended, and shown how long turns take
-        self._uses = Counter[str]()  # runs by each workload, fault and shape
-        self._met = Counter[tuple[str, str, int]]()
-        self._failed = Counter[tuple[Name, str, int]]()
-        self._in_vain = Counter[str]()
-        self._spoiled = Counter[str]()  # runs without a verdict in a row, by each workload and fault
+
+        # The runs that have begun. The keys are (fault, node count) and (type of run, node count).
+        self._deep_runs = Counter[Candidate]()
+        self._runs_by_type = Counter[tuple[str, int]]()
+        # The runs of each workload, fault and load variation, and of each (workload, fault, node count).
+        self._uses = Counter[str]()
+        self._combination_runs = Counter[tuple[str, str, int]]()
+
+        # The number of deep runs with faults that found a violation.
+        self._deep_finds = 0
+        # The failures by (name, workload, node count).
+        self._failures = Counter[tuple[Name, str, int]]()
+        # The runs in which a family of faults had no effect.
+        self._runs_without_effect = Counter[str]()
+        # For each workload and fault, how many of its runs in a row had no verdict.
+        self._inconclusive_runs = Counter[str]()
+        # The workloads, faults and load variations that a run has really tested.
         self._tried: set[str] = set()
-        self._halves: set[str] = set()  # the faults that have had an effect within a pair
-        self._retried: set[tuple[str, int]] = set()
-        self._turns_s: dict[int, list[float]] = defaultdict(list)  # by the number of nodes
+        self._effective_in_pairs: set[str] = set()
+        # The deep runs that have been given a second chance after an unknown verdict.
+        self._retried: set[Candidate] = set()
+
+        # Whether a broad run has ended, and has shown how long a fault's turn takes.
+        self._has_calibrated = False
+        # {node count: the measured seconds of a plain outage}
+        self._turns_s: dict[int, list[float]] = defaultdict(list)
         self._overheads_s: list[float] = []
-        self._harms = {fault: harms(plan.fault_words)[0] for (fault, _), plan in space.alone.items()}
+
+        self._name_in_findings = {
+            fault: harms(plan.fault_words)[0] for (fault, _), plan in space.alone.items()
+        }
+        self._known_faults = {
+            fault for pattern in space.options.exclude for fault in Name.parse(pattern).faults
+        }
+        self._blamed_faults: dict[Name, set[str]] = defaultdict(set)
         # Faults that are known to fail would end broad runs early, and take the blame for other bugs.
-        self._known = {it for known in space.options.exclude for it in Name.parse(known).faults}
-        self._masking = set(self._known)
-        self._blamed: dict[Name, set[str]] = defaultdict(set)
+        self._masking_faults = set(self._known_faults)
 
     def count(self, mix: Mix) -> None:
         """Note that a run with this mix has begun."""
-        self._running.append(mix)
-        self._runs[_sort(mix), mix.nodes] += 1
-        self._led[mix.nemeses[0], mix.nodes] += _sort(mix) == "deep"
-        self._uses.update([*mix.workloads, *_singles(mix), *mix.shapes])
-        self._met.update((it, fault, mix.nodes) for it in mix.workloads for fault in mix.nemeses)
+        self._running_mixes.append(mix)
+        self._runs_by_type[_run_type(mix), mix.nodes] += 1
+        if _run_type(mix) == "deep":
+            self._deep_runs[mix.nemeses[0], mix.nodes] += 1
+        self._uses.update([*mix.workloads, *_single_faults(mix), *mix.shapes])
+        self._combination_runs.update(
+            (workload, fault, mix.nodes) for workload in mix.workloads for fault in mix.nemeses
+        )
         self._pair_chooser.count(mix)
 
     def learn(self, outcome: Outcome) -> None:
@@ -163,23 +190,36 @@ class Chooser:
         """
         mix = outcome.attempt.mix
         is_drawn = (
-            mix in self._running and outcome.attempt.purpose == "search" and not outcome.attempt.rechecks
+            mix in self._running_mixes
+            and outcome.attempt.purpose == "search"
+            and not outcome.attempt.rechecks
         )
         if is_drawn:
-            self._running.remove(mix)
+            self._running_mixes.remove(mix)
             self._learn_from_drawn(outcome)
+
         if outcome.is_judged or outcome.failure:
-            # A half of a pair hits only one node, so it does not replace a turn of its own.
-            faults = () if mix.turns else outcome.faults_tried
-            self._halves.update(outcome.faults_tried if mix.turns else ())
-            self._tried.update(mix.workloads, faults, mix.shapes if outcome.is_judged else ())
-        if outcome.ending == "excluded" and len(_singles(mix)) == 1:  # the known finding would only come back
+            self._tried.update(mix.workloads)
+            if mix.turns:
+                # A half of a pair hits only one node, so it does not replace a turn of its own.
+                self._effective_in_pairs.update(outcome.faults_tried)
+            else:
+                self._tried.update(outcome.faults_tried)
+            if outcome.is_judged:
+                self._tried.update(mix.shapes)
+        if outcome.ending == "excluded" and len(_single_faults(mix)) == 1:
+            # Another run of this fault would only show the known finding again.
             self._tried.update(mix.nemeses)
+
         for failure in outcome.failures:
             key = failure.name, outcome.workload_of(failure), mix.nodes
-            self._failed[key] += is_drawn or not self._failed[key]
-            blamed = (it["nemesis"] for it in failure.schedule if it["number"] == failure.blamed)
-            self._blamed[failure.name].update(harms(blamed))
+            # A run that repeats or shrinks a failure does not count that failure again.
+            if is_drawn or not self._failures[key]:
+                self._failures[key] += 1
+            blamed_nemeses = (
+                step["nemesis"] for step in failure.schedule if step["number"] == failure.blamed
+            )
+            self._blamed_faults[failure.name].update(harms(blamed_nemeses))
             self._clear_bystanders()
 
     def _clear_bystanders(self) -> None:
@@ -187,268 +227,383 @@ class Chooser:
 
         The remaining faults were not the cause, so later runs may choose them again.
         """
-        names = {name for name, _, _ in self._failed}
-        for key in list(self._failed):
+        names = {name for name, _, _ in self._failures}
+        for key in list(self._failures):
             name, workload, _ = key
-            if any(len(it.faults) < len(name.faults) and it.covers(name, workload) for it in names):
-                del self._failed[key]
-                self._blamed.pop(name, None)
-        self._masking = self._known.union(*self._blamed.values())
+            if any(len(other.faults) < len(name.faults) and other.covers(name, workload) for other in names):
+                del self._failures[key]
+                self._blamed_faults.pop(name, None)
+        self._masking_faults = self._known_faults.union(*self._blamed_faults.values())
 
     def _learn_from_drawn(self, outcome: Outcome) -> None:
+        """Learn from a run that this chooser has chosen, as opposed to one that repeats or shrinks a failure."""
         mix = outcome.attempt.mix
-        parts = (*mix.workloads, *(_singles(mix) or [ALL_PAIRS]))
+        run_type = _run_type(mix)
         self._pair_chooser.learn(outcome)
-        self._has_calibrated |= _sort(mix) == "broad"
-        self._deep_finds += outcome.ending == "no" and _sort(mix) == "deep" and mix.nemeses != CALM
-        had_no_effect = outcome.ending == "vacuous" and not outcome.faults
+        if run_type == "broad":
+            self._has_calibrated = True
+        if run_type == "deep" and outcome.ending == "no" and mix.nemeses != CALM:
+            self._deep_finds += 1
         if not outcome.stall_s and not mix.turns:
-            in_vain = set(map(_family, outcome.unproven or (mix.nemeses if had_no_effect else ())))
-            if self._space.is_sharded:  # only one node may read the time, and a pair visits them all
-                in_vain.discard(Clock.name)
-            # One crash point that never came says nothing against the others.
-            has_points = any(_family(it) == CRASH_POINT for it in (*self._tried, *outcome.faults_tried))
-            self._in_vain.update(in_vain - {CRASH_POINT} if has_points else in_vain)
-        if outcome.ending in ("vacuous", "unknown") and not outcome.doubted:
-            self._spoiled.update(parts)
-        elif outcome.is_judged:
-            for part in parts if mix.turns else (*mix.workloads, *outcome.faults_tried):
-                del self._spoiled[part]
+            self._count_faults_without_effect(outcome)
+        self._count_inconclusive(outcome)
+
         if outcome.reached == "load" and outcome.failure is None:
             self._overheads_s.append(outcome.took_s - mix.time_limit_s - mix.quiet_s)
-        if outcome.ending == "yes" and _sort(mix) == "broad" and outcome.faults:
+        if run_type == "broad" and outcome.ending == "yes" and outcome.faults:
             costs = [self._cost(fault, mix.nodes) for fault in outcome.effective or mix.nemeses]
             self._turns_s[mix.nodes].append(mix.time_limit_s / outcome.faults / statistics.mean(costs))
-        lead = mix.nemeses[0], mix.nodes
-        if outcome.ending == "unknown" and _sort(mix) == "deep" and lead not in self._retried:
-            self._retried.add(lead)  # a run without a verdict is suspicious, and does not count as a try
-            self._led[lead] -= 1
+
+        # A run without a verdict is suspicious, so the first such deep run does not count as a try.
+        candidate = mix.nemeses[0], mix.nodes
+        if run_type == "deep" and outcome.ending == "unknown" and candidate not in self._retried:
+            self._retried.add(candidate)
+            self._deep_runs[candidate] -= 1
+
+    def _count_faults_without_effect(self, outcome: Outcome) -> None:
+        faults = outcome.unproven
+        if not faults and outcome.ending == "vacuous" and not outcome.faults:
+            faults = outcome.attempt.mix.nemeses
+        families = set(map(_family, faults))
+        if self._space.is_sharded:
+            # Perhaps only one node reads the time, and a pair of faults visits all nodes.
+            families.discard(Clock.name)
+        # One crash point that never came says nothing against the others.
+        if any(_family(name) == CRASH_POINT for name in (*self._tried, *outcome.faults_tried)):
+            families.discard(CRASH_POINT)
+        self._runs_without_effect.update(families)
+
+    def _count_inconclusive(self, outcome: Outcome) -> None:
+        """Count a run without a verdict against its workloads and faults. A verdict resets the counts."""
+        mix = outcome.attempt.mix
+        parts = (*mix.workloads, *(_single_faults(mix) or [ALL_PAIRS]))
+        if outcome.ending in ("vacuous", "unknown") and not outcome.doubted:
+            self._inconclusive_runs.update(parts)
+        elif outcome.is_judged:
+            cleared_parts = parts if mix.turns else (*mix.workloads, *outcome.faults_tried)
+            for part in cleared_parts:
+                del self._inconclusive_runs[part]
 
     def choose(self, number: int, most_s: float) -> Mix | None:
         """Choose the workloads, faults and nodes of run `number`. Return None if no run is possible.
 
         most_s: the limit for the run's load and its quiet time together
         """
-        mix = self._choose(number, most_s)
+        mix = self._choose(number, max_s=most_s)
         system = self._space.system
         if mix is None or not system.has_sql:
             return mix
-        chosen = variations.drawn(mix.seed, system.description.Client.variations)
-        return replace(mix, sql_variations=variations.joined(chosen))
+        sql_variations = variations.drawn(mix.seed, system.description.Client.variations)
+        return replace(mix, sql_variations=variations.joined(sql_variations))
 
-    def _choose(self, number: int, most_s: float) -> Mix | None:
-        space = self._space
+    def _choose(self, number: int, max_s: float) -> Mix | None:
         rng = Random(f"{self._space.options.seed}/hunt/{number}")
-        possible = [(fault, nodes) for fault, nodes in space.alone if self._workloads([fault], nodes)]
-        calm = [nodes for fault, nodes in possible if fault == NO_FAULT]
-        # A short run without faults comes first: it shows a broken description, and bugs that need no fault.
-        if calm and not space.has_worked and all(it.nemeses != CALM for it in self._running):
-            mix = self._calm(rng, calm[0])
-        elif restarts := self._restarts(rng, possible, most_s):
-            return restarts
-        else:
-            possible = [it for it in possible if it[0] == NO_FAULT or self._cost_s(*it) * 1.5 <= most_s]
-            if not possible or (all(fault == NO_FAULT for fault, _ in possible) and len(space.faults) > 1):
-                return None
-            makers = {"broad": self._broad_mix, "pairs": self._pairs_mix, "deep": self._deep_mix}
-            mix = next(
-                filter(None, (makers[it](rng, possible, most_s) for it in self._sorts(possible, most_s)))
-            )
-        if mix.time_limit_s > most_s:
-            return None
-        mix = replace(self._shaped(rng, mix, most_s), seed=rng.randrange(1, 1_000_000))
-        is_fit = mix.nemeses not in (CALM, (Maintenance.name,)) and all(
-            self._spoiled[it] < 2 for it in mix.workloads
-        )
-        return replace(mix, background_maintenance=is_fit and self._has_background(_sort(mix)))
+        candidates = [
+            (fault, nodes) for fault, nodes in self._space.alone if self._workload_scores([fault], nodes)
+        ]
+        fault_free_counts = [nodes for fault, nodes in candidates if fault == NO_FAULT]
+        is_fault_free_running = any(running.nemeses == CALM for running in self._running_mixes)
 
-    def _has_background(self, sort: str) -> bool:
+        # A short run without faults comes first: it shows a broken description, and bugs that need no fault.
+        mix: Mix | None
+        if fault_free_counts and not self._space.has_worked and not is_fault_free_running:
+            mix = self._fault_free_mix(rng, fault_free_counts[0])
+        elif restart_mix := self._restart_mix(rng, candidates, max_s):
+            return restart_mix
+        else:
+            mix = self._most_urgent_mix(rng, candidates, max_s)
+        if mix is None or mix.time_limit_s > max_s:
+            return None
+
+        mix = self._with_load_variation(rng, mix, max_s)
+        mix = replace(mix, seed=rng.randrange(1, 1_000_000))
+        allows_background = mix.nemeses not in (CALM, (Maintenance.name,)) and all(
+            self._inconclusive_runs[workload] < 2 for workload in mix.workloads
+        )
+        return replace(mix, background_maintenance=allows_background and self._has_background(_run_type(mix)))
+
+    def _most_urgent_mix(self, rng: Random, candidates: Sequence[Candidate], max_s: float) -> Mix | None:
+        """Return a run of the most urgent type that is possible, or None if no fault fits into the time."""
+        candidates = [
+            (fault, nodes)
+            for fault, nodes in candidates
+            if fault == NO_FAULT or self._cost_s(fault, nodes) * 1.5 <= max_s
+        ]
+        has_faults = any(fault != NO_FAULT for fault, _ in candidates)
+        if not candidates or (not has_faults and len(self._space.faults) > 1):
+            return None
+
+        builders = {"broad": self._broad_mix, "pairs": self._pairs_mix, "deep": self._deep_mix}
+        run_types = self._run_types_by_urgency(candidates, max_s)
+        mixes = (builders[run_type](rng, candidates, max_s) for run_type in run_types)
+        # The types always include "deep", and a deep run is always possible.
+        return next(mix for mix in mixes if mix)
+
+    def _has_background(self, run_type: str) -> bool:
         """Decide whether maintenance runs beside the faults of the next run of this type.
 
         Every second run goes without, since frequent checkpoints hide the bugs of logs and of old versions.
         So do all runs once maintenance is a likely cause of a finding.
         """
-        suspects = self._known.union(*(name.faults for name, _, _ in self._failed if len(name.faults) <= 2))
-        if not self._space.has_background or Maintenance.name in suspects:
+        likely_causes = (name.faults for name, _, _ in self._failures if len(name.faults) <= 2)
+        if not self._space.has_background or Maintenance.name in self._known_faults.union(*likely_causes):
             return False
-        begun = self._begun(sort) - (self._uses[NO_FAULT] if sort == "deep" else 0)
-        comes_first = {"pairs": bool(self._space.transactional), "broad": self._space.is_sharded}
-        return begun % 2 == (0 if comes_first.get(sort) else 1)
 
-    def _begun(self, sort: str) -> int:
-        return sum(runs for (it, _), runs in self._runs.items() if it == sort)
+        earlier_runs = self._runs_begun(run_type)
+        if run_type == "deep":
+            earlier_runs -= self._uses[NO_FAULT]
+        begins_with_maintenance = {"pairs": bool(self._space.transactional), "broad": self._space.is_sharded}
+        if begins_with_maintenance.get(run_type):
+            return earlier_runs % 2 == 0
+        return earlier_runs % 2 == 1
 
-    def _calm(self, rng: Random, nodes: int) -> Mix:
-        return Mix(self._shared(rng, CALM, nodes), CALM, nodes, 1, CALM_S, *CONTENTION)
+    def _runs_begun(self, run_type: str) -> int:
+        return sum(runs for (other_type, _), runs in self._runs_by_type.items() if other_type == run_type)
 
-    def _restarts(self, rng: Random, possible: Sequence[tuple[str, int]], most_s: float) -> Mix | None:
+    def _is_masking(self, fault: str) -> bool:
+        """Return whether a fault is blamed for a finding, so that it would hide other bugs in a shared run."""
+        return self._name_in_findings[fault] in self._masking_faults
+
+    def _fault_free_mix(self, rng: Random, nodes: int) -> Mix:
+        rate, clients = CONTENTION
+        workload = self._choose_workloads(rng, CALM, nodes)
+        return Mix(workload, CALM, nodes, time_limit_s=CALM_S, rate=rate, concurrency=clients)
+
+    def _restart_mix(self, rng: Random, candidates: Sequence[Candidate], max_s: float) -> Mix | None:
         """Return a run that repeatedly restarts a one-node cluster, or None if that run is not needed now.
 
         A hunt makes this run once, after it has tried its first faults. With one node, no replica can hide data that
         a restart loses or brings back. The run uses the default load options, so deleted keys are left alone.
         """
-        fault = next((it for it in (Kill.name, Stop.name) if (it, 1) in possible), None)
-        if fault is None or self._led[fault, 1] or self._harms[fault] in self._masking or most_s < SHORTEST_S:
+        fault = next((name for name in (Kill.name, Stop.name) if (name, 1) in candidates), None)
+        if fault is None or self._deep_runs[fault, 1] or self._is_masking(fault) or max_s < SHORTEST_S:
             return None
         if not self._space.system.has_replicas:
             return None
-        has_begun = any(it in self._tried for it in self._space.faults if it != NO_FAULT)
-        if not has_begun or self._owes_faults or self._pair_chooser.has_asked_due:
+        has_tried_a_fault = any(name in self._tried for name in self._space.faults if name != NO_FAULT)
+        if not has_tried_a_fault or self._has_untried_requested_fault or self._pair_chooser.has_asked_due:
             return None
         return Mix(
-            self._shared(rng, [fault], 1, first=self._space.deleting),
-            (fault,),
-            1,
-            rng.randrange(1, 1_000_000),
-            self._length_s(rng, fault, 1, most_s, 1.0),
-            AUTO_RATE,
-            CLIENTS,
+            workload=self._choose_workloads(rng, [fault], 1, preferred=self._space.deleting),
+            nemeses=(fault,),
+            nodes=1,
+            seed=rng.randrange(1, 1_000_000),
+            time_limit_s=self._deep_length_s(rng, fault, 1, max_s, stretch=1.0),
+            rate=AUTO_RATE,
+            concurrency=CLIENTS,
             back_to_back=True,
         )
 
-    def _sorts(self, possible: Sequence[tuple[str, int]], most_s: float) -> list[str]:
+    def _run_types_by_urgency(self, candidates: Sequence[Candidate], max_s: float) -> list[str]:
         """Return the types of run ("broad", "pairs", "deep") that may start next, the most urgent first.
 
         While some faults are untried, broad runs and runs of pairs alternate. Deep runs go in parallel with them.
         """
-        begun = {sort: self._begun(sort) for sort in SHARES}
-        begun["pairs"] *= 1 + self._spoiled[ALL_PAIRS]
-        # Runs without faults are short, and a deep run that has found something earns another.
-        begun["deep"] = sum(n for (fault, _), n in self._led.items() if fault != NO_FAULT) - self._deep_finds
-        due = [fault for fault, _ in self._mixable(possible) if self._is_due(fault)]
-        if self._owed_alone(possible):
+        if self._requested_due_alone(candidates):
             return ["deep"]
-        pairs_lead = self._pair_chooser.has_asked_due or (self._space.is_sharded and not any(begun.values()))
-        if pairs_lead and not any(map(self._space.is_asked, due)):
+
+        run_counts = self._weighted_run_counts()
+        due_faults = [fault for fault, _ in self._mixable(candidates) if self._is_due(fault)]
+        is_requested_fault_due = any(map(self._space.is_asked, due_faults))
+        is_first_run_on_shards = self._space.is_sharded and not any(run_counts.values())
+        if (self._pair_chooser.has_asked_due or is_first_run_on_shards) and not is_requested_fault_due:
             return ["pairs", "broad", "deep"]
-        if self._space.is_sharded and begun["pairs"]:  # that first run had only one pair
-            begun["pairs"] -= 1
-        if not due:
-            # A single fault has only the pair with itself, which must not fill the hunt.
-            kinds = {it for it, _ in possible if it != NO_FAULT and self._harms[it] not in self._masking}
-            shares = SHARES if len(kinds) > 1 else SHARES | {"pairs": SHARES["broad"]}
-            sorts = sorted(shares, key=lambda sort: begun[sort] / shares[sort])
-            return ["broad", *sorts] if self._keys_are_due(most_s) else sorts
-        running = Counter(_sort(it) for it in self._running if it.nemeses != CALM)
-        if self._is_last_call(possible, most_s) and begun["pairs"]:
+        if self._space.is_sharded and run_counts["pairs"]:
+            # The first run on shards had only one pair, so it does not count.
+            run_counts["pairs"] -= 1
+
+        if not due_faults:
+            return self._run_types_by_share(candidates, run_counts, max_s)
+        return self._run_types_for_due_faults(candidates, due_faults, run_counts, max_s)
+
+    def _run_types_for_due_faults(
+        self,
+        candidates: Sequence[Candidate],
+        due_faults: list[str],
+        run_counts: Mapping[str, int],
+        max_s: float,
+    ) -> list[str]:
+        """Return the types of run that may start next while some faults are untried, the most urgent first."""
+        if self._is_last_call(candidates, max_s) and run_counts["pairs"]:
             return ["broad", "deep"]
-        has_share = begun["deep"] * sum(SHARES.values()) < SHARES["deep"] * sum(begun.values())
-        if has_share and running.total() - running["deep"] > 2 * running["deep"]:
+
+        running = Counter(_run_type(mix) for mix in self._running_mixes if mix.nemeses != CALM)
+        deep_is_behind = run_counts["deep"] * sum(SHARES.values()) < SHARES["deep"] * sum(run_counts.values())
+        few_deep_are_running = running.total() - running["deep"] > 2 * running["deep"]
+        if deep_is_behind and few_deep_are_running:
             return ["deep"]
-        # A named fault that is never tried costs the hunt its pass.
-        is_free = self._has_calibrated and not any(map(self._space.is_asked, due))
-        # The faults of a spoiled run join no pair until smaller runs have cleared them.
-        most = 1 if any(self._spoiled[it] for it in due) else begun["broad"]
-        return ["pairs", "broad", "deep"] if is_free and begun["pairs"] < most else ["broad", "deep"]
 
-    def _is_last_call(self, possible: Sequence[tuple[str, int]], most_s: float) -> bool:
+        # A hunt cannot pass if a fault that the user named is never tried, so such a fault goes before pairs.
+        may_run_pairs = self._has_calibrated and not any(map(self._space.is_asked, due_faults))
+        # The faults of a run without a verdict join no pair until smaller runs have cleared them.
+        has_inconclusive_fault = any(self._inconclusive_runs[fault] for fault in due_faults)
+        max_pair_runs = 1 if has_inconclusive_fault else run_counts["broad"]
+        if may_run_pairs and run_counts["pairs"] < max_pair_runs:
+            return ["pairs", "broad", "deep"]
+        return ["broad", "deep"]
+
+    def _weighted_run_counts(self) -> dict[str, int]:
+        """Return {type of run: how many runs count against its share}."""
+        run_counts = {run_type: self._runs_begun(run_type) for run_type in SHARES}
+        run_counts["pairs"] *= 1 + self._inconclusive_runs[ALL_PAIRS]
+        # Runs without faults are short, and a deep run that has found something earns another.
+        deep_runs = sum(runs for (fault, _), runs in self._deep_runs.items() if fault != NO_FAULT)
+        run_counts["deep"] = deep_runs - self._deep_finds
+        return run_counts
+
+    def _run_types_by_share(
+        self, candidates: Sequence[Candidate], run_counts: Mapping[str, int], max_s: float
+    ) -> list[str]:
+        """Return the types of run, beginning with the one that is furthest behind its share."""
+        faults = {fault for fault, _ in candidates if fault != NO_FAULT and not self._is_masking(fault)}
+        # A single fault has only the pair with itself, which must not fill the hunt.
+        shares = SHARES if len(faults) > 1 else SHARES | {"pairs": SHARES["broad"]}
+        run_types = sorted(shares, key=lambda run_type: run_counts[run_type] / shares[run_type])
+        return ["broad", *run_types] if self._keys_are_due(max_s) else run_types
+
+    def _is_last_call(self, candidates: Sequence[Candidate], max_s: float) -> bool:
         """Return whether time is so short that trying every kind of fault is possible only with broad runs alone."""
-        due = {fault: nodes for fault, nodes in reversed(self._mixable(possible)) if self._is_due(fault)}
-        needed_s = sum(self._cost_s(*it) for it in due.items() if it[0] not in self._halves)
-        return most_s / LOAD_PER_OVERHEAD < needed_s <= most_s * (1 + len(self._running))
+        # The order is reversed so that each fault keeps its first node count.
+        due_faults = {
+            fault: nodes for fault, nodes in reversed(self._mixable(candidates)) if self._is_due(fault)
+        }
+        needed_s = sum(
+            self._cost_s(fault, nodes)
+            for fault, nodes in due_faults.items()
+            if fault not in self._effective_in_pairs
+        )
+        return max_s / LOAD_PER_OVERHEAD < needed_s <= max_s * (1 + len(self._running_mixes))
 
-    def _owed(self, possible: Sequence[tuple[str, int]]) -> list[tuple[str, int]]:
-        """Return (fault, node count) for each fault that the user named and that still has to be tried."""
+    def _requested_due(self, candidates: Sequence[Candidate]) -> list[Candidate]:
+        """Return the candidates whose fault the user named and still has to be tried."""
         return [
-            it for it in possible if it[0] != NO_FAULT and self._space.is_asked(it[0]) and self._is_due(it[0])
+            (fault, nodes)
+            for fault, nodes in candidates
+            if fault != NO_FAULT and self._space.is_asked(fault) and self._is_due(fault)
         ]
 
-    def _owed_alone(self, possible: Sequence[tuple[str, int]]) -> list[tuple[str, int]]:
-        """Return (fault, node count) for each untried fault that the user named and that needs a separate run now.
+    def _requested_due_alone(self, candidates: Sequence[Candidate]) -> list[Candidate]:
+        """Return the candidates whose fault the user named, is untried, and needs a separate run now.
 
         A run that mixes many faults would omit these faults, or inject them last.
         """
-        mixable = {fault for fault, _ in self._mixable(possible)}
-        owed = self._owed(possible)
-        lasting = [it for it in owed if does_of(it[0]).opt_in]
+        requested = self._requested_due(candidates)
+        with_lasting_damage = [(fault, nodes) for fault, nodes in requested if does_of(fault).opt_in]
+        if with_lasting_damage:
+            return with_lasting_damage
         # One broad run tries many named faults, so it goes before those that have a known finding.
-        return lasting or ([] if any(fault in mixable for fault, _ in owed) else owed)
+        mixable_faults = {fault for fault, _ in self._mixable(candidates)}
+        if any(fault in mixable_faults for fault, _ in requested):
+            return []
+        return requested
 
-    def _mixable(self, possible: Sequence[tuple[str, int]]) -> list[tuple[str, int]]:
-        """Return the (fault, node count) entries of `possible` whose fault may share a run with other faults."""
-        mixable = [it for it in possible if it[0] != NO_FAULT and self._harms[it[0]] not in self._masking]
-        kinds = Counter(nodes for _, nodes in mixable)
-        return [it for it in mixable if kinds[it[1]] > 1]
+    def _mixable(self, candidates: Sequence[Candidate]) -> list[Candidate]:
+        """Return the candidates whose fault may share a run with other faults."""
+        usable = [
+            (fault, nodes) for fault, nodes in candidates if fault != NO_FAULT and not self._is_masking(fault)
+        ]
+        faults_per_node_count = Counter(nodes for _, nodes in usable)
+        return [(fault, nodes) for fault, nodes in usable if faults_per_node_count[nodes] > 1]
 
-    def _nodes(self, rng: Random, sort: str, counts: Iterable[int]) -> int:
+    def _choose_nodes(self, rng: Random, run_type: str, counts: Iterable[int]) -> int:
         """Choose the node count for a run.
 
         Prefer a count that the user named and no run has used. Otherwise prefer the count that runs of this type
         have used least.
         """
-        scores = {it: (ONE_NODE**2 if it == 1 else 1) / (1 + self._runs[sort, it]) for it in counts}
-        owed = set(self._space.options.nodes) - {nodes for _, nodes in +self._runs}
-        return _best(rng, {it: score for it, score in scores.items() if it in owed} or scores)
+        scores = {}
+        for nodes in counts:
+            weight = ONE_NODE**2 if nodes == 1 else 1
+            scores[nodes] = weight / (1 + self._runs_by_type[run_type, nodes])
+        used_counts = {nodes for (_, nodes), runs in self._runs_by_type.items() if runs > 0}
+        unused_counts = set(self._space.options.nodes) - used_counts
+        preferred_scores = {nodes: score for nodes, score in scores.items() if nodes in unused_counts}
+        return _best_with_jitter(rng, preferred_scores or scores)
 
-    def _room_s(self, nodes: int, most_s: float) -> float:
+    def _max_load_s(self, nodes: int, max_s: float) -> float:
         """Return the longest load, in seconds, allowed for a run that injects its faults one after another."""
-        slow_s = min(3 * self._share_s, max(5 * self._turn_s(nodes), self._worthwhile_s))
-        return min(most_s, max(min(3 * USUAL_S, 1.4 * self._share_s), slow_s))
+        slow_s = min(3 * self._run_budget_s, max(5 * self._turn_s(nodes), self._worthwhile_s))
+        return min(max_s, max(min(3 * USUAL_S, 1.4 * self._run_budget_s), slow_s))
 
     def _length_of_turns_s(self, round_s: float, room_s: float) -> float:
         """Return the seconds of load needed to inject each fault three times, limited by the available time."""
-        return max(CALM_S, math.floor(10 * min(room_s, max(USUAL_S, self._worthwhile_s, 3 * round_s))) / 10)
+        wanted_s = max(USUAL_S, self._worthwhile_s, 3 * round_s)
+        return max(CALM_S, _floor_to_tenths(min(room_s, wanted_s)))
 
-    def _pairs_mix(self, rng: Random, possible: Sequence[tuple[str, int]], most_s: float) -> Mix | None:
+    def _pairs_mix(self, rng: Random, candidates: Sequence[Candidate], max_s: float) -> Mix | None:
         """Return a run of the least tried pairs of faults, or None if there is no pair or no time for one."""
-        usable = {it for it in possible if it[0] != NO_FAULT and self._harms[it[0]] not in self._masking}
-        # A fault that has spoiled a run, or has never had an effect, must prove itself alone first.
-        in_vain = {it for it, _ in usable if self._in_vain[_family(it)]} - self._tried
-        usable = {it for it in usable if it[0] not in in_vain and not self._spoiled[it[0]]}
-
-        def cost_s(pair: Pair, nodes: int) -> float:
-            costs_s = sorted(self._cost_s(half, nodes) for half in pair[:2])
-            return costs_s[0] / 2 + costs_s[1]  # one calm time serves both
-
-        fitting = {
-            nodes: fit
-            for nodes, pairs in self._space.pairs.items()
-            if (fit := [it for it in pairs if {(it.first, nodes), (it.second, nodes)} <= usable])
-            and 3 * self._turn_s(nodes) <= most_s
-        }
-        # Pairs on one node are quick, but say less than a fault that no cluster has met yet.
-        has_due = any(nodes > 1 and self._is_due(fault) for fault, nodes in self._mixable(possible))
-        if has_due and not self._pair_chooser.has_asked_due:
-            fitting.pop(1, None)
-        if not fitting:
+        pairs_by_nodes = self._usable_pairs(candidates, max_s)
+        if not pairs_by_nodes:
             return None
-        nodes = self._nodes(rng, "pairs", fitting)
-        room_s = self._room_s(nodes, most_s)
-        turns = list[str]()
-        round_s = 0.0
-        if in_doubt := self._in_doubt_mix(fitting[nodes], nodes, room_s):
-            return in_doubt
+        nodes = self._choose_nodes(rng, "pairs", pairs_by_nodes)
+        pairs = pairs_by_nodes[nodes]
+        room_s = self._max_load_s(nodes, max_s)
+        if in_doubt_mix := self._in_doubt_mix(pairs, nodes, room_s):
+            return in_doubt_mix
+
         weights = {
-            fault: self._fault_weight(fault, nodes)
-            * (USUAL if self._is_due(fault) else 1)
-            / math.sqrt(self._cost(fault, nodes))
-            for fault, count in possible
-            if count == nodes
+            fault: self._weight_in_pairs(fault, nodes) for fault, count in candidates if count == nodes
         }
-        at_commits = bool(self._space.transactional) and self._begun("pairs") % 2 == 0
-        for pair in self._pair_chooser.in_order(rng, fitting[nodes], nodes, weights, at_commits=at_commits):
+        at_commits = bool(self._space.transactional) and self._runs_begun("pairs") % 2 == 0
+        # Each pair run without a verdict halves the number of pairs.
+        max_turns = max(1, (2 * MOST_KINDS) >> self._inconclusive_runs[ALL_PAIRS])
+        turns: list[str] = []
+        round_s = 0.0
+        for pair in self._pair_chooser.in_order(rng, pairs, nodes, weights, at_commits=at_commits):
             # More are planned than are likely to fit, since the next run takes those that had no turn.
-            if round_s > 1.5 * room_s or len(turns) >= max(1, 2 * MOST_KINDS >> self._spoiled[ALL_PAIRS]):
+            if round_s > 1.5 * room_s or len(turns) >= max_turns:
                 break
             turns.append(str(pair))
-            round_s += cost_s(pair, nodes)
-        while turns and not self._workloads(kinds_in(turns), nodes):
+            round_s += self._pair_cost_s(pair, nodes)
+
+        # Drop pairs from the end until some workload can run with all their faults.
+        while turns and not self._workload_scores(kinds_in(turns), nodes):
             turns.pop()
         if not turns:
             return None
-        turns.sort(key=lambda word: any(does_of(it).opt_in for it in kinds_in([word])))  # their damage stays
+        # Opt-in faults go last, since their damage stays.
+        turns.sort(key=lambda turn: any(does_of(fault).opt_in for fault in kinds_in([turn])))
         faults = kinds_in(turns)
-        length_s = self._length_of_turns_s(round_s, room_s)
         return Mix(
-            self._shared(rng, faults, nodes),
-            faults,
-            nodes,
-            1,
-            length_s,
-            AUTO_RATE,
-            CLIENTS,
+            workload=self._choose_workloads(rng, faults, nodes),
+            nemeses=faults,
+            nodes=nodes,
+            time_limit_s=self._length_of_turns_s(round_s, room_s),
+            rate=AUTO_RATE,
+            concurrency=CLIENTS,
             turns=tuple(turns),
         )
+
+    def _usable_pairs(self, candidates: Sequence[Candidate], max_s: float) -> dict[int, list[Pair]]:
+        """Return {node count: the pairs of faults that the next run may inject}, without counts that have none."""
+        usable = {(fault, nodes) for fault, nodes in candidates if self._may_join_pair(fault)}
+        pairs_by_nodes = {}
+        for nodes, all_pairs in self._space.pairs.items():
+            pairs = [pair for pair in all_pairs if {(pair.first, nodes), (pair.second, nodes)} <= usable]
+            if pairs and 3 * self._turn_s(nodes) <= max_s:
+                pairs_by_nodes[nodes] = pairs
+
+        # Pairs on one node are quick, but say less than a fault that no cluster has met yet.
+        has_due_fault = any(nodes > 1 and self._is_due(fault) for fault, nodes in self._mixable(candidates))
+        if has_due_fault and not self._pair_chooser.has_asked_due:
+            pairs_by_nodes.pop(1, None)
+        return pairs_by_nodes
+
+    def _may_join_pair(self, fault: str) -> bool:
+        if fault == NO_FAULT or self._is_masking(fault):
+            return False
+        # A fault that has left a run without a verdict, or has never had an effect, must prove itself alone first.
+        never_had_effect = self._runs_without_effect[_family(fault)] and fault not in self._tried
+        return not never_had_effect and not self._inconclusive_runs[fault]
+
+    def _weight_in_pairs(self, fault: str, nodes: int) -> float:
+        due_factor = USUAL if self._is_due(fault) else 1
+        return self._fault_weight(fault, nodes) * due_factor / math.sqrt(self._cost(fault, nodes))
+
+    def _pair_cost_s(self, pair: Pair, nodes: int) -> float:
+        shorter_s, longer_s = sorted([self._cost_s(pair.first, nodes), self._cost_s(pair.second, nodes)])
+        # The two faults share one fault-free time.
+        return shorter_s / 2 + longer_s
 
     def _in_doubt_mix(self, pairs: Sequence[Pair], nodes: int, room_s: float) -> Mix | None:
         """Return a run that again and again kills one shard and then the others, or None if it is not due.
@@ -458,7 +613,7 @@ class Chooser:
         """
         space = self._space
         pair = Pair(Kill.name, Kill.name, DURING, OTHERS)
-        is_due = self._begun("pairs") % IN_DOUBT_EVERY == 0 and not self._pair_chooser.has_asked_due
+        is_due = self._runs_begun("pairs") % IN_DOUBT_EVERY == 0 and not self._pair_chooser.has_asked_due
         if not (space.is_sharded and is_due and pair in pairs):
             return None
         workload = self._with_transactions([], [Kill.name], nodes)
@@ -467,25 +622,52 @@ class Chooser:
         length_s = self._length_of_turns_s(room_s, min(room_s, IN_DOUBT_TURNS * self._turn_s(nodes)))
         keys = SPREAD_KEYS if has_keys(workload) else None
         return Mix(
-            workload, (Kill.name,), nodes, 1, length_s, AUTO_RATE, CLIENTS, keys=keys, turns=(str(pair),)
+            workload=workload,
+            nemeses=(Kill.name,),
+            nodes=nodes,
+            time_limit_s=length_s,
+            rate=AUTO_RATE,
+            concurrency=CLIENTS,
+            keys=keys,
+            turns=(str(pair),),
         )
 
-    def _broad_mix(self, rng: Random, possible: Sequence[tuple[str, int]], most_s: float) -> Mix | None:
+    def _broad_mix(self, rng: Random, candidates: Sequence[Candidate], max_s: float) -> Mix | None:
         """Return a run that injects many kinds of fault one after another, or None if no two can share a run."""
-        mixable = self._mixable(possible)
-        due = [nodes for fault, nodes in mixable if self._is_due(fault)]
-        if self._keys_are_due(most_s) and most_s < KEYS_LAST_S and not self._is_last_call(possible, most_s):
-            tried = [it for it in mixable if not self._is_due(it[0])]
-            mixable, due = (tried, []) if tried else (mixable, due)
+        mixable = self._mixable(candidates)
+        if self._keys_are_due(max_s) and max_s < KEYS_LAST_S and not self._is_last_call(candidates, max_s):
+            # Time runs out for a run with many keys, which can only have faults that were tried before.
+            mixable = [(fault, nodes) for fault, nodes in mixable if not self._is_due(fault)] or mixable
         if not mixable:
             return None
-        nodes = due[0] if due else self._nodes(rng, "broad", dict.fromkeys(count for _, count in mixable))
+
+        counts_of_due_faults = [nodes for fault, nodes in mixable if self._is_due(fault)]
+        if counts_of_due_faults:
+            nodes = counts_of_due_faults[0]
+        else:
+            nodes = self._choose_nodes(rng, "broad", dict.fromkeys(count for _, count in mixable))
         costs = {fault: self._cost(fault, nodes) for fault, count in mixable if count == nodes}
-        # The dearest kinds seldom fit into a short hunt. Each seed begins at another one, so that ten reach them all.
-        dear = [fault for fault, cost in costs.items() if cost == SLOW]
-        start = self._space.options.seed % max(1, len(dear))
-        dear = [it for it in (*dear[start:], *dear[:start]) if self._is_due(it)]
-        favoured = dear[:1] if self._has_calibrated or not self._runs["broad", nodes] else []
+        room_s = self._max_load_s(nodes, max_s)
+        max_faults = MOST_KINDS if counts_of_due_faults else rng.randint(3, MOST_KINDS)
+
+        faults = self._broad_faults(rng, costs, nodes, room_s, max_faults)
+        round_s = self._turn_s(nodes) * sum(costs[fault] for fault in faults)
+        return Mix(
+            workload=self._choose_workloads(rng, faults, nodes),
+            nemeses=tuple(faults),
+            nodes=nodes,
+            time_limit_s=self._length_of_turns_s(round_s, room_s),
+            rate=AUTO_RATE,
+            concurrency=CLIENTS,
+            back_to_back=True,
+        )
+
+    def _broad_faults(
+        self, rng: Random, costs: Mapping[str, float], nodes: int, room_s: float, max_faults: int
+    ) -> list[str]:
+        """Choose the faults of a broad run, in the order of their turns. costs: {available fault: its `_cost`}"""
+        favoured_fault = self._favoured_slow_fault(costs, nodes)
+        turn_s = self._turn_s(nodes)
 
         def score(fault: str) -> tuple[bool, bool, int, bool, bool, float]:
             """Return a partly random sort key that decides how early a fault is chosen.
@@ -494,60 +676,80 @@ class Chooser:
             """
             weight = self._fault_weight(fault, nodes) / max(1, costs[fault]) / (1 + self._uses[fault])
             is_due = self._is_due(fault)
-            drawn = weight ** (0.5 if self._has_calibrated else 4) / rng.expovariate(1)
+            random_priority = weight ** (0.5 if self._has_calibrated else 4) / rng.expovariate(1)
             return (
                 is_due and self._space.is_asked(fault),
                 is_due,
-                -self._spoiled[fault],
-                is_due and fault not in self._halves,
-                fault in favoured,
-                drawn,
+                -self._inconclusive_runs[fault],
+                is_due and fault not in self._effective_in_pairs,
+                fault == favoured_fault,
+                random_priority,
             )
-
-        turn_s = self._turn_s(nodes)
-        room_s = self._room_s(nodes, most_s)
-        size = MOST_KINDS if due else rng.randint(3, MOST_KINDS)
 
         def fits(group: Sequence[str], other: str) -> bool:
             share = 1 if costs[other] == LIGHT else OUTAGE_SHARE
-            needed_s = turn_s * sum(costs[it] for it in (*group, other))
-            return len(group) < size and (needed_s <= share * room_s or len(group) < 2)
+            needed_s = turn_s * sum(costs[fault] for fault in (*group, other))
+            return len(group) < max_faults and (needed_s <= share * room_s or len(group) < 2)
 
-        faults = self._group(sorted(costs, key=score, reverse=True), MOST_KINDS, fits)
-        if faults[0] in favoured:  # the likeliest fault should not wait for it
+        faults = self._fitting_group(sorted(costs, key=score, reverse=True), MOST_KINDS, fits)
+        if faults[0] == favoured_fault:
+            # Swap the first two, so that the fault most likely to find a bug does not wait for the slow one.
             faults[:2] = reversed(faults[:2])
         # Slow links stretch the phases of a commit across shards, and cost little time.
-        has_latency = Latency.name in costs and not self._spoiled[Latency.name]
-        if self._space.is_sharded and has_latency and not self._owes_faults:
+        has_latency = Latency.name in costs and not self._inconclusive_runs[Latency.name]
+        if self._space.is_sharded and has_latency and not self._has_untried_requested_fault:
             faults = list(dict.fromkeys([Latency.name, *faults]))
-        faults.sort(key=lambda fault: does_of(fault).opt_in)  # their damage stays
-        while not self._workloads(faults, nodes):
+        # Opt-in faults go last, since their damage stays.
+        faults.sort(key=lambda fault: does_of(fault).opt_in)
+        # Drop faults from the end until some workload can run with all of them.
+        while not self._workload_scores(faults, nodes):
             faults.pop()
-        length_s = self._length_of_turns_s(turn_s * sum(costs[it] for it in faults), room_s)
-        workload = self._shared(rng, faults, nodes)
-        return Mix(workload, tuple(faults), nodes, 1, length_s, AUTO_RATE, CLIENTS, back_to_back=True)
+        return faults
 
-    def _deep_mix(self, rng: Random, possible: Sequence[tuple[str, int]], most_s: float) -> Mix:
-        named = self._owed_alone(possible) or self._owed(possible)
-        fault, nodes = _best(rng, {lead: self._depth_score(*lead) for lead in named or possible})
+    def _favoured_slow_fault(self, costs: Mapping[str, float], nodes: int) -> str | None:
+        """Return the untried slow fault that the next broad run should prefer, or None.
+
+        The slowest kinds seldom fit into a short hunt. Each seed begins at another one, so that ten seeds reach all.
+        """
+        if not self._has_calibrated and self._runs_by_type["broad", nodes]:
+            return None
+        slow_faults = [fault for fault, cost in costs.items() if cost == SLOW]
+        start = self._space.options.seed % max(1, len(slow_faults))
+        rotated_faults = slow_faults[start:] + slow_faults[:start]
+        return next((fault for fault in rotated_faults if self._is_due(fault)), None)
+
+    def _deep_mix(self, rng: Random, candidates: Sequence[Candidate], max_s: float) -> Mix:
+        """Return a run that injects only the most promising fault."""
+        requested = self._requested_due_alone(candidates) or self._requested_due(candidates)
+        scores = {candidate: self._depth_score(*candidate) for candidate in requested or candidates}
+        fault, nodes = _best_with_jitter(rng, scores)
         if fault == NO_FAULT:
-            return self._calm(rng, nodes)
+            return self._fault_free_mix(rng, nodes)
+
         at_points = _family(fault) == CRASH_POINT
-        least_s = self._space.alone[fault, nodes].length_s
-        begins_alone = not self._led[fault, nodes] and self._weight(fault) > does_of("pause").hunt_weight
-        may_be_long = not (at_points or begins_alone or named) and self._cost(fault, nodes) != LIGHT
+        min_length_s = self._space.alone[fault, nodes].length_s
+        # The first deep run of a fault with a high weight has only one workload.
+        has_high_weight = self._weight(fault) > does_of("pause").hunt_weight
+        has_one_workload = has_high_weight and not self._deep_runs[fault, nodes]
+
+        # Long faults are tried once, and after that in one of three runs that allow them.
+        may_be_long = not (at_points or has_one_workload or requested) and self._cost(fault, nodes) != LIGHT
         is_long = may_be_long and (self._is_due(LONG_FAULTS) or rng.choice((True, False, False)))
-        stretch = STRETCH if is_long and STRETCH * least_s <= min(most_s, 2 * self._share_s) else 1.0
-        takes_turns = least_s > most_s or (stretch == 1 and not at_points)
-        length_s = max(CALM_S, self._length_s(rng, fault, nodes, most_s, stretch))
+        has_time_for_long = STRETCH * min_length_s <= min(max_s, 2 * self._run_budget_s)
+        stretch = STRETCH if is_long and has_time_for_long else 1.0
+
+        back_to_back = min_length_s > max_s or (stretch == 1 and not at_points)
+        length_s = max(CALM_S, self._deep_length_s(rng, fault, nodes, max_s, stretch))
+        if not back_to_back:
+            length_s = max(length_s, stretch * min_length_s)
         return Mix(
-            self._shared(rng, [fault], nodes, 1 if begins_alone else 2),
-            (fault,),
-            nodes,
-            time_limit_s=length_s if takes_turns else max(length_s, stretch * least_s),
+            workload=self._choose_workloads(rng, [fault], nodes, max_workloads=1 if has_one_workload else 2),
+            nemeses=(fault,),
+            nodes=nodes,
+            time_limit_s=length_s,
             rate=AUTO_RATE,
             concurrency=CLIENTS,
-            back_to_back=takes_turns,
+            back_to_back=back_to_back,
             stretch=stretch,
         )
 
@@ -556,96 +758,131 @@ class Chooser:
 
         Injections in runs that mix many faults count much less, since they test the fault only briefly.
         """
-        at_points = _family(fault) == CRASH_POINT
-        hides_losses = at_points and self._space.system.has_replicas
-        factor = 1 if nodes > 1 else ONE_NODE_AT_POINTS if hides_losses else ONE_NODE
-        kin = sum(runs for (it, _), runs in self._led.items() if _family(it) == _family(fault))
-        tries = (1 - KIN) * self._led[fault, nodes] + KIN * kin
-        return factor * self._fault_weight(fault, nodes) / (1 + tries)
+        family = _family(fault)
+        if nodes > 1:
+            nodes_factor = 1.0
+        elif family == CRASH_POINT and self._space.system.has_replicas:
+            nodes_factor = ONE_NODE_AT_POINTS
+        else:
+            nodes_factor = ONE_NODE
+        family_runs = sum(runs for (other, _), runs in self._deep_runs.items() if _family(other) == family)
+        tries = (1 - KIN) * self._deep_runs[fault, nodes] + KIN * family_runs
+        return nodes_factor * self._fault_weight(fault, nodes) / (1 + tries)
 
-    def _shaped(self, rng: Random, mix: Mix, most_s: float) -> Mix:
+    def _with_load_variation(self, rng: Random, mix: Mix, max_s: float) -> Mix:
         """Return the mix with a variation of its load: many keys, a hot key, large values or a quiet time.
 
         Use the first variation that still has to be tried and fits the run. If there is none, choose at random.
         """
         if mix.keys:
             return mix
-        keyed = {it: n for it, n in self._workloads(mix.nemeses, mix.nodes).items() if has_keys(it)}
-        takes_keys = keyed and (mix.back_to_back or mix.nemeses == CALM) and self._space.has_worked
-        # A fault's first turn is for the workloads that suit it.
-        is_first = any(self._is_due(it) for it in mix.nemeses if it != NO_FAULT)
-        if takes_keys and self._keys_are_due(most_s) and not is_first:
-            length_s = min(max(mix.time_limit_s, USUAL_S), round(most_s / 3, 1), 1.5 * USUAL_S)
-            workload = self._with_transactions([_best(rng, keyed)], mix.nemeses, mix.nodes)
-            return replace(mix, workload=workload, keys=KEYS, time_limit_s=length_s)
-        quiet_s = QUIET_S * (rng.choice((1, 2, 6)) if self._uses[QUIET_TIME] > 1 else 1)
-        quiet_s = min(quiet_s, max(QUIET_S, round(self._share_s)))
-        fits_quiet = mix.time_limit_s + quiet_s <= most_s and self._uses.total() > 0 and not self._owes_faults
-        shaped = fitted(
-            replace(
-                mix,
-                keys=1,
-                value_bytes=min(rng.choice(VALUE_BYTES), self._space.system.max_value_bytes),
-                quiet_s=quiet_s if fits_quiet else 0.0,
-            )
-        )
-        fitting = [it for it in (HOT_KEY, QUIET_TIME, LARGE_VALUES) if it in shaped.shapes]
-        # On a hot key few writes succeed, so few are under way at a crash.
-        useful = [
-            it for it in fitting if it != HOT_KEY or any(_family(it) != CRASH_POINT for it in mix.nemeses)
-        ]
-        on_hot_key = self._with_transactions(mix.workloads, mix.nemeses, mix.nodes, has_hot_key=True)
-        transactional = [it for it in on_hot_key.split("+") if it in self._space.transactional]
-        if mix.nemeses != CALM and transactional and all(map(has_keys, transactional)):
-            useful = [it for it in useful if it != HOT_KEY]  # no transaction would have several keys
-        kept = list(filter(self._is_due, useful))[:1] or [it for it in useful if rng.random() < SHAPE_SHARE]
-        if HOT_KEY in kept:
-            shaped = fitted(replace(shaped, workload=on_hot_key))
-        return shaped.without(*(it for it in fitting if it not in kept))
+        if many_keys_mix := self._with_many_keys(rng, mix, max_s):
+            return many_keys_mix
 
-    def _keys_are_due(self, most_s: float) -> bool:
+        # Apply all other variations, keep those that the workloads support, and then remove those not chosen.
+        quiet_s = self._quiet_time_s(rng, mix, max_s)
+        value_bytes = min(rng.choice(VALUE_BYTES), self._space.system.max_value_bytes)
+        varied_mix = fitted(replace(mix, keys=1, value_bytes=value_bytes, quiet_s=quiet_s))
+        supported_shapes = [
+            shape for shape in (HOT_KEY, QUIET_TIME, LARGE_VALUES) if shape in varied_mix.shapes
+        ]
+
+        hot_key_workload = self._with_transactions(mix.workloads, mix.nemeses, mix.nodes, has_hot_key=True)
+        useful_shapes = supported_shapes
+        if not self._is_hot_key_useful(mix, hot_key_workload):
+            useful_shapes = [shape for shape in supported_shapes if shape != HOT_KEY]
+
+        due_shapes = [shape for shape in useful_shapes if self._is_due(shape)]
+        chosen_shapes = due_shapes[:1] or [shape for shape in useful_shapes if rng.random() < SHAPE_SHARE]
+        if HOT_KEY in chosen_shapes:
+            varied_mix = fitted(replace(varied_mix, workload=hot_key_workload))
+        return varied_mix.without(*(shape for shape in supported_shapes if shape not in chosen_shapes))
+
+    def _with_many_keys(self, rng: Random, mix: Mix, max_s: float) -> Mix | None:
+        """Return the mix as a run with many keys, or None if such a run is not due or does not suit the mix."""
+        scores = self._workload_scores(mix.nemeses, mix.nodes)
+        scores = {workload: score for workload, score in scores.items() if has_keys(workload)}
+        takes_keys = scores and (mix.back_to_back or mix.nemeses == CALM) and self._space.has_worked
+        # A fault's first turn is for the workloads that suit it.
+        has_untried_fault = any(self._is_due(fault) for fault in mix.nemeses if fault != NO_FAULT)
+        if not takes_keys or not self._keys_are_due(max_s) or has_untried_fault:
+            return None
+        length_s = min(max(mix.time_limit_s, USUAL_S), round(max_s / 3, 1), 1.5 * USUAL_S)
+        workload = self._with_transactions([_best_with_jitter(rng, scores)], mix.nemeses, mix.nodes)
+        return replace(mix, workload=workload, keys=KEYS, time_limit_s=length_s)
+
+    def _quiet_time_s(self, rng: Random, mix: Mix, max_s: float) -> float:
+        """Draw the length of a quiet time for a run, or return 0 if the run cannot have one."""
+        quiet_s = QUIET_S
+        if self._uses[QUIET_TIME] > 1:
+            quiet_s *= rng.choice((1, 2, 6))
+        quiet_s = min(quiet_s, max(QUIET_S, round(self._run_budget_s)))
+        is_first_run = self._uses.total() == 0
+        if is_first_run or mix.time_limit_s + quiet_s > max_s or self._has_untried_requested_fault:
+            return 0.0
+        return quiet_s
+
+    def _is_hot_key_useful(self, mix: Mix, hot_key_workload: str) -> bool:
+        """Tell whether a run should be allowed a hot key. hot_key_workload: the workloads that it would then have"""
+        # On a hot key few writes succeed, so few are under way at a crash.
+        if all(_family(fault) == CRASH_POINT for fault in mix.nemeses):
+            return False
+        # Under faults, some transactions must still have several keys.
+        transactional = [name for name in hot_key_workload.split("+") if name in self._space.transactional]
+        would_lose_transactions = bool(transactional) and all(map(has_keys, transactional))
+        return mix.nemeses == CALM or not would_lose_transactions
+
+    def _keys_are_due(self, max_s: float) -> bool:
         """Return whether the hunt should start a run with many keys now.
 
         Such a run needs extra time, since writing and reading the keys takes as long as the load itself.
         """
-        is_due = self._is_due(MANY_KEYS) or self._runs.total() >= MANY_KEYS_EVERY * (
-            1 + self._uses[MANY_KEYS]
-        )
-        usable = (it for it in self._space.workloads if it not in self._space.left_out)
+        next_due_run = MANY_KEYS_EVERY * (1 + self._uses[MANY_KEYS])
+        is_due = self._is_due(MANY_KEYS) or self._runs_by_type.total() >= next_due_run
+        usable = (workload for workload in self._space.workloads if workload not in self._space.left_out)
         return (
             is_due
-            and most_s >= 3 * max(CALM_S, USUAL_S)
+            and max_s >= 3 * max(CALM_S, USUAL_S)
             and any(map(has_keys, usable))
-            and not self._owes_faults
+            and not self._has_untried_requested_fault
         )
 
     @property
-    def _owes_faults(self) -> bool:
+    def _has_untried_requested_fault(self) -> bool:
         """Return whether a fault that the user named has not taken effect yet.
 
         Such a fault has priority over slow variations of the load, such as many keys or a quiet time.
         """
-        named = [it for it in self._space.faults if it != NO_FAULT and self._space.is_asked(it)]
-        return any(it not in self._tried and self._misses(it) < ASKED_TRIES for it in named)
+        requested_faults = [
+            fault for fault in self._space.faults if fault != NO_FAULT and self._space.is_asked(fault)
+        ]
+        return any(
+            fault not in self._tried and self._misses(fault) < ASKED_TRIES for fault in requested_faults
+        )
 
-    def _is_due(self, word: str) -> bool:
+    def _is_due(self, name: str) -> bool:
         """Return whether a workload, fault or load variation still has to be tried.
 
         It has to be tried if it is untried, is not in an active run, and has not been attempted in vain too often.
         """
-        is_running = any(word in (*it.workloads, *_singles(it), *it.shapes) for it in self._running)
-        return word not in self._tried and not is_running and self._misses(word) < ASKED_TRIES
+        is_running = any(
+            name in (*mix.workloads, *_single_faults(mix), *mix.shapes) for mix in self._running_mixes
+        )
+        return name not in self._tried and not is_running and self._misses(name) < ASKED_TRIES
 
-    def _misses(self, word: str) -> int:
+    def _misses(self, name: str) -> int:
         """Count the runs that should have tried a workload, fault or load variation, but did not.
 
         A run does not count if one of its other workloads or faults may have been the reason.
         """
-        spoiled = min(self._spoiled[word], MOST_KINDS.bit_length() - 1)
-        return self._uses[word] - spoiled + self._in_vain[_family(word)]
+        # Each run without a verdict halves the size of the next one. After this many, a fault runs alone.
+        max_halvings = MOST_KINDS.bit_length() - 1
+        tolerated_runs = min(self._inconclusive_runs[name], max_halvings)
+        return self._uses[name] - tolerated_runs + self._runs_without_effect[_family(name)]
 
     @property
-    def _share_s(self) -> float:
+    def _run_budget_s(self) -> float:
+        """Return the largest share of the hunt's time, in seconds, that a usual run may take."""
         return max(SHORTEST_S, self._space.options.time_s * LARGEST_SHARE)
 
     @property
@@ -655,7 +892,9 @@ class Chooser:
 
     def _turn_s(self, nodes: int) -> float:
         """Return how many seconds one simple outage usually takes in a run that injects faults back to back."""
-        return statistics.median([TURN_S[0] + TURN_S[1] * self._space.system.pace, *self._turns_s[nodes]])
+        fixed_s, per_pace_s = TURN_S
+        first_guess_s = fixed_s + per_pace_s * self._space.system.pace
+        return statistics.median([first_guess_s, *self._turns_s[nodes]])
 
     def _cost_s(self, fault: str, nodes: int) -> float:
         return self._turn_s(nodes) * self._cost(fault, nodes)
@@ -665,75 +904,95 @@ class Chooser:
         needs = self._space.needs.get((fault, nodes))  # a resumed hunt may have other options
         if needs is None or is_own(fault):
             return 1.0
-        return SLOW if needs & SLOW_NEEDS else 1.0 if needs & OUTAGE_NEEDS else LIGHT
+        if needs & SLOW_NEEDS:
+            return SLOW
+        return 1.0 if needs & OUTAGE_NEEDS else LIGHT
 
-    def _weight(self, word: str) -> float:
-        if is_own(word) or word in self._space.options.include:
+    def _weight(self, name: str) -> float:
+        """Return the initial weight of a workload or fault."""
+        if is_own(name) or name in self._space.options.include:
             return OWN
-        return does_of(word).hunt_weight if Aimed.parse(word).name in NEMESES else WORKLOADS.get(word, USUAL)
+        if Aimed.parse(name).name in NEMESES:
+            return does_of(name).hunt_weight
+        return WORKLOADS.get(name, USUAL)
 
     def _fault_weight(self, fault: str, nodes: int) -> float:
+        """Return a fault's weight, lowered for each run in which it had no effect or caused a failure."""
         weight = self._weight(fault)
-        weight *= ONE_NODE if fault in NEMESES and NEMESES[fault].min_nodes > nodes else 1
-        weight *= FAILED_FAULT ** self._in_vain[_family(fault)]
-        for (name, _, count), times in self._failed.items():
-            if fault != NO_FAULT and self._harms[fault] in name.faults:
-                share = (1 if count == nodes or name.place else 0.5) / len(name.faults)
-                weight *= (FAILED_POINT if name.place else FAILED_FAULT) ** (times * share)
+        if fault in NEMESES and NEMESES[fault].min_nodes > nodes:
+            weight *= ONE_NODE
+        weight *= FAILED_FAULT ** self._runs_without_effect[_family(fault)]
+        for (name, _, failed_nodes), times in self._failures.items():
+            if fault != NO_FAULT and self._name_in_findings[fault] in name.faults:
+                at_point = bool(name.place)
+                # A failure on another node count counts half, and the faults of a failure share the blame.
+                blame = (1 if failed_nodes == nodes or at_point else 0.5) / len(name.faults)
+                weight *= (FAILED_POINT if at_point else FAILED_FAULT) ** (times * blame)
         return weight
 
-    def _workloads(self, faults: Sequence[str], nodes: int) -> dict[str, float]:
+    def _workload_scores(self, faults: Sequence[str], nodes: int) -> dict[str, float]:
         """Return {workload: score} for each workload that can run with these faults."""
         space = self._space
-        scores = {}
         needs = {need for fault in faults for need in space.needs[fault, nodes]}
-        suited = [SUITED[need] for need in SUITED if need in needs]
+        factor_tables = [SUITED[need] for need in SUITED if need in needs]
+        scores = {}
         for workload in space.workloads:
             if space.allows(Mix(workload, tuple(faults), nodes)):
-                weight = self._weight(workload) * math.prod(it.get(workload, 1) for it in suited)
-                together = sum(self._met[workload, fault, nodes] for fault in faults) / len(faults)
-                scores[workload] = weight / (1 + together) / (1 + self._uses[workload] / 6)
-        for (name, workload, count), times in self._failed.items():
-            if name.faults == CALM and count == nodes and workload in scores:
+                weight = self._weight(workload) * math.prod(
+                    factors.get(workload, 1) for factors in factor_tables
+                )
+                # Earlier runs lower the score: much if they had these faults, and a little otherwise.
+                runs_per_fault = sum(
+                    self._combination_runs[workload, fault, nodes] for fault in faults
+                ) / len(faults)
+                scores[workload] = weight / (1 + runs_per_fault) / (1 + self._uses[workload] / 6)
+
+        # A workload that fails without any fault would hide what the faults cause.
+        for (name, workload, failed_nodes), times in self._failures.items():
+            if name.faults == CALM and failed_nodes == nodes and workload in scores:
                 scores[workload] *= FAILED_WORKLOAD**times
         return scores
 
-    def _shared(
+    def _choose_workloads(
         self,
         rng: Random,
         faults: Sequence[str],
         nodes: int,
-        most: int = MOST_WORKLOADS,
-        first: Sequence[str] = (),
+        max_workloads: int = MOST_WORKLOADS,
+        preferred: Sequence[str] = (),
     ) -> str:
         """Choose the workloads of a run, and return their names joined by "+".
 
-        Prefer the workloads in `first`, the best workload for the faults, and those that still have to be tried.
+        Prefer the workloads in `preferred`, the best workload for the faults, and those that still have to be tried.
         """
         space = self._space
-        scores = self._workloads(faults, nodes)
-        best = _best(rng, scores)
-        least = FAILED_WORKLOAD * 2 * max(scores.values())
+        scores = self._workload_scores(faults, nodes)
+        best_workload = _best_with_jitter(rng, scores)
+        min_score = FAILED_WORKLOAD * 2 * max(scores.values())
 
         def rank(workload: str) -> tuple[bool, bool, bool, bool, float]:
             is_due = self._is_due(workload)
             # A user-defined workload runs alone, so it must lead.
-            leads = workload == best or (is_due and is_own(workload))
+            leads = workload == best_workload or (is_due and is_own(workload))
             jittered = scores[workload] * rng.uniform(1 - JITTER, 1 + JITTER)
-            return workload in first, is_due and space.is_asked(workload), leads, is_due, jittered
+            return workload in preferred, is_due and space.is_asked(workload), leads, is_due, jittered
 
         def fits(group: Sequence[str], other: str) -> bool:
-            together = Mix("+".join([*group, other]), tuple(faults), nodes)
+            joint_mix = Mix("+".join([*group, other]), tuple(faults), nodes)
             return (
-                len(group) < most
-                and all(space.can_share(it, other) for it in group)
-                and space.allows(together)
+                len(group) < max_workloads
+                and all(space.can_share(workload, other) for workload in group)
+                and space.allows(joint_mix)
             )
 
-        ranked = sorted(
-            (it for it in scores if scores[it] >= least or self._is_due(it)), key=rank, reverse=True
+        ranked_workloads = sorted(
+            (workload for workload in scores if scores[workload] >= min_score or self._is_due(workload)),
+            key=rank,
+            reverse=True,
         )
-        return self._with_transactions(self._group(ranked, MOST_WORKLOADS + 1, fits), faults, nodes)
+        return self._with_transactions(
+            self._fitting_group(ranked_workloads, MOST_WORKLOADS + 1, fits), faults, nodes
+        )
 
     def _with_transactions(
         self, group: Sequence[str], faults: Sequence[str], nodes: int, *, has_hot_key: bool = False
@@ -743,26 +1002,30 @@ class Chooser:
         Only these commit on several nodes. A workload that fails without faults, or spoils its runs, is not added.
         """
         space = self._space
-        failing = {workload for name, workload, _ in self._failed if name.faults == CALM}
-        failing |= {it.place for it in map(Name.parse, space.options.exclude) if it.faults == CALM}
-        for workload in space.transactional if tuple(faults) != CALM else ():
+        if tuple(faults) == CALM:
+            return "+".join(group)
+
+        failing_workloads = {workload for name, workload, _ in self._failures if name.faults == CALM}
+        known_findings = map(Name.parse, space.options.exclude)
+        failing_workloads |= {name.place for name in known_findings if name.faults == CALM}
+        for workload in space.transactional:
             if has_hot_key and has_keys(workload):
-                continue
+                continue  # On a hot key, this workload would have only one key.
             if workload in group:
                 break
-            kept = group[: MOST_WORKLOADS - 1]
-            together = "+".join([*kept, workload])
-            is_sound = workload not in failing and self._spoiled[workload] < ASKED_TRIES
+            partners = group[: MOST_WORKLOADS - 1]
+            joined_workloads = "+".join([*partners, workload])
+            is_sound = workload not in failing_workloads and self._inconclusive_runs[workload] < ASKED_TRIES
             if (
                 is_sound
-                and all(space.can_share(it, workload) for it in kept)
-                and space.allows(Mix(together, tuple(faults), nodes))
+                and all(space.can_share(partner, workload) for partner in partners)
+                and space.allows(Mix(joined_workloads, tuple(faults), nodes))
             ):
-                return together
+                return joined_workloads
         return "+".join(group)
 
-    def _group(
-        self, ranked: Sequence[str], most: int, fits: Callable[[Sequence[str], str], bool]
+    def _fitting_group(
+        self, ranked: Sequence[str], max_size: int, fits: Callable[[Sequence[str], str], bool]
     ) -> list[str]:
         """Return the best-ranked workloads or faults that fit into one run.
 
@@ -771,35 +1034,44 @@ class Chooser:
         first, *others = ranked
         group = [first]
         for other in others:
-            if fits(group, other) and len(group) < most >> max(self._spoiled[it] for it in (*group, other)):
+            halvings = max(self._inconclusive_runs[member] for member in (*group, other))
+            if fits(group, other) and len(group) < max_size >> halvings:
                 group.append(other)
         return group
 
-    def _length_s(self, rng: Random, fault: str, nodes: int, most_s: float, stretch: float) -> float:
+    def _deep_length_s(self, rng: Random, fault: str, nodes: int, max_s: float, stretch: float) -> float:
         """Return the seconds of load of a deep run. Later runs may be longer, for bugs that need much data."""
-        times = rng.choice((1, 1, 2, 4)) if self._led[fault, nodes] > 3 else 1
-        most_share_s = 2 * self._share_s
+        factor = rng.choice((1, 1, 2, 4)) if self._deep_runs[fault, nodes] > 3 else 1
         if _family(fault) == CRASH_POINT:
-            wanted_s = times * CRASH_POINTS_S
-        else:  # room for some faults, however slowly the system fails over
-            wanted_s = max(
-                min(self._share_s, times * USUAL_S), times * stretch * 5 * self._turn_s(nodes) * (nodes > 1)
-            )
-        return math.floor(10 * min(most_s, most_share_s, max(wanted_s, self._worthwhile_s / 2))) / 10
+            wanted_s = factor * CRASH_POINTS_S
+        else:
+            wanted_s = min(self._run_budget_s, factor * USUAL_S)
+            if nodes > 1:
+                # Leave room for five faults, however slowly the system fails over.
+                wanted_s = max(wanted_s, factor * stretch * 5 * self._turn_s(nodes))
+        wanted_s = max(wanted_s, self._worthwhile_s / 2)
+        return _floor_to_tenths(min(max_s, 2 * self._run_budget_s, wanted_s))
 
 
-def _sort(mix: Mix) -> str:
-    return "pairs" if mix.turns else "broad" if mix.back_to_back and len(mix.nemeses) > 1 else "deep"
+def _floor_to_tenths(seconds: float) -> float:
+    return math.floor(10 * seconds) / 10
 
 
-def _singles(mix: Mix) -> tuple[str, ...]:
+def _run_type(mix: Mix) -> str:
+    if mix.turns:
+        return "pairs"
+    return "broad" if mix.back_to_back and len(mix.nemeses) > 1 else "deep"
+
+
+def _single_faults(mix: Mix) -> tuple[str, ...]:
     """Return the faults that a run has outside of pairs."""
     return () if mix.turns else mix.nemeses
 
 
 def _family(fault: str) -> str:
+    """Return CRASH_POINT for every fault at crash points, and the fault itself for any other."""
     return CRASH_POINT if does_of(fault).at_points else fault
 
 
-def _best(rng: Random, scores: Mapping[T, float]) -> T:
+def _best_with_jitter(rng: Random, scores: Mapping[T, float]) -> T:
     return max(scores, key=lambda key: scores[key] * rng.uniform(1 - JITTER, 1 + JITTER))

@@ -7,7 +7,7 @@ A case counts as tried only if a judged run shows that it was tried.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Sequence, Set
 from itertools import product
 
 from crosswind.harness.hunt.space import ALL_PAIRS, Space
@@ -60,36 +60,39 @@ def account_of(space: Space, outcomes: Sequence[Outcome]) -> Account:
 
 
 def _enter_choices(
-    account: Account, space: Space, unit: str, known: Sequence[str], outcomes: Sequence[Outcome]
+    account: Account, space: Space, unit: str, all_cases: Sequence[str], outcomes: Sequence[Outcome]
 ) -> None:
-    tried = {case: None for it in outcomes for case in cases_tried(it)[unit]}
-    for case in tried:  # a resumed hunt may have tried more than it now knows of
+    """Record for each case of one unit, such as each workload, that it was tried, or why it was left out."""
+    # A resumed hunt may have tried cases that are no longer among `all_cases`.
+    tried_cases = dict.fromkeys(case for outcome in outcomes for case in cases_tried(outcome)[unit])
+    for case in tried_cases:
         account.tried(unit, case)
-    for case in known:
-        if case in tried:
+
+    for case in all_cases:
+        if case in tried_cases:
             continue
-        endings = {outcome.ending for outcome in outcomes if case in cases_drawn(outcome)[unit]} - {"cut"}
-        if not endings:
-            reason = NOT_DRAWN if all(case not in cases_drawn(it)[unit] for it in outcomes) else "cut short"
-        elif "excluded" in endings:
-            reason = "its runs ended in excluded findings"
-        elif unit == FAULTS and any(case in outcome.effective for outcome in outcomes):
-            reason = "took effect only in runs that neither passed nor failed"
-        elif unit == FAULTS and all(
-            _had_no_turn(outcome, case) for outcome in outcomes if case in outcome.attempt.mix.nemeses
-        ):
-            reason = "its runs ended before its turn"
-        else:
-            reason = (
-                "no effect in a run that passed or failed" if unit == FAULTS else "no run passed or failed"
-            )
-        reason = space.why_not(case) or reason
+        endings = {outcome.ending for outcome in outcomes if case in cases_drawn(outcome)[unit]}
+        reason = space.why_not(case) or _why_untried(unit, case, endings, outcomes)
         if space.is_asked(case) and "excluded" not in endings:
             account.leave_out(unit, case, f"asked for, but {reason}", Effect.UNKNOWN)
         else:
-            account.leave_out(
-                unit, case, reason, Effect.NONE if space.why_needless(case) else Effect.INCOMPLETE
-            )
+            effect = Effect.NONE if space.why_needless(case) else Effect.INCOMPLETE
+            account.leave_out(unit, case, reason, effect)
+
+
+def _why_untried(unit: str, case: str, endings: Set[str], outcomes: Sequence[Outcome]) -> str:
+    """Return why no run has tried a case that the hunt may choose. endings: those of the runs that had the case"""
+    if endings <= {"cut"}:
+        return "cut short" if endings else NOT_DRAWN
+    if "excluded" in endings:
+        return "its runs ended in excluded findings"
+    if unit != FAULTS:
+        return "no run passed or failed"
+    if any(case in outcome.effective for outcome in outcomes):
+        return "took effect only in runs that neither passed nor failed"
+    if all(_had_no_turn(outcome, case) for outcome in outcomes if case in outcome.attempt.mix.nemeses):
+        return "its runs ended before its turn"
+    return "no effect in a run that passed or failed"
 
 
 def _had_no_turn(outcome: Outcome, fault: str) -> bool:
@@ -104,55 +107,79 @@ def _enter_pairs(account: Account, space: Space, outcomes: Sequence[Outcome]) ->
 
     One proven variant counts for the whole pair. But a variant that the user named must itself be proven.
     """
-    proven = {
-        it for outcome in outcomes if outcome.is_judged for it in filter(None, map(Pair.parse, outcome.pairs))
-    }
-    begun = (it for outcome in outcomes for it in (*outcome.pairs, *outcome.unproven_pairs))
-    reasons = {
-        it[:2]: "no proof in a run that passed or failed" for it in filter(None, map(Pair.parse, begun))
-    }
-    for pair in (it for ways in space.pairs.values() for it in ways):
-        account.leave_out(PAIRS, f"{pair.first} then {pair.second}", reasons.get(pair[:2], NOT_DRAWN))
-    for word, why in space.unwanted_pairs.items():
-        account.leave_out(KINDS_OF_RUN if word == ALL_PAIRS else PAIRS, word, why)
-    for pair in sorted(proven):
-        account.tried(PAIRS, f"{pair.first} then {pair.second}")
+    proven_pairs: set[Pair] = set()
+    begun_cases: set[str] = set()
+    for outcome in outcomes:
+        if outcome.is_judged:
+            proven_pairs.update(filter(None, map(Pair.parse, outcome.pairs)))
+        begun_pairs = filter(None, map(Pair.parse, (*outcome.pairs, *outcome.unproven_pairs)))
+        begun_cases.update(map(_case_of, begun_pairs))
+
+    def why_untried(pair: Pair) -> str:
+        return "no proof in a run that passed or failed" if _case_of(pair) in begun_cases else NOT_DRAWN
+
+    # All pairs are entered as left out first, and then the proven ones as tried.
+    for pairs in space.pairs.values():
+        for pair in pairs:
+            account.leave_out(PAIRS, _case_of(pair), why_untried(pair))
+    for name, reason in space.unwanted_pairs.items():
+        account.leave_out(KINDS_OF_RUN if name == ALL_PAIRS else PAIRS, name, reason)
+    for pair in sorted(proven_pairs):
+        account.tried(PAIRS, _case_of(pair))
+
     for pair in space.asked_pairs:
-        if not any(pair in (it, it._replace(on="")) for it in proven):
-            reason = f"{pair} was asked for, but {reasons.get(pair[:2], NOT_DRAWN)}"
-            account.leave_out(PAIRS, f"{pair.first} then {pair.second}", reason, Effect.UNKNOWN)
+        if not any(pair in (proven, proven._replace(on="")) for proven in proven_pairs):
+            reason = f"{pair} was asked for, but {why_untried(pair)}"
+            account.leave_out(PAIRS, _case_of(pair), reason, Effect.UNKNOWN)
+
+
+def _case_of(pair: Pair) -> str:
+    return f"{pair.first} then {pair.second}"
 
 
 def _enter_combinations(account: Account, space: Space, outcomes: Sequence[Outcome]) -> None:
     """Record in the coverage account how many combinations of workload, fault and node count were tried."""
-    tried = {
-        (workload, (fault, outcome.attempt.mix.nodes))
-        for outcome in outcomes
-        if outcome.is_judged and outcome.reached == "load"
-        for workload in outcome.attempt.mix.workloads
-        for fault in (*outcome.faults_tried, *{NO_FAULT} & set(outcome.attempt.mix.nemeses))
-    }
-    sizes = Counter[str]()
-    done = 0
+    tried_combinations: set[tuple[str, str, int]] = set()
+    for outcome in outcomes:
+        if outcome.is_judged and outcome.reached == "load":
+            mix = outcome.attempt.mix
+            faults = list(outcome.faults_tried)
+            if NO_FAULT in mix.nemeses:
+                faults.append(NO_FAULT)
+            tried_combinations.update(product(mix.workloads, faults, [mix.nodes]))
+
+    tried_count = 0
+    possible_count = 0
+    # {the parts that the hunt has dropped: the number of combinations that have them}
+    dropped_counts = Counter[str]()
     for workload, (fault, nodes) in product(space.workloads, space.alone):
-        is_tried = (workload, (fault, nodes)) in tried
-        done += is_tried
-        sizes["" if is_tried else space.why_dropped(Mix(workload, (fault,), nodes))] += 1
-    if size := sizes.pop("", 0):
-        account.sampled(COMBINATIONS, "workload, fault and nodes", done, size, "a longer hunt tries more")
-    for dropped, size in sizes.items():
-        account.leave_out(COMBINATIONS, dropped, space.left_out[dropped], size=size)
+        if (workload, fault, nodes) in tried_combinations:
+            tried_count += 1
+            possible_count += 1
+        elif dropped_parts := space.why_dropped(Mix(workload, (fault,), nodes)):
+            dropped_counts[dropped_parts] += 1
+        else:
+            possible_count += 1
+
+    if possible_count:
+        account.sampled(
+            COMBINATIONS, "workload, fault and nodes", tried_count, possible_count, "a longer hunt tries more"
+        )
+    for dropped_parts, count in dropped_counts.items():
+        account.leave_out(COMBINATIONS, dropped_parts, space.left_out[dropped_parts], size=count)
 
 
 def _enter_deletes(account: Account, outcomes: Sequence[Outcome]) -> None:
     """Record in the coverage account whether deletes were tested, for each workload that ran and supports them."""
-    runs = [(outcome, workload, why) for outcome in outcomes for workload, why in outcome.deletes.items()]
-    tried = {workload for it, workload, why in runs if it.is_judged and not why}
-    for _, workload, why in runs:
-        if workload in tried:
+    runs = [
+        (outcome, workload, why_not) for outcome in outcomes for workload, why_not in outcome.deletes.items()
+    ]
+    tried_workloads = {workload for outcome, workload, why_not in runs if outcome.is_judged and not why_not}
+    for _, workload, why_not in runs:
+        if workload in tried_workloads:
             account.tried(DELETES, f"deletes of {workload}")
         else:
-            account.leave_out(DELETES, f"deletes of {workload}", why or "no run passed or failed")
+            account.leave_out(DELETES, f"deletes of {workload}", why_not or "no run passed or failed")
 
 
 def _enter_points(account: Account, outcomes: Sequence[Outcome]) -> None:
@@ -167,10 +194,10 @@ def _enter_points(account: Account, outcomes: Sequence[Outcome]) -> None:
 
 
 def _enter_failover(account: Account, outcomes: Sequence[Outcome]) -> None:
-    led = [outcome for outcome in outcomes if outcome.failovers is not None]
-    if any(it.failovers and it.is_judged for it in led):
+    runs_with_leader = [outcome for outcome in outcomes if outcome.failovers is not None]
+    if any(outcome.failovers and outcome.is_judged for outcome in runs_with_leader):
         account.tried(FAILOVERS, "failover")
-    elif led:
+    elif runs_with_leader:
         account.leave_out(FAILOVERS, "failover", "no other node became leader in a run that passed or failed")
 
 
@@ -180,26 +207,36 @@ def _enter_runs(account: Account, space: Space, outcomes: Sequence[Outcome]) -> 
     If some runs have an unknown verdict, the hunt can pass only if a greater number of runs passed under faults.
     The hunt never passes if the workload of any run broke.
     """
-    calm = space.options.nemeses == (NO_FAULT,)
-    passed = sum(it.ending == "yes" and (calm or it.faults > 0) for it in outcomes)
-    unknown = sum(it.ending == "unknown" and not it.doubted for it in outcomes)
-    most_served = max((it.attempt.mix.nodes for it in outcomes if it.reached == "load"), default=0)
-    rechecked = {it.attempt.rechecks for it in outcomes if it.is_judged or it.ending == "excluded"}
+    is_fault_free_hunt = space.options.nemeses == (NO_FAULT,)
+    passed_count = sum(
+        outcome.ending == "yes" and (is_fault_free_hunt or outcome.faults > 0) for outcome in outcomes
+    )
+    unknown_count = sum(outcome.ending == "unknown" and not outcome.doubted for outcome in outcomes)
+    max_nodes_served = max(
+        (outcome.attempt.mix.nodes for outcome in outcomes if outcome.reached == "load"), default=0
+    )
+    rechecked_runs = {
+        outcome.attempt.rechecks for outcome in outcomes if outcome.is_judged or outcome.ending == "excluded"
+    }
     for outcome in outcomes:
         mix = outcome.attempt.mix
         case = f"run {outcome.attempt.number}"
         # The system may need more nodes, or a call that our disks lack.
-        is_excused = outcome.ending == "dropped" and mix.nodes <= most_served and not space.has_served(mix)
-        broke = outcome.broke and not is_excused
+        is_tolerated = (
+            outcome.ending == "dropped" and mix.nodes <= max_nodes_served and not space.has_served(mix)
+        )
+        broke = outcome.broke and not is_tolerated
         culprit = "+".join(outcome.culprits) or mix.workload
         if outcome.is_judged:
             account.tried(RUNS, case)
         elif outcome.doubted:
-            is_open = outcome.suspect is not None and outcome.attempt.number not in rechecked
-            account.leave_out(RUNS, case, outcome.why, Effect.UNKNOWN if is_open else Effect.INCOMPLETE)
+            is_unresolved = outcome.suspect is not None and outcome.attempt.number not in rechecked_runs
+            account.leave_out(RUNS, case, outcome.why, Effect.UNKNOWN if is_unresolved else Effect.INCOMPLETE)
         elif broke or (outcome.ending, outcome.reached) == ("dropped", "load"):
             account.leave_out(RUNS, case, f"the workload {culprit} broke: {outcome.why}", Effect.UNKNOWN)
-        elif outcome.ending == "unknown" and unknown >= passed:
-            account.leave_out(RUNS, case, f"unknown, and only {passed} passed under faults", Effect.UNKNOWN)
+        elif outcome.ending == "unknown" and unknown_count >= passed_count:
+            account.leave_out(
+                RUNS, case, f"unknown, and only {passed_count} passed under faults", Effect.UNKNOWN
+            )
         else:
             account.leave_out(RUNS, case, _UNJUDGED[outcome.ending])

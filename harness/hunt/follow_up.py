@@ -25,13 +25,23 @@ from crosswind.nemesis.disk.crash_points.tally import RECOVERY, SHUTDOWN, START
 from crosswind.nemesis.nemesis import Step
 from crosswind.nemesis.schedule import Schedule, from_json, in_order, repeated, stride, to_json, write
 from crosswind.reports.hunt.groups import Case, failure_of
-from crosswind.reports.hunt.journal import BACKGROUND, MANY_KEYS, Attempt, Failure, Mix, Options, Purpose
+from crosswind.reports.hunt.journal import (
+    BACKGROUND,
+    MANY_KEYS,
+    Attempt,
+    Failure,
+    Mix,
+    Options,
+    Outcome,
+    Purpose,
+)
 from crosswind.reports.hunt.names import harms
 from crosswind.system.loading import name_of
 from crosswind.system.sql import variations
 
-# SHRINKS: the most smaller runs that may pass, if the failure always comes back.
+# How often a hunt repeats a failure.
 REPEATS = 3
+# The maximum number of smaller runs that may pass, if the failure always comes back.
 SHRINKS = 16
 SHORTEST_RUN_S = 3.0
 # The time between two faults that take turns, when those between them are gone.
@@ -43,8 +53,8 @@ REPEAT_SHARE = 0.2
 AGAIN = "again.json"
 AGAIN_S = 60.0
 STOP = "stop"
-# {a phase: what a crash point does to the node before it, to bring it there}
-_BEFORE = {START: STOP, SHUTDOWN: STOP, RECOVERY: KILL}
+# {a phase: what a crash point first does to the node, to bring it into that phase}
+_FAULT_BEFORE_PHASE = {START: STOP, SHUTDOWN: STOP, RECOVERY: KILL}
 
 Smaller = tuple[Mix, Sequence[Fault]]
 
@@ -61,42 +71,58 @@ def follow_up(
     plan = plan_of(options, mix)
     faults = faults_of(plan, failure)
 
-    def attempt(purpose: Purpose, mix: Mix, kept: Sequence[Fault]) -> Attempt:
-        if faults and not kept and MANY_KEYS not in mix.shapes:  # the load need only last until it showed
-            mix = structs.replace(
-                mix, time_limit_s=min(mix.time_limit_s, round(faults[-1][1].at_s + CALM_S, 1))
-            )
-        kept = _packed(kept) if purpose == "shrink" and mix.takes_turns else kept
-        steps = in_order([step for fault in kept for step in fault])
-        steps = sooner(steps) if purpose == "shrink" else steps
-        wanted_s = min(REPEAT_S, REPEAT_SHARE * options.time_s) / (2 if purpose == "shrink" else 1)
-        times = _times(plan, steps, min(wanted_s, most_s - CALM_S - mix.quiet_s))
+    def attempt(purpose: Purpose, mix: Mix, kept_faults: Sequence[Fault]) -> Attempt:
+        is_shrink = purpose == "shrink"
+        if faults and not kept_faults and MANY_KEYS not in mix.shapes:
+            # Without faults, the load needs to last only until the failure showed.
+            _, last_heal = faults[-1]
+            shown_by_s = round(last_heal.at_s + CALM_S, 1)
+            mix = structs.replace(mix, time_limit_s=min(mix.time_limit_s, shown_by_s))
+        if is_shrink and mix.takes_turns:
+            kept_faults = _packed(kept_faults)
+        steps = in_order([step for fault in kept_faults for step in fault])
+        wanted_s = min(REPEAT_S, REPEAT_SHARE * options.time_s)
+        if is_shrink:
+            steps = sooner(steps)
+            wanted_s /= 2
+
+        times = _repetitions(plan, steps, min(wanted_s, most_s - CALM_S - mix.quiet_s))
         mix = mix_for(options, mix, repeated(steps, times, _gap_s(plan)))
-        of = case.first.attempt.number
+        first_run = case.first.attempt.number
         return Attempt(
-            number, mix, purpose, of, to_json(steps), times=times, about=failure_of(case.first).key
+            number, mix, purpose, first_run, to_json(steps), times=times, about=failure_of(case.first).key
         )
 
-    done = [it for it in case.follow_ups if it.ending != "cut"]
-    shrinks = [it for it in done if it.attempt.purpose == "shrink"]
-    in_vain = sum(not case.shows_in(it) for it in shrinks)
-    came_back = sum(map(case.shows_in, done))
-    # One guess comes before the first repeat if it may change the name.
-    guesses = int(case.is_mixed or case.is_at_point)
-    allowed = max(guesses, SHRINKS * came_back / max(1, came_back + case.repeats.count(False)))
-    if in_vain < allowed and case.first.reached != "start":
-        tried = [
-            _conditions(it)
-            for it in (attempt("shrink", mix, faults), *(shrink.attempt for shrink in shrinks))
-        ]
-        passed = [_conditions(shrink.attempt) for shrink in shrinks if shrink.ending == "yes"]
-        for smaller in _smaller(plan, mix, faults, case, others, options.include):
-            with contextlib.suppress(PlanError):  # the system may have a crash point's harm only at points
-                candidate = attempt("shrink", *smaller)
+    finished_runs = [outcome for outcome in case.follow_ups if outcome.ending != "cut"]
+    shrinks = [outcome for outcome in finished_runs if outcome.attempt.purpose == "shrink"]
+    if _may_shrink(case, finished_runs, shrinks):
+        tried_conditions = [_conditions(attempt("shrink", mix, faults))]
+        tried_conditions += [_conditions(shrink.attempt) for shrink in shrinks]
+        passed_conditions = [_conditions(shrink.attempt) for shrink in shrinks if shrink.ending == "yes"]
+        for simpler_mix, simpler_faults in _simpler_versions(
+            plan, mix, faults, case, others, options.include
+        ):
+            # The plan is refused if the system supports a crash point's fault only at crash points.
+            with contextlib.suppress(PlanError):
+                candidate = attempt("shrink", simpler_mix, simpler_faults)
                 conditions = _conditions(candidate)
-                if conditions not in tried and not any(conditions <= it for it in passed):
+                is_part_of_a_pass = any(conditions <= passed for passed in passed_conditions)
+                if conditions not in tried_conditions and not is_part_of_a_pass:
                     return candidate
-    return attempt("repeat", mix, faults) if len(done) - len(shrinks) < REPEATS else None
+
+    repeats = len(finished_runs) - len(shrinks)
+    return attempt("repeat", mix, faults) if repeats < REPEATS else None
+
+
+def _may_shrink(case: Case, finished_runs: Sequence[Outcome], shrinks: Sequence[Outcome]) -> bool:
+    """Tell whether a failure gets another smaller run. The more often it has recurred, the more of them may pass."""
+    shrinks_without_failure = sum(not case.shows_in(outcome) for outcome in shrinks)
+    recurrences = sum(map(case.shows_in, finished_runs))
+    budget = SHRINKS * recurrences / max(1, recurrences + case.repeats.count(False))
+    if case.is_mixed or case.is_at_point:
+        # One guess comes before the first repeat, since it may change the finding's name.
+        budget = max(1, budget)
+    return shrinks_without_failure < budget and case.first.reached != "start"
 
 
 def steps_of(plan: Plan, attempt: Attempt) -> Schedule | None:
@@ -110,18 +136,20 @@ def folded(failure: Failure, attempt: Attempt) -> Failure:
     """Return the failure with its schedule cut to the first repetition, if the run repeated its faults."""
     if attempt.times == 1 or not attempt.schedule:
         return failure
-    size = stride(step["number"] for step in attempt.schedule)
-    once = [step for step in failure.schedule if step["number"] < size]
-    return structs.replace(failure, schedule=once, blamed=failure.blamed and failure.blamed % size)
+    numbers_per_repetition = stride(step["number"] for step in attempt.schedule)
+    first_repetition = [step for step in failure.schedule if step["number"] < numbers_per_repetition]
+    return structs.replace(
+        failure, schedule=first_repetition, blamed=failure.blamed and failure.blamed % numbers_per_repetition
+    )
 
 
 def write_again(plan: Plan, schedule: list[dict[str, Any]], path: Path) -> None:
     """Write the schedule that applies a failure's faults again and again."""
     steps = from_json(schedule, known=plan.faults())
-    write(repeated(steps, max(2, _times(plan, steps, AGAIN_S)), _gap_s(plan)), path)
+    write(repeated(steps, max(2, _repetitions(plan, steps, AGAIN_S)), _gap_s(plan)), path)
 
 
-def _times(plan: Plan, steps: Sequence[Step], within_s: float) -> int:
+def _repetitions(plan: Plan, steps: Sequence[Step], within_s: float) -> int:
     """Return how often a schedule fits into a run of this length; at least once."""
     if not steps:
         return 1
@@ -161,22 +189,28 @@ def mix_for(options: Options, mix: Mix, steps: Sequence[Step]) -> Mix:
 def _packed(faults: Sequence[Fault]) -> list[Fault]:
     """Shorten the gaps between back-to-back faults. Each fault still waits until the system serves clients."""
     packed: list[Fault] = []
-    early_s = 0.0
+    shift_s = 0.0
     for inject, heal in faults:
-        is_second = packed and inject.follows and inject.follows.step == packed[-1][0].number
-        if packed and not is_second:  # the halves of a pair move together
-            early_s = max(0.0, inject.at_s - max(it.at_s for _, it in packed) - LONGEST_GAP_S)
-        inject_s, heal_s = (round(step.at_s - early_s, 3) for step in (inject, heal))
+        if packed:
+            previous_inject, _ = packed[-1]
+            is_second_of_pair = inject.follows and inject.follows.step == previous_inject.number
+            # The two faults of a pair move together.
+            if not is_second_of_pair:
+                last_heal_s = max(earlier_heal.at_s for _, earlier_heal in packed)
+                shift_s = max(0.0, inject.at_s - last_heal_s - LONGEST_GAP_S)
+        inject_s = round(inject.at_s - shift_s, 3)
+        heal_s = round(heal.at_s - shift_s, 3)
         packed.append((replace(inject, at_s=inject_s), replace(heal, at_s=heal_s)))
     return packed
 
 
 def _conditions(attempt: Attempt) -> set[object]:
+    """Return all that an attempt consists of, as a set. A simpler attempt has a subset."""
     faults = {(step["number"], step["nemesis"]) for step in attempt.schedule or ()}
     return {*attempt.mix.workloads, *attempt.mix.shapes, *attempt.mix.variations, *faults}
 
 
-def _smaller(
+def _simpler_versions(
     plan: Plan, mix: Mix, faults: Sequence[Fault], case: Case, others: Sequence[Case], included: Sequence[str]
 ) -> Iterator[Smaller]:
     """Yield simpler versions of a failing run, each as (mix, faults).
@@ -184,84 +218,120 @@ def _smaller(
     Versions with fewer kinds of fault or without the crash point come first, since they decide the finding's name.
     """
     failure = case.failure
-    likeliest = [fault for fault in faults if fault[0].number == failure.blamed]
-    kinds = list(dict.fromkeys(inject.word for inject, _ in (*likeliest, *reversed(faults))))
-    # A kind that came before more failures with this symptom is the likelier cause.
-    alike = [it.failure.name.faults for it in others if it.failure.name.symptom == failure.name.symptom]
-    kinds.sort(key=lambda word: -sum(harms([word])[0] in names for names in alike))
-    # The likeliest of all is one that the user has added, since that is what they doubt.
-    added = harms(map(name_of, included))
-    kinds.sort(key=lambda word: harms([word])[0] not in added)
+    blamed_faults = [(inject, heal) for inject, heal in faults if inject.number == failure.blamed]
+    kinds = _kinds_by_suspicion(failure, [*blamed_faults, *reversed(faults)], others, included)
+    likeliest_kind = kinds[:1]
 
-    def only(words: Sequence[str]) -> list[Fault]:
-        return [fault for fault in faults if fault[0].word in words]
+    def of_kinds(wanted_kinds: Sequence[str]) -> list[Fault]:
+        return [(inject, heal) for inject, heal in faults if inject.word in wanted_kinds]
 
-    narrow = structs.replace(mix, workload=failure.workload) if failure.workload in mix.workloads else mix
+    # First try bold guesses, with only the workload that showed the failure.
+    knows_workload = failure.workload in mix.workloads
+    narrow_mix = structs.replace(mix, workload=failure.workload) if knows_workload else mix
     if mix.background_maintenance:
-        yield narrow.without(BACKGROUND), faults
+        yield narrow_mix.without(BACKGROUND), faults
     if case.is_at_point:
-        yield narrow, [_off_point(plan, fault, early=False) for fault in only(kinds[:1])]
+        yield (
+            narrow_mix,
+            [_without_crash_point(plan, fault, early=False) for fault in of_kinds(likeliest_kind)],
+        )
     # In a run of pairs, the last one is the likeliest cause. Once it is alone, its halves are tried below.
-    halves = [{it.follows.step, it.number} for it, _ in reversed(faults) if it.follows]
-    alone = [(narrow, [fault for fault in faults if fault[0].number in numbers]) for numbers in halves]
-    yield from alone[:1]
-    yield narrow, only(kinds[:1])
-    yield from alone[1:2]
-    yield narrow, []
-    for chosen in ([], *_halving(mix.variations)) if mix.variations else ():
-        yield structs.replace(narrow, sql_variations=variations.joined(chosen)), faults
+    single_pairs = [(narrow_mix, pair) for pair in _pairs_latest_first(faults)]
+    yield from single_pairs[:1]
+    yield narrow_mix, of_kinds(likeliest_kind)
+    yield from single_pairs[1:2]
+    yield narrow_mix, []
+    if mix.variations:
+        for fewer_variations in ([], *_halving(mix.variations)):
+            yield structs.replace(narrow_mix, sql_variations=variations.joined(fewer_variations)), faults
+
+    # Then remove one thing at a time from the original run.
     if case.is_at_point:
-        yield from ((mix, [_off_point(plan, it, early=early) for it in faults]) for early in (False, True))
-    for fewer in _halving(kinds):
-        yield mix, only(fewer)
-    for workloads in [[failure.workload]] if narrow is not mix else _halving(mix.workloads):
-        yield structs.replace(mix, workload="+".join(workloads)), faults
+        for early in (False, True):
+            yield mix, [_without_crash_point(plan, fault, early=early) for fault in faults]
+    for fewer_kinds in _halving(kinds):
+        yield mix, of_kinds(fewer_kinds)
+    if knows_workload:
+        yield narrow_mix, faults
+    else:
+        for fewer_workloads in _halving(mix.workloads):
+            yield structs.replace(mix, workload="+".join(fewer_workloads)), faults
     for shape in mix.shapes:
         yield mix.without(shape), faults
     yield mix, []
-    yield mix, likeliest
-    yield from alone[2:]
+    yield mix, blamed_faults
+    yield from single_pairs[2:]
+
+    # Last, remove ever smaller pieces of the schedule.
     pieces = 2
     while pieces < 2 * len(faults):
         yield from ((mix, fewer_faults) for fewer_faults in without_a_piece(faults, pieces))
         pieces *= 2
 
 
-def _halving(words: Sequence[str]) -> Iterator[list[str]]:
+def _kinds_by_suspicion(
+    failure: Failure, faults: Sequence[Fault], others: Sequence[Case], included: Sequence[str]
+) -> list[str]:
+    """Return the kinds of these faults, the likeliest cause of the failure first. Ties keep the given order."""
+    kinds = list(dict.fromkeys(inject.word for inject, _ in faults))
+    # A kind that came before more failures with this symptom is the likelier cause.
+    similar_names = [
+        other.failure.name for other in others if other.failure.name.symptom == failure.name.symptom
+    ]
+    kinds.sort(key=lambda kind: -sum(harms([kind])[0] in name.faults for name in similar_names))
+    # The likeliest of all is one that the user has added, since that is what they suspect.
+    included_faults = harms(map(name_of, included))
+    kinds.sort(key=lambda kind: harms([kind])[0] not in included_faults)
+    return kinds
+
+
+def _pairs_latest_first(faults: Sequence[Fault]) -> Iterator[list[Fault]]:
+    """Yield each fault that follows another one, together with that other fault."""
+    for second, _ in reversed(faults):
+        if second.follows:
+            numbers = {second.follows.step, second.number}
+            yield [(inject, heal) for inject, heal in faults if inject.number in numbers]
+
+
+def _halving(items: Sequence[str]) -> Iterator[list[str]]:
     """Yield copies of the list with one half removed, then with one quarter removed, and so on.
 
     For each size, parts are removed from the end first, so the first items are kept longest.
     """
-    size = len(words) // 2
+    size = len(items) // 2
     while size:
-        for end in range(len(words), 0, -size):
-            yield [*words[: max(0, end - size)], *words[end:]]
+        for end in range(len(items), 0, -size):
+            yield [*items[: max(0, end - size)], *items[end:]]
         size //= 2
 
 
-def _off_point(plan: Plan, fault: Fault, *, early: bool) -> Fault:
+def _without_crash_point(plan: Plan, fault: Fault, *, early: bool) -> Fault:
     """Convert a fault at a crash point into an ordinary fault with the same effect, not tied to any disk call.
 
     early: use the effect that the fault has before the crash point is reached, if it has such an effect
     """
     inject, heal = fault
-    given = inject.options
-    if "point" not in given or not given.get("harm"):
+    point_options = inject.options
+    if "point" not in point_options or not point_options.get("harm"):
         return fault
+
+    # The option `pick` selects a node by a fraction from 0 to 1. Take the middle of the range of the node that was hit.
     roles = plan.subject.roles(plan)
-    among = [node for node, role in roles.items() if inject.aim in ("", node, role)]
-    first = next((at for at, node in enumerate(among) if node in given["nodes"].split()), 0)
-    nemesis, target, options = {
+    nodes = [node for node, role in roles.items() if inject.aim in ("", node, role)]
+    hit_index = next((index for index, node in enumerate(nodes) if node in point_options["nodes"].split()), 0)
+
+    effect = point_options["harm"]
+    if early:
+        effect = _FAULT_BEFORE_PHASE.get(point_options["phase"], effect)
+    # {effect: (nemesis, target, options)}
+    ordinary_faults: dict[str, tuple[str, str, dict[str, Any]]] = {
         KILL: ("kill", inject.target, {"lose_unsynced": False}),
-        POWER: ("power-off", inject.target, {"torn": given["torn"]}),
+        POWER: ("power-off", inject.target, {"torn": point_options["torn"]}),
         STOP: ("stop", "one", {}),
         STALL: ("disk", "slow", {"of": "one", "times": 1000}),
         ERROR: ("disk", "errors", {"of": "one", "times": 1}),
-    }[_BEFORE.get(given["phase"], given["harm"]) if early else given["harm"]]
-    plain = replace(
-        inject,
-        nemesis=nemesis,
-        target=target,
-        options={"pick": round((first + 0.5) / len(among), 3), **options},
-    )
-    return plain, replace(plain, at_s=heal.at_s, action="heal")
+    }
+    nemesis, target, options = ordinary_faults[effect]
+    pick = round((hit_index + 0.5) / len(nodes), 3)
+    ordinary_inject = replace(inject, nemesis=nemesis, target=target, options={"pick": pick, **options})
+    return ordinary_inject, replace(ordinary_inject, at_s=heal.at_s, action="heal")

@@ -24,14 +24,14 @@ from crosswind.harness.hunt.capacity import Capacity
 from crosswind.harness.hunt.choice import Chooser
 from crosswind.harness.hunt.coverage import account_of
 from crosswind.harness.hunt.follow_up import AGAIN, follow_up
-from crosswind.harness.hunt.job import GRACE_S, JUDGED_WITHIN_S, Answer, Job
+from crosswind.harness.hunt.job import GRACE_S, JUDGED_WITHIN_S, Job, JobResult
 from crosswind.harness.hunt.sources import Sources
 from crosswind.harness.hunt.space import Space, plan_of
 from crosswind.harness.hunt.stalls import STALLED, confirm_suspects, recheck, set_aside
 from crosswind.harness.planning.network import HOSTS
 from crosswind.nemesis.disk.crash_points.tally import merged
 from crosswind.reports.hunt.groups import Case, grouped
-from crosswind.reports.hunt.journal import MANY_KEYS, Attempt, Journal, Mix, Outcome
+from crosswind.reports.hunt.journal import MANY_KEYS, Attempt, Journal, Mix, Options, Outcome
 from crosswind.reports.hunt.names import slug
 from crosswind.reports.hunt.summary import EARLY, Summary, page
 from crosswind.reports.stored.record import RecordError, RunDirectory
@@ -77,14 +77,14 @@ class Hunt:
         self._show = show
         self._clock = clock
         self._capacity = capacity
-        self._crowded: set[int] = set()  # the runs that started beside others
+        self._crowded_runs: set[int] = set()  # the runs that started beside others
         self._notes: list[str] = []
         self._chooser = Chooser(space)
         self._jobs: dict[int, Job] = {}  # of the running attempts
         self._points: dict[int, list[dict[str, Any]]] = defaultdict(list)  # by the number of nodes
-        self._avoided: list[dict[str, Any]] = []
-        self._began_s = clock() - max((it.at_s for it in earlier), default=0.0)
-        self._number = max((it.attempt.number for it in earlier), default=0)
+        self._avoided_points: list[dict[str, Any]] = []
+        self._began_s = clock() - max((outcome.at_s for outcome in earlier), default=0.0)
+        self._last_number = max((outcome.attempt.number for outcome in earlier), default=0)
         for outcome in earlier:
             if _is_drawn(outcome.attempt) and outcome.ending != "cut":
                 self._chooser.count(outcome.attempt.mix)
@@ -101,65 +101,85 @@ class Hunt:
 
         A failure does not count if a mistake in the description of the system could explain it.
         """
-        failed = [outcome for outcome in self.outcomes if outcome.failure]
-        never_up = all(outcome.reached == "start" for outcome in self.outcomes) and all(
-            it.why for it in failed
-        )
-        return self._space.has_worked or (bool(failed) and not never_up)
+        failed_runs = [outcome for outcome in self.outcomes if outcome.failure]
+        never_started = all(outcome.reached == "start" for outcome in self.outcomes)
+        # A failure at the start has a `why` if a node ended in order, which a wrong setting may cause.
+        may_be_misconfigured = never_started and all(outcome.why for outcome in failed_runs)
+        return self._space.has_worked or (bool(failed_runs) and not may_be_misconfigured)
 
     def interrupt(self) -> None:
         self.interrupted = True
 
     def next_task(self) -> Job | None:
+        """Return the job for the next run and count it as running, or return None if no run should start now."""
         if self._capacity is not None and not self._capacity.has_room(len(self.running)):
             return None
-        again = self._recheck()
-        if self.running and (again or any(it.rechecks for it in self.running.values())):
+        # A recheck must have the machine to itself.
+        recheck_attempt = self._recheck()
+        is_rechecking = any(attempt.rechecks for attempt in self.running.values())
+        if self.running and (recheck_attempt or is_rechecking):
             return None
-        used = {job.options.ssh for job in self._jobs.values()}
-        free = [group for group in self._space.groups if group not in used]
-        if self._space.groups and not free:
+        # With --ssh, each run needs a group of machines of its own.
+        busy_groups = {job.options.ssh for job in self._jobs.values()}
+        free_groups = [group for group in self._space.groups if group not in busy_groups]
+        if self._space.groups and not free_groups:
             return None
-        options = structs.replace(self.options, ssh=free[0]) if free else self.options
-        attempt = again or self._follow_up() or self._search()
+        options = structs.replace(self.options, ssh=free_groups[0]) if free_groups else self.options
+
+        attempt = recheck_attempt or self._follow_up() or self._search()
         if attempt is None:
             return None
         if self._capacity is not None:
             self._capacity.note_start()
         if self.running:
-            self._crowded.add(attempt.number)
-        self._number = attempt.number
+            self._crowded_runs.add(attempt.number)
+        self._last_number = attempt.number
         self.running[attempt.number] = attempt
-        within_s = min(self._left_s, self._timeout_s(attempt))
-        kept = os.path.relpath(self._journal.directory / _name(attempt) / AGAIN)
-        plan = plan_of(options, attempt.mix, fail_fast=True)
-        tried = merged(self._points[attempt.mix.nodes], self._avoided)
-        command = pasteable(plan.command_with(kept))
-        start_s = self._start_s(attempt)
-        job = self._jobs[attempt.number] = Job(
-            attempt, options, self._sources, tried, within_s, command, start_s, plan.network == HOSTS
-        )
+        job = self._job_for(attempt, options)
+        self._jobs[attempt.number] = job
         return job
 
-    def take(self, task: Job, result: Answer) -> None:
+    def _job_for(self, attempt: Attempt, options: Options) -> Job:
+        within_s = min(self._left_s, self._timeout_s(attempt))
+        schedule_path = os.path.relpath(self._journal.directory / _directory_name(attempt) / AGAIN)
+        plan = plan_of(options, attempt.mix, fail_fast=True)
+        return Job(
+            attempt=attempt,
+            options=options,
+            sources=self._sources,
+            tried=merged(self._points[attempt.mix.nodes], self._avoided_points),
+            within_s=within_s,
+            command=pasteable(plan.command_with(schedule_path)),
+            start_s=self._start_s(attempt),
+            among_hosts=plan.network == HOSTS,
+        )
+
+    def take(self, task: Job, result: JobResult) -> None:
+        """Learn from the result of a run, save it, and update the hunt's page."""
         attempt = task.attempt
         outcome = result.outcome
         outcome.at_s = round(self.spent_s, 1)
-        self._doubt(outcome)
+        self._set_aside_if_machine_suspected(outcome)
         if outcome.ending == "cut" and task.within_s >= self._timeout_s(attempt):
+            # The run had its full time, so it was not the end of the hunt that cut it short.
             outcome.ending = "unknown"
             outcome.why = f"the run did not end within {task.within_s:.0f} s"
             outcome.broke = outcome.reached == "load"
         elif outcome.ending == "dropped" and self._space.is_proven(attempt.mix):
+            # This combination has worked before, so the system does support it.
             outcome.ending = "unknown"
-        del self.running[attempt.number], self._jobs[attempt.number]
+
+        del self.running[attempt.number]
+        del self._jobs[attempt.number]
         self._back_off(outcome)
         self._learn(outcome)
         self.findings = grouped(self.outcomes)
+
         if result.archive:
             with self._saving():
-                self._keep(outcome, result.archive)
-        if not outcome.directory:  # without its schedule, only a drawn run has a command
+                self._unpack_run(outcome, result.archive)
+        if not outcome.directory:
+            # No schedule file is saved, so a command can repeat only a run whose faults were drawn from its seed.
             is_drawn = attempt.schedule is None
             outcome.command = pasteable(plan_of(task.options, attempt.mix).command) if is_drawn else ""
         with self._saving():
@@ -167,17 +187,20 @@ class Hunt:
         self.report(complete=False)
 
     def tick(self) -> bool:
+        """Show the progress, and return whether the hunt goes on."""
         self._show(self)
         if self.interrupted:
             return False
-        if self._has_found and all(it.of is None for it in self.running.values()) and not self._follow_up():
+        is_following_up = any(attempt.of is not None for attempt in self.running.values())
+        if self._has_found and not is_following_up and not self._follow_up():
             return False
         if self.spent_s < self.options.time_s + JUDGED_WITHIN_S + 3 * GRACE_S:
             return True
-        for job in list(self._jobs.values()):  # jobs end in time, unless their worker is lost
-            self.take(
-                job, Answer(Outcome(job.attempt, "unknown", "its worker never answered", "start", broke=True))
-            )
+
+        # Every job has ended by now, unless its worker is lost.
+        for job in list(self._jobs.values()):
+            outcome = Outcome(job.attempt, "unknown", "its worker never answered", "start", broke=True)
+            self.take(job, JobResult(outcome))
         return False
 
     def lost(self, tasks: list[Job]) -> str:
@@ -185,7 +208,8 @@ class Hunt:
 
     def check_started(self) -> None:
         """Raise PlanError if the system has not started successfully in any run. Use the first run's error message."""
-        reasons = [outcome.why for outcome in sorted(self.outcomes, key=lambda it: it.doubted) if outcome.why]
+        undoubted_first = sorted(self.outcomes, key=lambda outcome: outcome.doubted)
+        reasons = [outcome.why for outcome in undoubted_first if outcome.why]
         if reasons and not self.has_started:
             prefix = f"--system={self.options.system}: "
             raise PlanError(prefix + reasons[0].removeprefix(prefix))
@@ -236,8 +260,10 @@ class Hunt:
 
     @property
     def _overheads_s(self) -> list[float]:
-        passed = (outcome for outcome in self.outcomes if outcome.ending == "yes")
-        return sorted(max(0.0, it.took_s - _planned_s(it.attempt.mix)) for it in passed) or [0.0]
+        """Return how much longer than planned each passing run took, in ascending order."""
+        passed_runs = (outcome for outcome in self.outcomes if outcome.ending == "yes")
+        overheads_s = (max(0.0, outcome.took_s - _planned_s(outcome.attempt.mix)) for outcome in passed_runs)
+        return sorted(overheads_s) or [0.0]
 
     def _timeout_s(self, attempt: Attempt) -> float:
         """Return the time after which a run counts as hanging, since its own deadlines would have ended it by then."""
@@ -254,61 +280,75 @@ class Hunt:
 
         In a cluster that is too small, the nodes may wait forever for their peers.
         """
-        served = [outcome for outcome in self.outcomes if outcome.reached == "load"]
-        if not served or attempt.mix.nodes >= min(it.attempt.mix.nodes for it in served):
+        served_runs = [outcome for outcome in self.outcomes if outcome.reached == "load"]
+        if not served_runs or attempt.mix.nodes >= min(outcome.attempt.mix.nodes for outcome in served_runs):
             return None
-        return 10 + 2 * max(served[0].took_s, *(it.took_s - it.attempt.mix.time_limit_s for it in served))
+        overheads_s = (outcome.took_s - outcome.attempt.mix.time_limit_s for outcome in served_runs)
+        return 10 + 2 * max(served_runs[0].took_s, *overheads_s)
 
     def _search(self) -> Attempt | None:
+        """Return a run with a new mix, or None if the search is over or no run fits into the time left."""
+        if self._has_found:
+            return None
         if not self._space.has_worked:
-            # Each workload may still be the one that works.
+            # A run that one workload has ended does not count, since another workload may still work.
             false_starts = [
                 outcome for outcome in self.outcomes if not outcome.attempt.of and not outcome.culprits
             ]
             if len(false_starts) >= FALSE_STARTS:
                 return None
-        number = self._number + 1
-        mix = None
+
+        # Try the usual overhead first. The last run may count on the least overhead: if it is cut short, only time
+        # is lost that no other run fits.
+        assumed_overheads_s = [self._overhead_s, self._overheads_s[0]]
         # A slow first start must not end a hunt that has tried no fault, and has a good part of its time left.
         is_early = not self.running and self.spent_s < EARLY * self.options.time_s
-        hopeful = (
-            [self._left_s / 2] if is_early and not any(outcome.faults for outcome in self.outcomes) else []
-        )
-        # The last run may count on the least overhead: if it is cut short, only time is lost that no other run fits.
-        for overhead_s in () if self._has_found else (self._overhead_s, self._overheads_s[0], *hopeful):
-            mix = mix or self._chooser.choose(number, self._left_s - overhead_s)
-        if mix is None:
-            return None
-        self._chooser.count(mix)
-        return Attempt(number, mix)
+        if is_early and not any(outcome.faults for outcome in self.outcomes):
+            assumed_overheads_s.append(self._left_s / 2)
 
-    def _doubt(self, outcome: Outcome) -> None:
+        number = self._last_number + 1
+        for overhead_s in assumed_overheads_s:
+            if mix := self._chooser.choose(number, self._left_s - overhead_s):
+                self._chooser.count(mix)
+                return Attempt(number, mix)
+        return None
+
+    def _set_aside_if_machine_suspected(self, outcome: Outcome) -> None:
         """Change a failure to "unknown" if a stall of the machine or another cluster may have caused it.
 
         A failure is kept if the hunt has already found the same symptom.
         """
         attempt = outcome.attempt
         failure = outcome.failure
-        is_crowded = attempt.number in self._crowded
-        by_stall = outcome.doubted
+        is_crowded = attempt.number in self._crowded_runs
+        # The runner sets `doubted` if a stall can explain the failure. This method decides whether the doubt stands.
+        may_be_stall = outcome.doubted
         outcome.doubted = False
-        seen = [finding.name.symptom for finding in self.findings]
-        if attempt.rechecks or (failure and failure.name.symptom in seen):
-            confirm_suspects(outcome, seen)
+        found_symptoms = [finding.name.symptom for finding in self.findings]
+        if attempt.rechecks or (failure and failure.name.symptom in found_symptoms):
+            confirm_suspects(outcome, found_symptoms)
             return
-        # Fewer nodes than ever before may wait for their peers.
+        # A cluster with fewer nodes than usual may have waited for its peers, which is not the machine's fault.
         gave_up = outcome.ending == "dropped" and attempt.mix.nodes >= self._space.nodes[0]
-        if by_stall:
+        if may_be_stall:
             set_aside(outcome, STALLED)
         elif is_crowded and outcome.reached == "start" and (outcome.ending == "no" or gave_up):
             set_aside(outcome, "it started beside other clusters")
 
     def _back_off(self, outcome: Outcome) -> None:
+        """Allow fewer clusters after a stall, and only one if a cluster starts alone but not beside others."""
         if self._capacity is None:
             return
         self._capacity.note_end(len(self.running), stalled=outcome.stall_s > 0)
-        first = next((it for it in self.outcomes if it.attempt.number == outcome.attempt.rechecks), None)
-        if first and first.reached == "start" and not first.stall_s and outcome.reached != "start":
+        rechecked = next(
+            (earlier for earlier in self.outcomes if earlier.attempt.number == outcome.attempt.rechecks), None
+        )
+        if (
+            rechecked
+            and rechecked.reached == "start"
+            and not rechecked.stall_s
+            and outcome.reached != "start"
+        ):
             self._capacity.most = 1
             self._notes = [DISTURBED]
 
@@ -317,56 +357,60 @@ class Hunt:
 
         The earliest such failure goes first. Its repetition runs while no other cluster does.
         """
-        attempts = [*self.running.values(), *(it.attempt for it in self.outcomes if it.ending != "cut")]
-        rechecked = {it.rechecks for it in attempts}
-        for outcome in () if self._has_found else self.outcomes:
+        if self._has_found:
+            return None
+        finished_attempts = [outcome.attempt for outcome in self.outcomes if outcome.ending != "cut"]
+        rechecked = {attempt.rechecks for attempt in (*self.running.values(), *finished_attempts)}
+        for outcome in self.outcomes:
             if outcome.doubted and outcome.attempt.number not in rechecked:
-                attempt = recheck(self.options, outcome, self._number + 1)
+                attempt = recheck(self.options, outcome, self._last_number + 1)
                 if _planned_s(attempt.mix) + self._overhead_s <= self._left_s:
                     return attempt
         return None
 
     def _follow_up(self) -> Attempt | None:
         """Return a run for the most urgent finding, if there is time for it."""
-        if (
-            self.options.all
-            and self._number < FIRST_RUNS
-            and self.spent_s < FIRST_SHARE * self.options.time_s
-        ):
+        is_beginning = self._last_number < FIRST_RUNS and self.spent_s < FIRST_SHARE * self.options.time_s
+        if self.options.all and is_beginning:
             return None
+
         overhead_s = self._overhead_s
-        costs = [(outcome.attempt, outcome.took_s) for outcome in self.outcomes]
-        costs += [(it, _planned_s(it.mix) + overhead_s) for it in self.running.values()]
-        used_s = sum(cost for it, cost in costs if it.of)
-        total_s = sum(cost for _, cost in costs)
-        busy = {it.of for it in self.running.values()}
-        cases = [
-            finding.cases[0] for finding in self.findings if finding.cases[0].first.attempt.number not in busy
-        ]
-        most_s = self._left_s - overhead_s
-        if self.options.all:  # repetitions must not use up the share of one run
-            most_s = min(most_s, FOLLOW_UP_SHARE * total_s - used_s - overhead_s)
-        for case in sorted(cases, key=_priority):
-            others = [other for finding in self.findings for other in finding.cases if other is not case]
-            if attempt := follow_up(self.options, case, self._number + 1, others, most_s):
-                cost_s = _planned_s(attempt.mix) + overhead_s
-                if cost_s <= self._left_s:
-                    share = FOLLOW_UP_SHARE if _is_urgent(case) else FOLLOW_UP_SHARE / 2
-                    is_due = not self.options.all or used_s + cost_s <= share * (total_s + cost_s)
-                    return attempt if is_due else None
+        costs_s = [(outcome.attempt, outcome.took_s) for outcome in self.outcomes]
+        costs_s += [(attempt, _planned_s(attempt.mix) + overhead_s) for attempt in self.running.values()]
+        follow_ups_s = sum(cost_s for attempt, cost_s in costs_s if attempt.of)
+        total_s = sum(cost_s for _, cost_s in costs_s)
+        max_s = self._left_s - overhead_s
+        if self.options.all:
+            # The repetitions within one run must not use up the whole share of the follow-ups.
+            max_s = min(max_s, FOLLOW_UP_SHARE * total_s - follow_ups_s - overhead_s)
+
+        # Each finding is followed up through its first case, in one run at a time.
+        being_followed_up = {attempt.of for attempt in self.running.values()}
+        first_cases = [finding.cases[0] for finding in self.findings]
+        idle_cases = [case for case in first_cases if case.first.attempt.number not in being_followed_up]
+        for case in sorted(idle_cases, key=_priority):
+            other_cases = [other for finding in self.findings for other in finding.cases if other is not case]
+            attempt = follow_up(self.options, case, self._last_number + 1, other_cases, max_s)
+            if attempt is None:
+                continue
+            cost_s = _planned_s(attempt.mix) + overhead_s
+            if cost_s <= self._left_s:
+                share = FOLLOW_UP_SHARE if _is_urgent(case) else FOLLOW_UP_SHARE / 2
+                is_within_share = follow_ups_s + cost_s <= share * (total_s + cost_s)
+                return attempt if is_within_share or not self.options.all else None
         return None
 
     def _learn(self, outcome: Outcome) -> None:
         self.outcomes.append(outcome)
         self._space.learn(outcome)
         self._chooser.learn(outcome)
-        places = {failure.name.place for failure in outcome.failures}
-        failed = [row for row in outcome.points if slug(row["point"]) in places]
-        self._avoided += [row | {"tried": dict.fromkeys(row["tried"], AVOIDED)} for row in failed]
+        failed_points = {failure.name.place for failure in outcome.failures}
+        failed_rows = [row for row in outcome.points if slug(row["point"]) in failed_points]
+        self._avoided_points += [row | {"tried": dict.fromkeys(row["tried"], AVOIDED)} for row in failed_rows]
         nodes = outcome.attempt.mix.nodes
         self._points[nodes] = merged(self._points[nodes], outcome.points)
 
-    def _keep(self, outcome: Outcome, archive: bytes) -> None:
+    def _unpack_run(self, outcome: Outcome, archive: bytes) -> None:
         """Unpack a failing run into the hunt's directory."""
 
         def unpack(path: Path) -> None:
@@ -376,7 +420,9 @@ class Hunt:
             except BadZipFile:
                 raise RecordError(f"run {outcome.attempt.number} could not archive its directory") from None
 
-        outcome.directory = RunDirectory(self._journal.directory).write(_name(outcome.attempt), unpack).name
+        outcome.directory = (
+            RunDirectory(self._journal.directory).write(_directory_name(outcome.attempt), unpack).name
+        )
 
 
 def _is_urgent(case: Case) -> bool:
@@ -404,5 +450,5 @@ def _planned_s(mix: Mix) -> float:
     return mix.time_limit_s * (2 if MANY_KEYS in mix.shapes else 1) + mix.quiet_s
 
 
-def _name(attempt: Attempt) -> str:
+def _directory_name(attempt: Attempt) -> str:
     return f"run-{attempt.number}"

@@ -11,7 +11,7 @@ import signal
 import subprocess
 import time
 from tempfile import TemporaryFile
-from typing import Any
+from typing import IO, Any
 
 import msgspec
 from msgspec import Struct
@@ -33,6 +33,7 @@ GRACE_S = 3.0
 # It may take this long, unless its result is no longer wanted.
 JUDGED_WITHIN_S = 120.0
 _POLL_S = 0.2
+_QUOTED_BYTES = 300
 
 
 class Job(Struct, frozen=True):
@@ -54,14 +55,14 @@ class Job(Struct, frozen=True):
     among_hosts: bool
 
 
-class Answer(Struct, frozen=True):
+class JobResult(Struct, frozen=True):
     """The result of a job. archive: a failing run's directory, as a ZIP file"""
 
     outcome: Outcome
     archive: bytes = b""
 
 
-def carry_out(job: Job) -> Answer:
+def carry_out(job: Job) -> JobResult:
     """Run a job, as a task of an executor. Raises InternalError, unless the run has shown a violation."""
     began_s = time.monotonic()
     with (
@@ -75,8 +76,8 @@ def carry_out(job: Job) -> Answer:
     ):
         request.write(msgspec.msgpack.encode(job))
         request.seek(0)
-        passed = request.fileno(), reply.fileno(), archive.fileno(), log_fd, terminal_fd
-        program = child_command("crosswind.harness.hunt.runner", *passed, report_fd=report.fileno())
+        passed_fds = request.fileno(), reply.fileno(), archive.fileno(), log_fd, terminal_fd
+        program = child_command("crosswind.harness.hunt.runner", *passed_fds, report_fd=report.fileno())
         with (
             subprocess.Popen(
                 client_host.command(program, as_child=False) if job.among_hosts else program,
@@ -84,7 +85,7 @@ def carry_out(job: Job) -> Answer:
                 stdin=subprocess.PIPE,  # the runner ends when this pipe closes
                 stdout=output,
                 stderr=output,
-                pass_fds=(*passed, report.fileno()),
+                pass_fds=(*passed_fds, report.fileno()),
                 start_new_session=True,
             ) as process,
             waiting_for(f"run {job.attempt.number} to end"),
@@ -92,25 +93,36 @@ def carry_out(job: Job) -> Answer:
         ):
             in_time = _wait(process, began_s + job.within_s)
             is_stuck = not in_time and not _interrupt(process)
-        for file in (reply, archive):
-            file.seek(0)
+
+        reply.seek(0)
+        archive.seek(0)
         try:
             outcome = msgspec.msgpack.decode(reply.read(), type=Outcome)
         except msgspec.DecodeError:
-            output.seek(max(0, output.seek(0, os.SEEK_END) - 300))
-            said = output.read().decode(errors="replace").strip().splitlines()[-1:]
-            why = ": ".join([f"the run's process ended with code {process.returncode}", *said])
+            # The process has ended without a reply.
             if is_stuck:
                 why = f"the run was not judged within {JUDGED_WITHIN_S:.0f} s after its time was up"
+            else:
+                why = _describe_exit(process.returncode, output)
             had_not_begun = not in_time and process.returncode in (-signal.SIGINT, 128 + signal.SIGINT)
             outcome = Outcome(job.attempt, "unknown", words.visible(why), "start", broke=not had_not_begun)
+
         if outcome.ending != "no":
             raise_reported(report.fileno())
         if not in_time and outcome.ending in ("unknown", "dropped") and not outcome.broke:
             outcome.ending = "cut"
             outcome.why = ""
         outcome.took_s = round(time.monotonic() - began_s, 1)
-        return Answer(outcome, archive.read())
+        return JobResult(outcome, archive.read())
+
+
+def _describe_exit(code: int, output: IO[bytes]) -> str:
+    """Describe the end of a run's process by its exit code and the last line of its output."""
+    size = output.seek(0, os.SEEK_END)
+    output.seek(max(0, size - _QUOTED_BYTES))
+    lines = output.read().decode(errors="replace").strip().splitlines()
+    description = f"the run's process ended with code {code}"
+    return f"{description}: {lines[-1]}" if lines else description
 
 
 def _wait(process: subprocess.Popen[bytes], until_s: float) -> bool:

@@ -16,19 +16,19 @@ def record_failures(
 
     suspects: the failures that a stall of the machine may have caused. If only these are new, the outcome is `doubted`
     """
-    known = [
+    known_failures = [
         failure
         for failure in (*certain, *suspects)
         if is_excluded(failure.name, outcome.workload_of(failure), patterns)
     ]
-    new = [failure for failure in certain if failure not in known]
-    new_suspects = [failure for failure in suspects if failure not in known]
+    new_failures = [failure for failure in certain if failure not in known_failures]
+    new_suspects = [failure for failure in suspects if failure not in known_failures]
 
-    outcome.ending = "no" if new or new_suspects else "excluded"
-    outcome.doubted = bool(new_suspects) and not new
-    outcome.failure = (new or new_suspects or known)[0]
-    outcome.further = tuple(new[1:])
-    outcome.known = tuple(failure for failure in known if failure is not outcome.failure)
+    outcome.ending = "no" if new_failures or new_suspects else "excluded"
+    outcome.doubted = bool(new_suspects) and not new_failures
+    outcome.failure = (new_failures or new_suspects or known_failures)[0]
+    outcome.further = tuple(new_failures[1:])
+    outcome.known = tuple(failure for failure in known_failures if failure is not outcome.failure)
     outcome.suspects = tuple(failure for failure in new_suspects if failure is not outcome.failure)
 
 

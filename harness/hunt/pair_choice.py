@@ -10,11 +10,24 @@ import itertools
 from collections import Counter
 from collections.abc import Hashable, Iterator, Mapping, Sequence
 from random import Random
+from typing import NamedTuple
 
 from crosswind.harness.hunt.space import Space
 from crosswind.nemesis.does import Does, declared
 from crosswind.nemesis.pairs import DURING, OTHERS, SAME, Pair, takes_away
 from crosswind.reports.hunt.journal import Mix, Outcome
+
+
+class _Groups(NamedTuple):
+    """The keys of the groups that a pair belongs to. Pairs are sorted by the tries of these groups, in this order.
+
+    A variant also says when the second fault begins, and which node it hits.
+    """
+
+    faults: tuple[str, str]
+    variant: Pair
+    classes: Hashable
+    class_variant: Hashable
 
 
 class PairChooser:
@@ -27,8 +40,11 @@ class PairChooser:
     @property
     def has_asked_due(self) -> bool:
         """Return whether a pair of faults that --nemesis names has not been tried yet."""
-        tried = [Pair.parse(word) for word in +self._tries]
-        return any(not any(it and _is_way_of(it, asked) for it in tried) for asked in self._space.asked_pairs)
+        tried_pairs = [Pair.parse(name) for name, tries in self._tries.items() if tries > 0]
+        for requested in self._space.asked_pairs:
+            if not any(pair and _is_variant_of(pair, requested) for pair in tried_pairs):
+                return True
+        return False
 
     def count(self, mix: Mix) -> None:
         self._tries.update(mix.turns)
@@ -38,8 +54,8 @@ class PairChooser:
 
         If the run started no pair at all, its pairs still count as tried, so that later runs choose other pairs.
         """
-        if begun := {*outcome.pairs, *outcome.unproven_pairs}:
-            self._tries.subtract(set(outcome.attempt.mix.turns) - begun)
+        if begun_pairs := {*outcome.pairs, *outcome.unproven_pairs}:
+            self._tries.subtract(set(outcome.attempt.mix.turns) - begun_pairs)
 
     def in_order(
         self,
@@ -61,39 +77,70 @@ class PairChooser:
         at_commits: prefer a crash while links are slow or a node is away. The open commits must survive it
         """
         plans = {fault: self._space.alone[fault, nodes] for fault in weights}
-        does = {fault: declared(*plan.faults().values()) for fault, plan in plans.items()}
-        sorts = {fault: (frozenset(it.harms), takes_away(it)) for fault, it in does.items()}
-        # What a pair has in common with others, from the most to the least.
-        kin: dict[Pair, list[Hashable]] = {}
+        effects = {fault: declared(*plan.faults().values()) for fault, plan in plans.items()}
+        # Faults with the same declared effects form a class.
+        classes = {fault: (frozenset(does.harms), takes_away(does)) for fault, does in effects.items()}
+        groups, tries = self._group_pairs(nodes, classes)
+
+        tie_breakers = {
+            pair: rng.expovariate(weights[pair.first] * weights[pair.second] + 1e-9) for pair in pairs
+        }
+        class_ranks = _draw_class_ranks(rng, classes, effects, at_commits=at_commits)
+        requested_pairs = {
+            pair
+            for pair in pairs
+            if any(_is_variant_of(pair, requested) for requested in self._space.asked_pairs)
+        }
+        urgent_pairs = {pair for pair in pairs if self._is_urgent(pair, effects, at_commits=at_commits)}
+
+        def sort_key(pair: Pair) -> tuple[list[int], float]:
+            return [tries[group] for group in groups[pair]], tie_breakers[pair]
+
+        remaining = list(pairs)
+        for turn in itertools.count(1):
+            if not remaining:
+                return
+            preferred = [pair for pair in remaining if pair in requested_pairs and not tries[pair]]
+            if not preferred and turn % 3 != 0:
+                untried = [
+                    pair
+                    for pair in remaining
+                    if pair in urgent_pairs and not tries[groups[pair].class_variant]
+                ]
+                best_rank = min((class_ranks[classes[pair.first]] for pair in untried), default=0)
+                preferred = [pair for pair in untried if class_ranks[classes[pair.first]] == best_rank]
+
+            chosen = min(preferred or remaining, key=sort_key)
+            yield chosen
+            tries.update(groups[chosen])
+            # Other variants of the same two faults stay only if the user has named them.
+            remaining = [
+                pair
+                for pair in remaining
+                if pair != chosen
+                and (pair in requested_pairs or groups[pair].faults != groups[chosen].faults)
+            ]
+
+    def _group_pairs(
+        self, nodes: int, classes: Mapping[str, Hashable]
+    ) -> tuple[dict[Pair, _Groups], Counter[Hashable]]:
+        """Return {pair: the groups that it belongs to}, and {group: how often its pairs were tried}."""
+        groups: dict[Pair, _Groups] = {}
         tries = Counter[Hashable]()
         for pair in self._space.pairs[nodes]:
-            if pair.first in sorts and pair.second in sorts:
-                classes = sorts[pair.first], sorts[pair.second]
-                kin[pair] = [pair[:2], pair, classes, (classes, pair.when, pair.on)]
-                tries.update(dict.fromkeys(kin[pair], self._tries[str(pair)]))
-        drawn = {it: rng.expovariate(weights[it.first] * weights[it.second] + 1e-9) for it in pairs}
-        named = {it for it in pairs if any(_is_way_of(it, asked) for asked in self._space.asked_pairs)}
-        urgent = {it for it in pairs if self._is_urgent(it, does, at_commits=at_commits)}
-        heaviest = {
-            sorts[it]: does[it].hunt_weight for it in sorted(does, key=lambda it: does[it].hunt_weight)
-        }
-        places = {sort: rng.expovariate(weight**4 + 1e-9) for sort, weight in heaviest.items()}
-        if at_commits:  # slow links keep every commit open for longer
-            places |= {sorts[it]: 0.0 for it in does if _slows_links(does[it])}
-        left = list(pairs)
-        for turn in itertools.count(1):
-            fresh = [it for it in left if it in named and not tries[it]]
-            if turn % 3 and not fresh:
-                fresh = [it for it in left if it in urgent and not tries[kin[it][-1]]]
-                first = min((places[sorts[it.first]] for it in fresh), default=0)
-                fresh = [it for it in fresh if places[sorts[it.first]] == first]
-            if not left:
-                return
-            yield (pair := min(fresh or left, key=lambda it: ([tries[key] for key in kin[it]], drawn[it])))
-            tries.update(kin[pair])
-            left = [it for it in left if it != pair and (it in named or it[:2] != pair[:2])]
+            if pair.first in classes and pair.second in classes:
+                both_classes = classes[pair.first], classes[pair.second]
+                groups[pair] = _Groups(
+                    faults=(pair.first, pair.second),
+                    variant=pair,
+                    classes=both_classes,
+                    class_variant=(both_classes, pair.when, pair.on),
+                )
+                tries.update(dict.fromkeys(groups[pair], self._tries[str(pair)]))
+        return groups, tries
 
     def _is_urgent(self, pair: Pair, does: Mapping[str, Does], *, at_commits: bool) -> bool:
+        """Tell whether a pair is among those that `in_order` prefers in two of every three turns."""
         first = does[pair.first]
         second = does[pair.second]
         if pair.when != DURING or not _is_crash_or_cut(second):
@@ -106,8 +153,22 @@ class PairChooser:
         return pair.on == SAME and (self._space.system.has_replicas or (second.outage and not first.deposes))
 
 
-def _is_way_of(way: Pair, asked: Pair) -> bool:
-    return asked in (way, way._replace(on=""))
+def _draw_class_ranks(
+    rng: Random, classes: Mapping[str, Hashable], effects: Mapping[str, Does], *, at_commits: bool
+) -> dict[Hashable, float]:
+    """Return {class of fault: a random rank}. The lowest rank goes first, and a high weight makes a low rank likely."""
+    # A class gets the highest weight among its faults, since that is assigned last.
+    lightest_first = sorted(effects, key=lambda fault: effects[fault].hunt_weight)
+    class_weights = {classes[fault]: effects[fault].hunt_weight for fault in lightest_first}
+    ranks = {fault_class: rng.expovariate(weight**4 + 1e-9) for fault_class, weight in class_weights.items()}
+    if at_commits:
+        # Slow links keep every commit open for longer.
+        ranks |= {classes[fault]: 0.0 for fault, does in effects.items() if _slows_links(does)}
+    return ranks
+
+
+def _is_variant_of(variant: Pair, requested: Pair) -> bool:
+    return requested in (variant, variant._replace(on=""))
 
 
 def _is_crash_or_cut(does: Does) -> bool:

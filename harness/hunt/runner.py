@@ -26,7 +26,7 @@ from crosswind.clusters.machine.scratch import temporary
 from crosswind.harness.errors import PlanError, RehearsalError, SharedDataError
 from crosswind.harness.hang_report import answering_sigquit
 from crosswind.harness.hunt.follow_up import AGAIN, folded, steps_of, write_again
-from crosswind.harness.hunt.job import GRACE_S, Answer, Job
+from crosswind.harness.hunt.job import GRACE_S, Job, JobResult
 from crosswind.harness.hunt.known import record_failures
 from crosswind.harness.hunt.space import CALM, plan_of
 from crosswind.harness.hunt.stalls import may_be_stall, stall_s
@@ -42,12 +42,12 @@ from crosswind.reports.terminal.text import findings_of
 from crosswind.system.loading import LoadError, Reference
 from crosswind.system.loading import load as load_system
 
-_MOST_QUOTED = 500
+_MAX_QUOTED_CHARACTERS = 500
 # A shell adds this to the number of the signal that ended its program.
 _BY_SIGNAL = 128
 
 
-def answer(job: Job, scratch: Path, tell: Callable[[Outcome], object] = lambda outcome: None) -> Answer:
+def answer(job: Job, scratch: Path, tell: Callable[[Outcome], object] = lambda outcome: None) -> JobResult:
     """Carry out the job's run in the scratch directory, and return its result.
 
     tell: is called with the outcome before the run's files are archived
@@ -61,6 +61,7 @@ def answer(job: Job, scratch: Path, tell: Callable[[Outcome], object] = lambda o
     crash = ""
     if job.start_s is not None:
         threading.Timer(job.start_s, _expect_operations, (runs, gave_up)).start()
+
     try:
         system = Reference(job.options.system)  # a run stays in the process that has its objects
         system.thing = load_system(job.options.system)
@@ -76,32 +77,45 @@ def answer(job: Job, scratch: Path, tell: Callable[[Outcome], object] = lambda o
         run = unsaved.run
     except InternalError:
         raise
-    except BaseException as raised:  # the run is saved and judged as far as it got
-        error = (raised.__cause__ or raised) if isinstance(raised, KeyboardInterrupt) else raised
+    except BaseException as raised:
+        # The run is saved and judged as far as it got.
+        error = raised
+        if isinstance(raised, KeyboardInterrupt) and raised.__cause__:
+            error = raised.__cause__
         crash = (
             f"the nodes did not serve within {job.start_s:.0f} s" if gave_up.is_set() else _one_line(error)
         )
+
+    # The run has ended. A late interrupt must not keep its result from being reported.
     signal.signal(signal.SIGINT, signal.SIG_IGN)
     try:
         run = run or load((runs / LATEST).resolve())
         outcome = _outcome(job, run, crash, error)
-    except RecordError as unread:
-        outcome = Outcome(attempt, "unknown", crash or str(unread), "start")
-    outcome.why = words.without_middle(words.visible(outcome.why), _MOST_QUOTED)
+    except RecordError as read_error:
+        outcome = Outcome(attempt, "unknown", crash or str(read_error), "start")
+    outcome.why = words.without_middle(words.visible(outcome.why), _MAX_QUOTED_CHARACTERS)
     if run is None or outcome.ending != "no":
         tell(outcome)
-        return Answer(outcome)
+        return JobResult(outcome)
+
     # One command serves all failures of the run, so it needs the faults before the latest of them.
     schedules = [failure.schedule for failure in (*outcome.new_failures, *outcome.suspects)]
-    pattern = max(schedules, key=len) or run.meta["schedule"]
-    outcome.command = run.meta["command"] = job.command if pattern else run.meta["command"]
+    schedule = max(schedules, key=len) or run.meta["schedule"]
+    if schedule:
+        run.meta["command"] = job.command
+    outcome.command = run.meta["command"]
     tell(outcome)
-    if pattern:
-        write_again(plan, pattern, run.path / AGAIN)
+    if schedule:
+        write_again(plan, schedule, run.path / AGAIN)
+    return JobResult(outcome, _archive(run, scratch))
+
+
+def _archive(run: Run, scratch: Path) -> bytes:
+    """Write a failing run's metadata, results and report, and return its directory as a ZIP file."""
     RunDirectory(run.path).write_run(run.meta)
     RunDirectory(run.path).write_results(run.verdicts or ())
     RunDirectory(run.path).write_report(render(run))
-    return Answer(outcome, Path(shutil.make_archive(str(scratch / "run"), "zip", run.path)).read_bytes())
+    return Path(shutil.make_archive(str(scratch / "run"), "zip", run.path)).read_bytes()
 
 
 def _expect_operations(runs: Path, gave_up: threading.Event) -> None:
@@ -117,41 +131,30 @@ def _outcome(job: Job, run: Run, crash: str, error: BaseException | None) -> Out
     crash, error: the message and the exception of the error that ended the run early, if any
     """
     attempt = job.attempt
-    facts = run.history.facts
+    metadata = run.history.facts
     measured, findings = findings_of(run)
     outcome = Outcome(attempt, run.validity.value, reached="rehearsal" if run.history.ops else "start")
-    outcome.misspelled = tuple(facts.get("misspelled", ()))
+    outcome.misspelled = tuple(metadata.get("misspelled", ()))
     outcome.stall_s = stall_s(run.history)
-    culprits = facts.get("shared_data") or [facts.get("rehearsing", "")]
-    outcome.culprits = tuple(it for it in culprits if it in attempt.mix.workloads)
-    if "load" in facts.get("phases", ()):
-        proven = [fault.word for fault in run.history.faults() if fault.took_effect]
-        named = list(zip(attempt.mix.nemeses, facts.get("nemeses", ()), strict=False))
-        unproven = facts.get("back_to_back", {}).get("unproven", ())
-        outcome.unproven = tuple(it for it, word in named if word in unproven)
-        outcome.reached, outcome.operations = "load", measured.counts.get("ok", 0)
-        outcome.faults = len(proven)
-        outcome.effective = tuple(it for it, word in named if word in proven)
-        outcome.deletes = {name: it.get("why_not", "") for name, it in facts.get("deletes", {}).items()}
-        outcome.actions = background_actions(run.history)
-        ours = {word: it for it, word in named}
-        made = {(it["name"], not lacking) for it, lacking in made_pairs(run.history)}
-        pairs = [
-            (str(pair.renamed(ours)), holds) for name, holds in sorted(made) if (pair := Pair.parse(name))
-        ]
-        outcome.pairs = tuple(name for name, holds in pairs if holds)
-        outcome.unproven_pairs = tuple(name for name, _ in pairs if name not in outcome.pairs)
-        outcome.points = facts.get("crash_points", [])
-        progress = (it.evidence for it in run.verdicts or () if it.checker == "progress")
-        outcome.failovers = next((evidence.get("failovers") for evidence in progress), None)
-    if failures := [folded(failure, attempt) for failure in failures_in(run, measured, findings)]:
+    culprits = metadata.get("shared_data") or [metadata.get("rehearsing", "")]
+    outcome.culprits = tuple(workload for workload in culprits if workload in attempt.mix.workloads)
+    if "load" in metadata.get("phases", ()):
+        outcome.reached = "load"
+        outcome.operations = measured.counts.get("ok", 0)
+        _record_coverage(outcome, run)
+
+    failures = [folded(failure, attempt) for failure in failures_in(run, measured, findings)]
+    if failures:
         suspects = [failure for failure in failures if may_be_stall(run.history, failure)]
-        certain = [failure for failure in failures if failure not in suspects]
-        record_failures(outcome, certain, suspects, job.options.exclude)
-        # A node that ends in order while it starts may have been given a wrong setting.
-        if outcome.reached == "start" and all(0 <= it["code"] < _BY_SIGNAL for it in facts["exits"]):
+        certain_failures = [failure for failure in failures if failure not in suspects]
+        record_failures(outcome, certain_failures, suspects, job.options.exclude)
+        # A node that exits by itself while it starts, and not by a signal, may have been given a wrong setting.
+        if outcome.reached == "start" and all(
+            0 <= node_exit["code"] < _BY_SIGNAL for node_exit in metadata["exits"]
+        ):
             outcome.why = crash
         return outcome
+
     outcome.broke = _has_broken(run, outcome, error)
     if outcome.reached != "load" or (outcome.broke and attempt.mix.nemeses == CALM):
         outcome.ending = "dropped"
@@ -166,6 +169,36 @@ def _outcome(job: Job, run: Run, crash: str, error: BaseException | None) -> Out
     return outcome
 
 
+def _record_coverage(outcome: Outcome, run: Run) -> None:
+    """Store in the outcome what a run that reached its load has tested: faults, pairs, crash points and so on."""
+    metadata = run.history.facts
+    # The hunt and the history may name a fault differently. These pairs are (the hunt's name, the history's name).
+    names = list(zip(outcome.attempt.mix.nemeses, metadata.get("nemeses", ()), strict=False))
+    proven_faults = [fault.word for fault in run.history.faults() if fault.took_effect]
+    unproven_faults = metadata.get("back_to_back", {}).get("unproven", ())
+    outcome.faults = len(proven_faults)
+    outcome.effective = tuple(hunt_name for hunt_name, name in names if name in proven_faults)
+    outcome.unproven = tuple(hunt_name for hunt_name, name in names if name in unproven_faults)
+
+    hunt_names = {name: hunt_name for hunt_name, name in names}
+    recorded_pairs = {
+        (record["name"], not missing_proof) for record, missing_proof in made_pairs(run.history)
+    }
+    pairs = []
+    for name, is_proven in sorted(recorded_pairs):
+        if pair := Pair.parse(name):
+            pairs.append((str(pair.renamed(hunt_names)), is_proven))
+    outcome.pairs = tuple(name for name, is_proven in pairs if is_proven)
+    outcome.unproven_pairs = tuple(name for name, _ in pairs if name not in outcome.pairs)
+
+    deletes = metadata.get("deletes", {})
+    outcome.deletes = {workload: details.get("why_not", "") for workload, details in deletes.items()}
+    outcome.actions = background_actions(run.history)
+    outcome.points = metadata.get("crash_points", [])
+    progress = (verdict.evidence for verdict in run.verdicts or () if verdict.checker == "progress")
+    outcome.failovers = next((evidence.get("failovers") for evidence in progress), None)
+
+
 def _has_broken(run: Run, outcome: Outcome, error: BaseException | None) -> bool:
     """Return whether an error broke the run's workload. A workload that is clearly unsupported does not count."""
     if error is None or outcome.reached == "start" or isinstance(error, SharedDataError):
@@ -174,18 +207,21 @@ def _has_broken(run: Run, outcome: Outcome, error: BaseException | None) -> bool
         return True
     if isinstance(error, (KeyboardInterrupt, ClusterError, RecordError)):
         return False
-    if isinstance(error, RehearsalError):  # a refusal is definite
+    if isinstance(error, RehearsalError):
+        # A definite refusal means that the workload is unsupported. An operation without an answer does not.
         ops = run.history.ops
         return any(op.type == "info" and op.f == ops[-1].f for op in ops)
     return outcome.reached == "load" or not isinstance(error, NotImplementedError)
 
 
 def _one_line(error: BaseException) -> str:
-    said = " ".join(str(error).split())
-    if not isinstance(error, (ClusterError, LoadError, PlanError, RehearsalError)):
-        first = traceback.extract_tb(error.__traceback__)[-1]
-        said = f"{type(error).__name__}{said and ': '}{said} ({Path(first.filename).name}:{first.lineno})"
-    return said
+    """Describe an error in one line. For an unexpected error, add its type and where it was raised."""
+    message = " ".join(str(error).split())
+    if isinstance(error, (ClusterError, LoadError, PlanError, RehearsalError)):
+        return message
+    frame = traceback.extract_tb(error.__traceback__)[-1]
+    description = f"{type(error).__name__}: {message}" if message else type(error).__name__
+    return f"{description} ({Path(frame.filename).name}:{frame.lineno})"
 
 
 def _end_with_hunt() -> None:
@@ -202,9 +238,11 @@ def _main(request_fd: int, reply_fd: int, archive_fd: int) -> None:
     try:
         with os.fdopen(request_fd, "rb") as request, temporary() as scratch:
             job = msgspec.msgpack.decode(request.read(), type=Job)
-            done = answer(job, Path(scratch), lambda it: os.write(reply_fd, msgspec.msgpack.encode(it)))
+            result = answer(
+                job, Path(scratch), lambda outcome: os.write(reply_fd, msgspec.msgpack.encode(outcome))
+            )
             with os.fdopen(archive_fd, "wb") as archive:
-                archive.write(done.archive)
+                archive.write(result.archive)
     except (OSError, RecordError, ClusterError):  # the machine's fault, such as a full disk
         traceback.print_exc()
         os._exit(1)

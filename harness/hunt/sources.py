@@ -42,13 +42,15 @@ def collect(options: Options) -> Sources:
 
     These are the files named in the options, and the Python files and imported packages in the same directories.
     """
-    words = (options.system, *options.workloads, *options.nemeses, *options.include, *options.checks)
+    names = (options.system, *options.workloads, *options.nemeses, *options.include, *options.checks)
+    # A user-defined name has the form FILE.py:Name.
+    named_files = [name.partition(":")[0] for name in names if is_own(name)]
+    folders = {Path(os.path.normpath(Path.cwd() / file)).parent for file in named_files}
     files: set[Path] = set()
-    for folder in {
-        Path(os.path.normpath(Path.cwd() / it.partition(":")[0])).parent for it in words if is_own(it)
-    }:
+    for folder in folders:
         files.update(folder.glob("*.py"))
         for package in folder.iterdir():
+            # Take a subfolder only if it has been imported as a package.
             if str(package) in getattr(sys.modules.get(package.name), "__path__", ()):
                 files.update(package.rglob("*.py"))
     readable = [file for file in files if file.is_file() and os.access(file, os.R_OK)]

@@ -45,8 +45,8 @@ from crosswind.workloads.deleting import Deleting
 # These hit parts that no user's system has, or need the orchestrator's own network.
 OF_THE_ORCHESTRATOR = tuple(
     name
-    for name, it in NEMESES.items()
-    if "services" in declared(it).harms or it.needs & {"trigger", "corrupt"}
+    for name, nemesis in NEMESES.items()
+    if "services" in declared(nemesis).harms or nemesis.needs & {"trigger", "corrupt"}
 )
 CALM = (NO_FAULT,)
 DISKS = "faults of disks"
@@ -96,47 +96,64 @@ class Space:
         self.system = system
         self.left_out: dict[str, str] = {}
         self.alone: dict[tuple[str, int], Plan] = {}
-        self._worked: set[frozenset[str]] = set()
-        self._failed: dict[frozenset[str], str] = {}  # {the parts of a dropped run: why}
-        self._dropped: set[frozenset[str]] = set()
-        self._apart: set[frozenset[str]] = set()  # workloads that must not share a run
+        # Each of these sets holds the parts of a mix, as `_parts` returns them.
+        self._working_parts: set[frozenset[str]] = set()
+        self._failed_parts: dict[frozenset[str], str] = {}  # {the parts of a dropped run: why}
+        self._dropped_parts: set[frozenset[str]] = set()
+        # Pairs of workloads that must not share a run.
+        self._incompatible_workloads: set[frozenset[str]] = set()
         self._unfit: dict[str, str] = {}  # {a fault, aimed at a role that it cannot hit: why}
-        own_workloads = self._own(WORKLOAD)
-        own_faults = self._own(FAULT)
-        self._check_words([*own_workloads, *own_faults])
-        self._named = kinds_in(options.nemeses)
+
+        user_workloads = self._user_defined(WORKLOAD)
+        user_faults = self._user_defined(FAULT)
+        self._check_names([*user_workloads, *user_faults])
+        self._requested_faults = kinds_in(options.nemeses)
+
+        # Node counts, pairs of faults and workloads.
         usual_nodes = [len(system.layout(count).roles) for count in (NODES, 1)]
-        self.nodes = self._nodes(options.nodes or usual_nodes)
+        self.nodes = self._node_counts(options.nodes or usual_nodes)
         self.asked_pairs = list(filter(None, map(Pair.parse, options.nemeses)))
+        exclusions = dict.fromkeys(system.options.not_promised, _UNPROMISED) | dict.fromkeys(
+            options.without, _WITHOUT
+        )
         self.unwanted_pairs = {
-            word: why
-            for words, why in ((system.options.not_promised, _UNPROMISED), (options.without, _WITHOUT))
-            for word in words
-            if word == ALL_PAIRS or Pair.parse(word)
+            name: reason for name, reason in exclusions.items() if name == ALL_PAIRS or Pair.parse(name)
         }
-        added = [word for word in options.include if _is_workload(word)]
-        self.workloads = self._workloads([*(options.workloads or system.workloads + own_workloads), *added])
+        included_workloads = [name for name in options.include if _is_workload(name)]
+        workloads = options.workloads or system.workloads + user_workloads
+        self.workloads = self._usable_workloads([*workloads, *included_workloads])
         self.groups = machines.groups(options.ssh, max(self.nodes)) if options.ssh else []
         self._check_groups(self._plan_of(NO_FAULT, max(self.nodes)))
+
+        # Faults.
         self._supported = self._supported_on(self._plan_of(NO_FAULT).network)
-        faults = (
-            list(self._named) or [name for name in self._supported if not does_of(name).mixes] + own_faults
-        )
-        faults += [word for word in options.include if word not in added]
-        for fault in self._wanted([NO_FAULT, *faults]):
+        faults = list(self._requested_faults)
+        if not faults:
+            faults = [name for name in self._supported if not does_of(name).mixes] + user_faults
+        faults += [name for name in options.include if name not in included_workloads]
+        for fault in self._without_excluded([NO_FAULT, *faults]):
             self._add_fault(fault)
         self.needs = {key: plan.needs for key, plan in self.alone.items()}
         self._with_disks = {key for key, plan in self.alone.items() if plan.needs_disks}
         self.faults = list(dict.fromkeys(fault for fault, _ in self.alone))
-        self.known_workloads = list(dict.fromkeys([*self.workloads, *own_workloads, *added, *WORKLOADS]))
-        aimed = {Aimed.parse(word).name for word in (*self.faults, *self._unfit) if not is_own(word)}
-        others = [word for word in (*faults, *own_faults, *NEMESES) if word not in aimed]
-        self.known_faults = [
-            it for it in dict.fromkeys([*self.faults, *self._unfit, *others]) if it != NO_FAULT
-        ]
+
+        # All choices, for the coverage report.
+        self.known_workloads = list(
+            dict.fromkeys([*self.workloads, *user_workloads, *included_workloads, *WORKLOADS])
+        )
+        self.known_faults = self._all_faults([*faults, *user_faults, *NEMESES])
         self.known_nodes = list(dict.fromkeys([*self.nodes, *usual_nodes]))
-        for pair in self.asked_pairs:  # the plan says why it is refused
+
+        # Planning a requested pair raises PlanError, with the reason, if the pair cannot run.
+        for pair in self.asked_pairs:
             self._plan_of(str(pair), max(self.nodes))
+
+    def _all_faults(self, other_faults: Sequence[str]) -> list[str]:
+        """Return the hunt's faults, followed by `other_faults`. Leave out "kill" if "kill:api" stands for it."""
+        planned_faults = [*self.faults, *self._unfit]
+        planned_nemeses = {Aimed.parse(fault).name for fault in planned_faults if not is_own(fault)}
+        unplanned_faults = [fault for fault in other_faults if fault not in planned_nemeses]
+        return [fault for fault in dict.fromkeys(planned_faults + unplanned_faults) if fault != NO_FAULT]
 
     @cached_property
     def pairs(self) -> dict[int, list[Pair]]:
@@ -147,20 +164,30 @@ class Space:
         plans = {
             fault: plan for (fault, count), plan in self.alone.items() if count == nodes and fault != NO_FAULT
         }
-        names = {fault: plan.fault_words[0] for fault, plan in plans.items()}
-        faults = {name: it for plan in plans.values() for name, it in plan.faults().items()}
-        halves_only = set(self._named) - set(self.options.nemeses)
-        kinds = [] if ALL_PAIRS in self.unwanted_pairs else [it for it in plans if it not in halves_only]
-        wanted = [
-            asked_pair
-            for asked_pair in self.asked_pairs
-            if asked_pair.first in plans and asked_pair.second in plans
-        ]
-        wanted += [Pair(*each) for each in product(kinds, kinds, (DURING, AFTER))]
+        names_in_plans = {fault: plan.fault_words[0] for fault, plan in plans.items()}
+        nemeses = {name: nemesis for plan in plans.values() for name, nemesis in plan.faults().items()}
+
+        pairs = [pair for pair in self.asked_pairs if pair.first in plans and pair.second in plans]
+        if ALL_PAIRS not in self.unwanted_pairs:
+            # A fault that the user has named only within a pair joins no other pair.
+            named_only_in_pairs = set(self._requested_faults) - set(self.options.nemeses)
+            faults = [fault for fault in plans if fault not in named_only_in_pairs]
+            pairs += [
+                Pair(first, second, when) for first, second, when in product(faults, faults, (DURING, AFTER))
+            ]
+
+        # Each variant of a pair says which node the second fault hits.
         roles = self.system.layout(nodes).roles
-        found = (it._replace(on=way.on) for it in wanted for way in ways(it.renamed(names), faults, roles))
-        unwanted = set(map(Pair.parse, self.unwanted_pairs))
-        return [it for it in dict.fromkeys(found) if unwanted.isdisjoint((it, it._replace(on="")))]
+        variants = []
+        for pair in pairs:
+            for variant in ways(pair.renamed(names_in_plans), nemeses, roles):
+                variants.append(pair._replace(on=variant.on))
+        unwanted_pairs = set(map(Pair.parse, self.unwanted_pairs))
+        return [
+            pair
+            for pair in dict.fromkeys(variants)
+            if unwanted_pairs.isdisjoint((pair, pair._replace(on="")))
+        ]
 
     def why_not(self, word: str) -> str:
         """Return why the hunt never chooses a workload, fault, load variation or "nodes=N", or "" if it may."""
@@ -168,47 +195,46 @@ class Space:
             return why
         if word == LARGE_VALUES and not self.system.max_value_bytes:
             return "Client declares no max_value_bytes"
-        if word in (
-            *self.workloads,
-            *self.faults,
-            *SHAPE_FIELDS,
-            *(f"nodes={count}" for count in self.nodes),
-        ):
+        node_counts = [f"nodes={count}" for count in self.nodes]
+        if word in (*self.workloads, *self.faults, *SHAPE_FIELDS, *node_counts):
             return ""
+
         if word in WORKLOADS and word not in self.system.workloads:
             return "Client lacks their methods"
         if word in NEMESES and word not in self._supported:
-            fit = [it for it in (HOSTS, PROXIES) if not self.groups and word in self._supported_on(it)]
-            return f"they need --network={fit[0]}" if fit else "the system's class does not support them"
-        flag = "--nodes" if word.startswith("nodes=") else "--workload" if _is_workload(word) else "--nemesis"
-        return f"not named in {flag}"
+            other_networks = () if self.groups else (HOSTS, PROXIES)
+            networks = [network for network in other_networks if word in self._supported_on(network)]
+            return (
+                f"they need --network={networks[0]}"
+                if networks
+                else "the system's class does not support them"
+            )
+        return f"not named in {_flag_for(word)}"
 
     def why_needless(self, word: str) -> str:
         """Return why skipping a workload, fault or load variation is no gap in coverage, or "" if it is a gap."""
         if self.is_asked(word):
             return ""
         if word == BACKGROUND:
-            return (
-                ""
-                if self.has_background
-                else "no maintenance action of this hunt can run beside other faults"
-            )
+            if self.has_background:
+                return ""
+            return "no maintenance action of this hunt can run beside other faults"
         if word in SHAPE_FIELDS:
-            fits = (
-                len(self.faults) > 1 if word == LONG_FAULTS else applies(SHAPE_FIELDS[word], self.workloads)
-            )
-            return "" if fits else "no workload or fault of this hunt takes it"
+            has_faults = len(self.faults) > 1  # One of them is NO_FAULT.
+            can_apply = has_faults if word == LONG_FAULTS else applies(SHAPE_FIELDS[word], self.workloads)
+            return "" if can_apply else "no workload or fault of this hunt takes it"
         if word in NEMESES and does_of(word).mixes:
             return "it only mixes other faults"
-        of_others = word in OF_THE_ORCHESTRATOR or (word in NEMESES and NEMESES[word].on != "nodes")
-        return (
-            "only for the orchestrator" if of_others or (word in WORKLOADS and WORKLOADS[word].needs) else ""
+        is_orchestrator_fault = word in OF_THE_ORCHESTRATOR or (
+            word in NEMESES and NEMESES[word].on != "nodes"
         )
+        is_orchestrator_workload = word in WORKLOADS and WORKLOADS[word].needs
+        return "only for the orchestrator" if is_orchestrator_fault or is_orchestrator_workload else ""
 
     def why_dropped(self, mix: Mix) -> str:
         """Return the `left_out` key that explains why this mix is excluded, or "" if no part of the mix was dropped."""
         parts = self._parts(mix)
-        return min((_joined(dropped) for dropped in self._dropped if dropped <= parts), default="")
+        return min((_joined(dropped) for dropped in self._dropped_parts if dropped <= parts), default="")
 
     @property
     def deleting(self) -> list[str]:
@@ -222,7 +248,7 @@ class Space:
     @property
     def transactional(self) -> list[str]:
         """Return the workloads with transactions over several keys. Those that show the most come first."""
-        return [it for it in MULTI_KEY if it in self.workloads]
+        return [workload for workload in MULTI_KEY if workload in self.workloads]
 
     @property
     def is_sharded(self) -> bool:
@@ -241,7 +267,7 @@ class Space:
 
     @property
     def has_worked(self) -> bool:
-        return bool(self._worked)
+        return bool(self._working_parts)
 
     def allows(self, mix: Mix) -> bool:
         """Return whether each fault fits the node count, and no part of the mix was dropped."""
@@ -249,7 +275,11 @@ class Space:
 
     def can_share(self, one: str, other: str) -> bool:
         """Return whether two workloads may run on one cluster."""
-        return not is_own(one) and not is_own(other) and frozenset((one, other)) not in self._apart
+        return (
+            not is_own(one)
+            and not is_own(other)
+            and frozenset((one, other)) not in self._incompatible_workloads
+        )
 
     def has_served(self, mix: Mix) -> bool:
         """Return whether the system has served any workload with these nodes and disks."""
@@ -269,16 +299,18 @@ class Space:
         parts = self._parts(mix)
         fails_early = outcome.failure is not None and outcome.reached != "load" and not self.is_proven(mix)
         if outcome.ending == "dropped" or fails_early:
+            # Decide which workloads are to blame. None is, if nothing has served with these nodes and disks.
             suspects = outcome.culprits or mix.workloads
             if outcome.reached == "start" and not self.has_served(mix):
                 suspects = ()
-            if len(suspects) > 1:  # runs of their own will tell
-                self._apart.update(map(frozenset, combinations(suspects, 2)))
+            if len(suspects) > 1:
+                # Separate runs of these workloads will show which one is to blame.
+                self._incompatible_workloads.update(map(frozenset, combinations(suspects, 2)))
                 return
             why = outcome.failure.name if outcome.failure else outcome.why
-            self._failed[parts.difference(mix.workloads).union(suspects)] = f"dropped: {why}"
+            self._failed_parts[parts.difference(mix.workloads).union(suspects)] = f"dropped: {why}"
         elif outcome.reached == "load":
-            self._worked.add(parts)
+            self._working_parts.add(parts)
         self._blame()
 
     def _blame(self) -> None:
@@ -286,28 +318,36 @@ class Space:
 
         A later run may show that a part which was blamed for an earlier failure does work.
         """
-        for dropped in self._dropped:
+        for dropped in self._dropped_parts:
             del self.left_out[_joined(dropped)]
-        blamed = {
-            frozenset(part for part in parts if not self._has_worked(frozenset([part]))) or parts: why
-            for parts, why in self._failed.items()
-            if not self._has_worked(parts)
+
+        # For each failed run, blame the parts that have never worked. If all have, blame their combination.
+        reasons: dict[frozenset[str], str] = {}
+        for parts, why in self._failed_parts.items():
+            if not self._has_worked(parts):
+                unproven_parts = frozenset(part for part in parts if not self._has_worked(frozenset([part])))
+                reasons[unproven_parts or parts] = why
+
+        # Keep only the smallest sets, since each also excludes the sets that contain it.
+        self._dropped_parts = {parts for parts in reasons if not any(other < parts for other in reasons)}
+        self.left_out |= {
+            _joined(parts): why for parts, why in reasons.items() if parts in self._dropped_parts
         }
-        self._dropped = {parts for parts in blamed if not any(other < parts for other in blamed)}
-        self.left_out |= {_joined(parts): why for parts, why in blamed.items() if parts in self._dropped}
 
     def _has_worked(self, parts: frozenset[str]) -> bool:
         """Return whether each of the workloads among the parts has worked with all the other parts."""
         workloads = parts.intersection(self.workloads)
-        alone = [(parts - workloads) | {workload} for workload in workloads] or [parts]
-        return all(any(it <= worked for worked in self._worked) for it in alone)
+        with_one_workload = [(parts - workloads) | {workload} for workload in workloads] or [parts]
+        return all(
+            any(combination <= worked for worked in self._working_parts) for combination in with_one_workload
+        )
 
     def _parts(self, mix: Mix) -> frozenset[str]:
         """Return the parts of a mix that matter before the first fault: workloads, node count and faulty disks."""
         disks = (DISKS for fault in mix.nemeses if (fault, mix.nodes) in self._with_disks)
         return frozenset([*mix.workloads, f"nodes={mix.nodes}", *disks])
 
-    def _own(self, kind: Kind) -> list[str]:
+    def _user_defined(self, kind: Kind) -> list[str]:
         """Return a "FILE:NAME" reference for each workload or fault that is defined in the system's file."""
         file = self.options.system.partition(":")[0]
         module = sys.modules.get(f"crosswind_system_{name_of(file)}") if is_own(file) else None
@@ -315,46 +355,55 @@ class Space:
             return []
         return [
             f"{file}:{name}"
-            for name, thing in vars(module).items()
-            if getattr(thing, "__module__", None) == module.__name__ and kind.fits(thing) and name[0] != "_"
+            for name, value in vars(module).items()
+            if getattr(value, "__module__", None) == module.__name__ and kind.fits(value) and name[0] != "_"
         ]
 
-    def _check_words(self, own: Sequence[str]) -> None:
-        names = [*WORKLOADS, *NEMESES, *map(name_of, own)]
-        for where, words in (
-            ("--without", self.options.without),
-            ("not_promised", self.system.options.not_promised),
-            ("--include", [Aimed.parse(word).name for word in self.options.include if not is_own(word)]),
-        ):
-            for word in words:
-                is_count = where != "--include" and re.fullmatch(r"nodes=\d+", word)
-                is_pair = where != "--include" and (
-                    word == ALL_PAIRS or set(kinds_in([word])) <= {*names, *own}
+    def _check_names(self, user_references: Sequence[str]) -> None:
+        """Raise PlanError if --without, not_promised or --include names something that does not exist."""
+        names = [*WORKLOADS, *NEMESES, *map(name_of, user_references)]
+        valid_names = {*names, *user_references}
+        names_by_option = {
+            "--without": self.options.without,
+            "not_promised": self.system.options.not_promised,
+            "--include": [Aimed.parse(name).name for name in self.options.include if not is_own(name)],
+        }
+        for option, given_names in names_by_option.items():
+            for name in given_names:
+                if name in valid_names:
+                    continue
+                # The options that exclude something also take node counts and pairs of faults.
+                if option != "--include":
+                    is_node_count = re.fullmatch(r"nodes=\d+", name)
+                    is_pair = name == ALL_PAIRS or set(kinds_in([name])) <= valid_names
+                    if is_node_count or is_pair:
+                        continue
+                raise PlanError(
+                    f"{option}: {name!r} is not a workload or fault; there are: {', '.join(names)}"
                 )
-                if word not in (*names, *own) and not is_count and not is_pair:
-                    raise PlanError(
-                        f"{where}: {word!r} is not a workload or fault; there are: {', '.join(names)}"
-                    )
 
     def is_asked(self, word: str) -> bool:
         """Return whether a flag names this workload, fault or "nodes=N"."""
         options = self.options
         counts = (f"nodes={count}" for count in options.nodes)
-        return word in (NO_FAULT, *options.workloads, *self._named, *options.include, *counts)
+        return word in (NO_FAULT, *options.workloads, *self._requested_faults, *options.include, *counts)
 
-    def _wanted(self, words: Sequence[str]) -> list[str]:
-        """Return `words` without the excluded workloads and faults, and without faults that include an excluded one."""
+    def _without_excluded(self, names: Sequence[str]) -> list[str]:
+        """Return `names` without the excluded workloads and faults, and without faults that include an excluded one.
+
+        Record in `left_out` why each is excluded.
+        """
         unpromised = set(self.system.options.not_promised)
-        for word in words:
-            if self.is_asked(word):
+        for name in names:
+            if self.is_asked(name):
                 continue
-            if _names(word) & set(self.options.without):
-                self.left_out[word] = _WITHOUT
-            elif _names(word) & (unpromised - set(self.options.include)):
-                self.left_out[word] = _UNPROMISED
-            elif does_of(word).opt_in:
-                self.left_out[word] = "few systems promise to survive it; add it with --include"
-        return [word for word in dict.fromkeys(words) if word not in self.left_out]
+            if _exclusion_names(name) & set(self.options.without):
+                self.left_out[name] = _WITHOUT
+            elif _exclusion_names(name) & (unpromised - set(self.options.include)):
+                self.left_out[name] = _UNPROMISED
+            elif does_of(name).opt_in:
+                self.left_out[name] = "few systems promise to survive it; add it with --include"
+        return [name for name in dict.fromkeys(names) if name not in self.left_out]
 
     def _supported_on(self, network: str | None) -> list[str]:
         return supported(backend_of(self.system.description, network), self.system.description)
@@ -369,77 +418,96 @@ class Space:
             self.system.check_machine(plan_of(replace(self.options, ssh=group), mix))
         return plan
 
-    def _nodes(self, counts: Sequence[int]) -> list[int]:
-        if wanted := self._wanted([f"nodes={count}" for count in counts]):
-            return [int(word.removeprefix("nodes=")) for word in wanted]
+    def _node_counts(self, counts: Sequence[int]) -> list[int]:
+        if names := self._without_excluded([f"nodes={count}" for count in counts]):
+            return [int(name.removeprefix("nodes=")) for name in names]
         raise PlanError("all node counts are excluded from this hunt; specify one with --nodes")
 
-    def _workloads(self, words: Sequence[str]) -> list[str]:
-        usable = []
+    def _usable_workloads(self, workloads: Sequence[str]) -> list[str]:
+        """Return the workloads that can be planned, and record why the others cannot. Raises PlanError."""
+        usable_workloads = []
         refusals = []
-        for word in self._wanted(words):
+        for workload in self._without_excluded(workloads):
             try:
-                plans = [plan_of(self.options, Mix(word, CALM, nodes)) for nodes in self.nodes]
+                plans = [plan_of(self.options, Mix(workload, CALM, nodes)) for nodes in self.nodes]
             except PlanError as error:
-                if self.is_asked(word):
+                if self.is_asked(workload):
                     raise
                 refusals.append(error)
-                self.left_out[word] = str(error)
+                self.left_out[workload] = str(error)
             else:
                 self.system.check_machine(plans[0])
+                # A plan may have another node count than was requested, if the system decides that.
                 self.nodes = list(dict.fromkeys(plan.nodes for plan in plans))
-                usable.append(word)
-        if not usable:
-            remedy = "give Client the methods of one, or name your own with --workload=FILE.py:Name"
-            raise next(
-                iter(refusals), PlanError(f"--system={self.options.system}: no workload is left; {remedy}")
-            )
-        return usable
+                usable_workloads.append(workload)
+        if usable_workloads:
+            return usable_workloads
+        if refusals:
+            raise refusals[0]
+        remedy = "give Client the methods of one, or name your own with --workload=FILE.py:Name"
+        raise PlanError(f"--system={self.options.system}: no workload is left; {remedy}")
 
     def _add_fault(self, fault: str) -> None:
         """Add a fault to the choices, for each node count that supports it.
 
         If the fault cannot hit all roles, add a targeted fault, such as "kill:api", for each role that it can hit.
         """
-        before = len(self.alone)
-        refusals = dict[str, PlanError]()
+        choices_before = len(self.alone)
+        refusals: dict[str, PlanError] = {}
         for nodes in self.nodes:
             roles = () if is_own(fault) else dict.fromkeys(self.system.layout(nodes).roles.values())
-            for word in (fault, *(f"{fault}:{role}" for role in roles)):
+            for name in (fault, *(f"{fault}:{role}" for role in roles)):
                 try:
-                    self.alone[word, nodes] = self._check_groups(self._plan_of(word, nodes))
+                    self.alone[name, nodes] = self._check_groups(self._plan_of(name, nodes))
                 except PlanError as error:
-                    refusals.setdefault(word, error)
+                    refusals.setdefault(name, error)
                 if (fault, nodes) in self.alone:
-                    break
-        if len(self.alone) == before:
+                    break  # The fault can hit all roles.
+
+        added_faults = {name for name, _ in self.alone}
+        if len(self.alone) == choices_before:
             if self.is_asked(fault):
                 raise refusals[fault]
             too_few = fault in NEMESES and self.system.nemesis(fault).min_nodes > max(self.nodes)
-            self.left_out[fault] = "too few nodes" if too_few else str(refusals[fault]).split(": ", 1)[-1]
-        elif fault not in (fitting := {word for word, _ in self.alone}):
-            for word in sorted(refusals.keys() - {fault, *fitting}):
-                self._unfit[word] = str(refusals[word]).split(": ", 1)[-1]
+            self.left_out[fault] = "too few nodes" if too_few else _reason_of(refusals[fault])
+        elif fault not in added_faults:
+            # Only targeted faults were added. Record why the other roles cannot be hit.
+            for name in sorted(refusals.keys() - {fault, *added_faults}):
+                self._unfit[name] = _reason_of(refusals[name])
+
+
+def _reason_of(refusal: PlanError) -> str:
+    """Return a plan's error message without the option that it begins with."""
+    return str(refusal).split(": ", 1)[-1]
 
 
 def _joined(parts: frozenset[str]) -> str:
     return " with ".join(sorted(parts))
 
 
-def _names(word: str) -> set[str]:
+def _exclusion_names(name: str) -> set[str]:
     """Return the names by which a user can exclude a workload or fault.
 
     These are its own name and the names of the faults that it includes.
     """
-    if word not in NEMESES:
-        return {word, name_of(word)}
-    needs = NEMESES[word].needs
-    names = {word, *harms([word]), *(mixer for mixer in having("mixes") if word.startswith(mixer))}
-    return names | {it.name for it in (Kill, Partition) if it.needs <= needs and word != Stop.name}
+    if name not in NEMESES:
+        return {name, name_of(name)}
+    needs = NEMESES[name].needs
+    names = {name, *harms([name]), *(mixer for mixer in having("mixes") if name.startswith(mixer))}
+    return names | {
+        nemesis.name for nemesis in (Kill, Partition) if nemesis.needs <= needs and name != Stop.name
+    }
 
 
-def _is_workload(word: str) -> bool:
+def _flag_for(name: str) -> str:
+    """Return the flag that selects a node count, a workload or a fault."""
+    if name.startswith("nodes="):
+        return "--nodes"
+    return "--workload" if _is_workload(name) else "--nemesis"
+
+
+def _is_workload(name: str) -> bool:
     try:
-        return word in WORKLOADS or load(word, WORKLOAD) is not None
+        return name in WORKLOADS or load(name, WORKLOAD) is not None
     except LoadError:
         return False

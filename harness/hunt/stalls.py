@@ -20,7 +20,7 @@ from crosswind.reports.hunt.journal import Attempt, Failure, Options, Outcome
 STALL_S = 1.0
 STALLED_SHARE = 0.3
 # {an anomaly that rests on a deadline: the phase from which a stall can cause it}. An element may only be late.
-_OF_TIME = {
+_DEADLINE_ANOMALIES = {
     "no-recovery": "heal",
     "node-stuck": "heal",
     "lost-element": "recovered",
@@ -39,22 +39,25 @@ def stall_s(history: History, since: str = "start") -> float:
     end_ns = max(phases.values())
     waited_ns = lag_within(history.lag, start_ns, end_ns)
     longest_ns = max((lag_ns for at_ns, lag_ns in history.lag if at_ns > start_ns), default=0)
-    stalled = (
-        max(longest_ns, waited_ns * (waited_ns > STALLED_SHARE * (end_ns - start_ns))) >= STALL_S * NS_PER_S
-    )
-    return round(waited_ns / NS_PER_S, 1) if stalled else 0.0
+    stalled_at_once = longest_ns >= STALL_S * NS_PER_S
+    stalled_in_total = waited_ns >= STALL_S * NS_PER_S and waited_ns > STALLED_SHARE * (end_ns - start_ns)
+    return round(waited_ns / NS_PER_S, 1) if stalled_at_once or stalled_in_total else 0.0
 
 
 def may_be_stall(history: History, failure: Failure) -> bool:
     """Return whether a stall of the machine can explain a failure."""
     # Data that was missing before the faults had ended did not wait for the final reads.
     showed_early = failure.kind in ("lost-element", "revived-element") and "stopped_early" in history.facts
-    return failure.kind in _OF_TIME and not showed_early and stall_s(history, _OF_TIME[failure.kind]) > 0
+    return (
+        failure.kind in _DEADLINE_ANOMALIES
+        and not showed_early
+        and stall_s(history, _DEADLINE_ANOMALIES[failure.kind]) > 0
+    )
 
 
 def set_aside(outcome: Outcome, cause: str) -> None:
     """Change a run's outcome to "unknown". cause: the problem of the machine that may have caused the failure"""
-    said = outcome.failure.headline if outcome.failure else outcome.why
+    description = outcome.failure.headline if outcome.failure else outcome.why
     outcome.doubted = True
     outcome.suspect = outcome.failure
     outcome.failure = None
@@ -62,7 +65,7 @@ def set_aside(outcome: Outcome, cause: str) -> None:
     outcome.further = ()
     outcome.ending = "unknown"
     outcome.broke = False
-    outcome.why = f"{cause}: {said}"
+    outcome.why = f"{cause}: {description}"
 
 
 def confirm_suspects(outcome: Outcome, found_symptoms: Collection[str]) -> None:
@@ -78,9 +81,13 @@ def confirm_suspects(outcome: Outcome, found_symptoms: Collection[str]) -> None:
 
 def recheck(options: Options, doubted: Outcome, number: int) -> Attempt:
     """Return an attempt that repeats the run `doubted`, which may have failed because of the machine."""
-    was = doubted.attempt
+    original = doubted.attempt
     if doubted.suspect is None or not doubted.suspect.schedule:
-        return Attempt(number, was.mix, schedule=was.schedule, rechecks=was.number, times=was.times)
-    faults = faults_of(plan_of(options, was.mix), doubted.suspect)
+        return Attempt(
+            number, original.mix, schedule=original.schedule, rechecks=original.number, times=original.times
+        )
+    faults = faults_of(plan_of(options, original.mix), doubted.suspect)
     steps = in_order([step for fault in faults for step in fault])
-    return Attempt(number, mix_for(options, was.mix, steps), schedule=to_json(steps), rechecks=was.number)
+    return Attempt(
+        number, mix_for(options, original.mix, steps), schedule=to_json(steps), rechecks=original.number
+    )

@@ -58,7 +58,7 @@ class Steps:
         return links
 
     def _sites(self, names: Names) -> list[str]:
-        sites = []
+        sites: list[str] = []
         for name in _as_list(names):
             sites += [name] if name == CLIENT else self.nodes(name)
         return sites

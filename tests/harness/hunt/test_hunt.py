@@ -12,7 +12,7 @@ from crosswind.checkers.verdict import Anomaly
 from crosswind.harness.cli import main
 from crosswind.harness.errors import PlanError
 from crosswind.harness.hunt.hunt import FOLLOW_UP_SHARE, Hunt
-from crosswind.harness.hunt.job import Answer
+from crosswind.harness.hunt.job import JobResult
 from crosswind.harness.hunt.sources import Sources
 from crosswind.harness.hunt.space import Space, plan_of
 from crosswind.harness.planning.plan import Plan
@@ -79,7 +79,7 @@ def hunted(model, earlier=(), **given):
     def work(job):
         outcome = answer(model, job)
         now[0] += outcome.took_s
-        return Answer(outcome)
+        return JobResult(outcome)
 
     with contextlib.closing(Journal(Path.cwd())) as journal, processes(1) as executor:
         journal.append(options)

@@ -8,7 +8,7 @@ import pytest
 from crosswind.checkers.history import History
 from crosswind.harness.hunt.capacity import BACK_OFF_S, Capacity, Reading, read_machine
 from crosswind.harness.hunt.hunt import DISTURBED, Hunt
-from crosswind.harness.hunt.job import Answer
+from crosswind.harness.hunt.job import JobResult
 from crosswind.harness.hunt.sources import Sources
 from crosswind.harness.hunt.space import Space
 from crosswind.harness.hunt.stalls import may_be_stall
@@ -53,7 +53,7 @@ class Machine:
                 self.busy_s += TICK_S * min(self.cores, self.others + len(self.running) / 2)
                 for ended in [it for it in self.running if it[0] <= self.now_s]:
                     self.running.remove(ended)
-                    hunt.take(ended[1], Answer(ended[2]))
+                    hunt.take(ended[1], JobResult(ended[2]))
             return hunt.report(complete=True)
 
 

@@ -11,7 +11,7 @@ import pytest
 from crosswind.harness.cli import main
 from crosswind.harness.hunt.coverage import account_of
 from crosswind.harness.hunt.hunt import Hunt
-from crosswind.harness.hunt.job import Answer
+from crosswind.harness.hunt.job import JobResult
 from crosswind.harness.hunt.sources import Sources
 from crosswind.harness.hunt.space import Space
 from crosswind.nemesis import NEMESES
@@ -190,7 +190,9 @@ def test_a_finding_is_told_although_it_cannot_be_saved(full, monkeypatch):
         job = hunt.next_task()
         if full:
             monkeypatch.setattr(full, refuse)
-        hunt.take(job, Answer(Outcome(job.attempt, "no", failure=EXIT), b"" if full else b"half an archive"))
+        hunt.take(
+            job, JobResult(Outcome(job.attempt, "no", failure=EXIT), b"" if full else b"half an archive")
+        )
         summary = hunt.report(complete=True)
     said = text(summary)
     assert summary.conclusion[0] == "no"
