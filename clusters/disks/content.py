@@ -23,21 +23,23 @@ class Content:
     path: the file's most recent path, for messages
     """
 
-    __slots__ = ("_cut", "_file", "fd", "path", "safe_bytes", "size_bytes", "solid_bytes", "undo")
+    __slots__ = ("_file", "_pending_sizes", "fd", "path", "safe_bytes", "size_bytes", "solid_bytes", "undo")
 
     def __init__(self, file: FileIO) -> None:
-        self._file = file  # closes itself when nobody needs it any more
+        self._file = file  # This reference keeps `fd` open. The file closes itself with the last reference.
         self.fd = file.fileno()
         self.path = b""
-        self.size_bytes = self.safe_bytes = self.solid_bytes = 0
+        self.size_bytes = 0
+        self.safe_bytes = 0
+        self.solid_bytes = 0
         self.undo: dict[int, bytes] = {}
         # A change of the size that the next sync of any file makes durable: (smallest size, last size).
-        self._cut: tuple[int, int] | None = None
+        self._pending_sizes: tuple[int, int] | None = None
 
     def write(self, offset: int, data: bytes | memoryview) -> int:
         end = offset + len(data)
         if offset < self.solid_bytes:
-            self._keep(offset, end)
+            self._save_old_pages(offset, end)
         written = os.pwrite(self.fd, data, offset)
         self.size_bytes = max(self.size_bytes, offset + written)
         return written
@@ -47,16 +49,19 @@ class Content:
 
         After such a write, ext4 makes the new file size durable with the next journal commit, but not the new bytes.
         """
-        start = self.size_bytes // PAGE_BYTES * PAGE_BYTES
-        if not (start < self.solid_bytes and offset < start + PAGE_BYTES and end > self.size_bytes):
+        last_page_start = self.size_bytes // PAGE_BYTES * PAGE_BYTES
+        appends_to_last_page = offset < last_page_start + PAGE_BYTES and end > self.size_bytes
+        if not (last_page_start < self.solid_bytes and appends_to_last_page):
             return False
-        solid_bytes = min(PAGE_BYTES, self.solid_bytes - start)
-        before = self.undo.get(start // PAGE_BYTES) or os.pread(self.fd, solid_bytes, start)
-        return not _ZEROS.startswith(before)  # which take no block
+        durable_page = self.undo.get(last_page_start // PAGE_BYTES)
+        if not durable_page:
+            solid_bytes = min(PAGE_BYTES, self.solid_bytes - last_page_start)
+            durable_page = os.pread(self.fd, solid_bytes, last_page_start)
+        return not _ZEROS.startswith(durable_page)  # A page that holds only zeros has no block.
 
     def resize(self, size_bytes: int) -> None:
         if size_bytes < self.size_bytes:
-            self._keep(size_bytes, self.size_bytes)
+            self._save_old_pages(size_bytes, self.size_bytes)
         os.ftruncate(self.fd, size_bytes)
         self.size_bytes = size_bytes
 
@@ -71,24 +76,28 @@ class Content:
 
         New blocks are needed for data beyond the last durable block, and for data in a block that was all zeros.
         """
-        took = bool(self.written(-(-self.solid_bytes // PAGE_BYTES) * PAGE_BYTES))
-        took = took or any(map(_ZEROS.startswith, self.undo.values()))
+        durable_pages = (self.solid_bytes + PAGE_BYTES - 1) // PAGE_BYTES
+        has_data_beyond = bool(self.written(durable_pages * PAGE_BYTES))
+        needs_new_blocks = has_data_beyond or any(map(_ZEROS.startswith, self.undo.values()))
         self.undo.clear()
         self.safe_bytes = self.solid_bytes = self.size_bytes
-        self._cut = None
-        return took
+        self._pending_sizes = None
+        return needs_new_blocks
 
     def size_follows(self, size_bytes: int) -> None:
         """Record a new file size. `settle_size` later makes this size durable, even if the file's data is unsynced."""
-        smallest = size_bytes if self._cut is None else min(self._cut[0], size_bytes)
-        self._cut = smallest, size_bytes
+        smallest_bytes = size_bytes
+        if self._pending_sizes is not None:
+            smallest_bytes = min(self._pending_sizes[0], size_bytes)
+        self._pending_sizes = (smallest_bytes, size_bytes)
 
     def settle_size(self) -> None:
-        if self._cut is not None:
-            smallest, self.safe_bytes = self._cut
-            self.solid_bytes = min(self.solid_bytes, smallest)
+        """Make the size durable that `size_follows` has recorded, as a journal commit does."""
+        if self._pending_sizes is not None:
+            smallest_bytes, self.safe_bytes = self._pending_sizes
+            self.solid_bytes = min(self.solid_bytes, smallest_bytes)
             self.undo = {page: old for page, old in self.undo.items() if page * PAGE_BYTES < self.solid_bytes}
-            self._cut = None
+            self._pending_sizes = None
 
     def lose_power(self, draw: Random | None, *, keeps_length: bool = False) -> int:
         """Undo the unsynced writes, and return how many of the current bytes were lost.
@@ -96,25 +105,34 @@ class Content:
         draw: chooses how many sectors of the unsynced writes survive. With None, no sector survives
         keeps_length: whether a file that has grown keeps its new length, so that its lost bytes read as zeros
         """
-        lost_bytes = 0
         if keeps_length:
             self.safe_bytes = max(self.safe_bytes, self.size_bytes)
+
+        # Of the appended bytes, a random prefix survives. It ends with a whole sector, or at the end of the file.
         if draw is not None and self.size_bytes > self.solid_bytes:
-            reached = draw.randint(self.solid_bytes, self.size_bytes)
-            if reached < self.size_bytes:
-                reached = max(self.solid_bytes, reached // SECTOR_BYTES * SECTOR_BYTES)
-            self.solid_bytes = reached
-            self.safe_bytes = max(self.safe_bytes, reached)
-        lost_bytes += self._written_bytes(self.solid_bytes, self.size_bytes)
-        for page, before in self.undo.items():
-            old = before
-            new = os.pread(self.fd, PAGE_BYTES, page * PAGE_BYTES)
+            surviving_end = draw.randint(self.solid_bytes, self.size_bytes)
+            if surviving_end < self.size_bytes:
+                surviving_end = max(self.solid_bytes, surviving_end // SECTOR_BYTES * SECTOR_BYTES)
+            self.solid_bytes = surviving_end
+            self.safe_bytes = max(self.safe_bytes, surviving_end)
+        lost_bytes = self._written_bytes(self.solid_bytes, self.size_bytes)
+
+        # Each overwritten page gets its old bytes back, except for a random number of its first sectors.
+        for page, old_page in self.undo.items():
+            page_start = page * PAGE_BYTES
+            current_page = os.pread(self.fd, PAGE_BYTES, page_start)
+            restored_page = old_page
             if draw is not None:
-                reached = min(len(new), SECTOR_BYTES * draw.randint(0, PAGE_BYTES // SECTOR_BYTES))
-                old = new[:reached] + old[reached:]
-            had = min(len(old), len(new), self.solid_bytes - page * PAGE_BYTES)
-            lost_bytes += _differing(old[:had], new[:had])
-            os.pwrite(self.fd, old, page * PAGE_BYTES)
+                surviving_sectors = draw.randint(0, PAGE_BYTES // SECTOR_BYTES)
+                surviving_bytes = min(len(current_page), SECTOR_BYTES * surviving_sectors)
+                restored_page = current_page[:surviving_bytes] + old_page[surviving_bytes:]
+            compared_bytes = min(len(restored_page), len(current_page), self.solid_bytes - page_start)
+            lost_bytes += _count_differing_bytes(
+                restored_page[:compared_bytes], current_page[:compared_bytes]
+            )
+            os.pwrite(self.fd, restored_page, page_start)
+
+        # Truncating the file and extending it again leaves zeros between the two offsets.
         os.ftruncate(self.fd, self.solid_bytes)
         os.ftruncate(self.fd, self.safe_bytes)
         self.size_bytes = self.safe_bytes
@@ -123,13 +141,13 @@ class Content:
 
     def written(self, end: int = 0) -> list[tuple[int, int]]:
         """Return the (start, end) ranges that hold data, searching from the offset `end`. All other bytes are holes."""
-        parts = []
-        with contextlib.suppress(OSError):  # there is nothing more
+        ranges = []
+        with contextlib.suppress(OSError):  # SEEK_DATA fails when no more data follows.
             while True:
                 start = os.lseek(self.fd, end, os.SEEK_DATA)
                 end = os.lseek(self.fd, start, os.SEEK_HOLE)
-                parts.append((start, end))
-        return parts
+                ranges.append((start, end))
+        return ranges
 
     def copy_to(self, other: Content) -> None:
         """Copy this file's bytes and holes into an empty file."""
@@ -145,17 +163,20 @@ class Content:
         except OSError:  # no data follows
             return True
 
-    def _keep(self, start: int, end: int) -> None:
+    def _save_old_pages(self, start: int, end: int) -> None:
         """Save the old pages of this range in `undo`, before its bytes change."""
-        pages = range(start // PAGE_BYTES, -(-min(end, self.solid_bytes) // PAGE_BYTES))
-        # Logs are often preallocated, and cut back at each start. Their hole needs neither reads nor memory.
-        hole = self.size_bytes
+        end_page = (min(end, self.solid_bytes) + PAGE_BYTES - 1) // PAGE_BYTES
+        pages = range(start // PAGE_BYTES, end_page)
+        # Logs are often preallocated, and truncated at each start. The hole at their end reads as zeros, so saving
+        # it needs neither reads nor memory. Only a large range is searched for such a hole.
+        hole_start = self.size_bytes
         if len(pages) > _READ_BYTES // PAGE_BYTES:
-            hole = max((last for _, last in self.written(pages.start * PAGE_BYTES)), default=0)
+            data_ranges = self.written(pages.start * PAGE_BYTES)
+            hole_start = max((data_end for _, data_end in data_ranges), default=0)
         for page in pages:
             if page in self.undo:
                 continue
-            if hole <= page * PAGE_BYTES <= self.size_bytes - PAGE_BYTES:
+            if hole_start <= page * PAGE_BYTES <= self.size_bytes - PAGE_BYTES:
                 self.undo[page] = _ZEROS
             else:
                 self.undo[page] = os.pread(self.fd, PAGE_BYTES, page * PAGE_BYTES)
@@ -168,12 +189,12 @@ class Content:
         """
         count = max(0, end - max(start, self.safe_bytes))
         for offset in range(start, min(end, self.safe_bytes), _READ_BYTES):
-            part = os.pread(self.fd, min(_READ_BYTES, min(end, self.safe_bytes) - offset), offset)
-            count += len(part.translate(None, b"\0"))
+            chunk = os.pread(self.fd, min(_READ_BYTES, min(end, self.safe_bytes) - offset), offset)
+            count += len(chunk.translate(None, b"\0"))
         return count
 
 
-def _differing(a: bytes, b: bytes) -> int:
+def _count_differing_bytes(a: bytes, b: bytes) -> int:
     """Count the positions at which two strings of the same length differ."""
-    changed = int.from_bytes(a, "big") ^ int.from_bytes(b, "big")
+    changed = int.from_bytes(a, "big") ^ int.from_bytes(b, "big")  # Equal bytes become zeros.
     return len(changed.to_bytes(len(a), "big").translate(None, b"\0"))

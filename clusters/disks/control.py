@@ -18,10 +18,12 @@ from crosswind.clusters.errors import ClusterError
 
 # Turning the power on or moving files can take a while on a busy host.
 ANSWERED_WITHIN_S = 60.0
+# The value of SO_PEERCRED: pid, uid, gid.
+_PEER_CREDENTIALS = struct.Struct("3i")
 
 
 def ask(directory: Path, do: str, **arguments: Any) -> Any:
-    """Send a command (see daemon.Daemon) to the disk mounted at `directory`. Return its result. Raises ClusterError."""
+    """Send the command `do` (see daemon.Daemon) to the disk at `directory`. Return its result. Raises ClusterError."""
     with socket.socket(socket.AF_UNIX) as connection:
         connection.settimeout(ANSWERED_WITHIN_S + arguments.get("timeout_s", 0))
         try:
@@ -32,12 +34,12 @@ def ask(directory: Path, do: str, **arguments: Any) -> Any:
             ) from None
         line = ""
         try:
-            with connection.makefile("rw", encoding="utf-8") as lines:
-                lines.write(json.dumps([do, arguments]) + "\n")
-                lines.flush()
-                line = lines.readline()
+            with connection.makefile("rw", encoding="utf-8") as stream:
+                stream.write(json.dumps([do, arguments]) + "\n")
+                stream.flush()
+                line = stream.readline()
         except ConnectionError:
-            pass  # its process has ended
+            pass  # The disk's process has ended. `_result` reports the missing reply.
         except socket.timeout:
             raise ClusterError(
                 f"the disk of {directory} did not answer `{do}` within {ANSWERED_WITHIN_S:g} s"
@@ -58,13 +60,13 @@ async def wait_for(directory: Path, do: str, **arguments: Any) -> Any:
     return _result(directory, do, line.decode())
 
 
-def _result(directory: Path, do: str, line: str) -> Any:
+def _result(directory: Path, command: str, line: str) -> Any:
     if not line:
-        raise ClusterError(f"the process that serves the disk of {directory} exited during `{do}`")
-    said = json.loads(line)
-    if "error" in said:
-        raise ClusterError(f"{directory}: {said['error']}")
-    return said["result"]
+        raise ClusterError(f"the process that serves the disk of {directory} exited during `{command}`")
+    reply = json.loads(line)
+    if "error" in reply:
+        raise ClusterError(f"{directory}: {reply['error']}")
+    return reply["result"]
 
 
 def answers(directory: Path) -> bool:
@@ -97,27 +99,33 @@ def serve(server: socket.socket, carry_out: Callable[[str, dict[str, Any]], Any]
     Only this user and root may send commands. A command that has a `timeout_s` may block, so it gets its own thread.
     """
 
-    def answer(connection: socket.socket, do: str, arguments: dict[str, Any]) -> None:
+    def answer(connection: socket.socket, command: str, arguments: dict[str, Any]) -> None:
         try:
-            said = {"result": carry_out(do, arguments)}
+            reply = {"result": carry_out(command, arguments)}
         except (OSError, ClusterError) as error:
-            said = {"error": str(error)}
+            reply = {"error": str(error)}
         with connection, contextlib.suppress(OSError):
-            connection.sendall(json.dumps(said).encode() + b"\n")
+            connection.sendall(json.dumps(reply).encode() + b"\n")
 
     while True:
         connection, _ = server.accept()
-        with connection, connection.makefile(encoding="utf-8") as lines, contextlib.suppress(OSError):
-            _, uid, _ = struct.unpack("3i", connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 12))
-            line = lines.readline() if uid in (0, os.geteuid()) else ""
+        with connection, connection.makefile(encoding="utf-8") as stream, contextlib.suppress(OSError):
+            credentials = connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _PEER_CREDENTIALS.size)
+            _, uid, _ = _PEER_CREDENTIALS.unpack(credentials)
+            if uid not in (0, os.geteuid()):
+                continue
+            line = stream.readline()
             if not line:
                 continue
-            do, arguments = json.loads(line)
+            command, arguments = json.loads(line)
             if "timeout_s" in arguments:
-                threading.Thread(target=answer, args=(connection.dup(), do, arguments), daemon=True).start()
+                # The thread needs a copy of the socket, because this block closes the original.
+                threading.Thread(
+                    target=answer, args=(connection.dup(), command, arguments), daemon=True
+                ).start()
             else:
-                answer(connection, do, arguments)
-            if do == "unmount":
+                answer(connection, command, arguments)
+            if command == "unmount":
                 return
 
 

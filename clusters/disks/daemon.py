@@ -40,16 +40,17 @@ class Daemon:
 
     def __init__(self, directory: Path, way: Way, *, strict: bool) -> None:
         self._directory = directory
-        self._way = way
-        # What is in the directory now lies below the mount from now on, and the disk's own files beside it.
-        self._handle = os.open(directory, os.O_PATH | os.O_DIRECTORY)
-        self._below = Path(f"/proc/self/fd/{self._handle}")
+        self._backend = way
+        # The mount hides the directory, but this descriptor still reaches it. The unnamed host files that hold the
+        # disk's bytes are created there too.
+        self._hidden_fd = os.open(directory, os.O_PATH | os.O_DIRECTORY)
+        self._hidden_directory = Path(f"/proc/self/fd/{self._hidden_fd}")
         self._thread: threading.Thread | None = None
-        self._server = Server(Tree(self._below, os.geteuid(), os.getegid(), strict=strict))
+        self._server = Server(Tree(self._hidden_directory, os.geteuid(), os.getegid(), strict=strict))
         self._set_up_ns = 0
-        self._damaged: Counter[str] = Counter()
+        self._damage_counts: Counter[str] = Counter()
         self._crashed: Crashed | None = None
-        self._entered = NOTHING
+        self._current_state = NOTHING
         self._attach()
 
     def copy(self, *paths: str) -> None:
@@ -57,30 +58,35 @@ class Daemon:
         command = ["cp", "-a", "--", *paths, str(self._directory)]
         self._server.points.ignoring = True
         try:
-            done = subprocess.run(
-                command, pass_fds=[self._handle], capture_output=True, text=True, check=False
+            result = subprocess.run(
+                command, pass_fds=[self._hidden_fd], capture_output=True, text=True, check=False
             )
         finally:
             self._server.points.ignoring = False
-        if done.returncode != 0:
-            raise ClusterError(done.stderr.replace(str(self._below), str(self._directory)).partition("\n")[0])
+        if result.returncode != 0:
+            raise ClusterError(
+                result.stderr.replace(str(self._hidden_directory), str(self._directory)).partition("\n")[0]
+            )
         with self._server.lock:
             self._server.tree.sync_all()
 
     def copy_all(self) -> None:
         """Copy the whole directory, with its owner and mode."""
-        self.copy(f"{self._below}/.")
+        self.copy(f"{self._hidden_directory}/.")
 
     def take(self) -> None:
         """Move files onto the disk from the directory that the mount hides.
 
         Processes in other namespaces do not see a private mount, so they write to that hidden directory instead.
         """
-        written = list(self._below.iterdir()) if self._way.is_private else []
-        if written:
-            self.copy(*map(str, written))
-        for path in written:
-            shutil.rmtree(path) if path.is_dir() and not path.is_symlink() else path.unlink()
+        hidden_paths = list(self._hidden_directory.iterdir()) if self._backend.is_private else []
+        if hidden_paths:
+            self.copy(*map(str, hidden_paths))
+        for path in hidden_paths:
+            if path.is_dir() and not path.is_symlink():
+                shutil.rmtree(path)
+            else:
+                path.unlink()
 
     def sync(self) -> None:
         """Make all current data durable, and treat the current files as part of the test's set-up."""
@@ -100,9 +106,11 @@ class Daemon:
     def on(self, torn: Torn = None) -> dict[str, int]:
         """Turn the power on again; return what was lost (tree.Lost)."""
         self._detach()
-        if self._server.tree.unsynced:
+        if (
+            self._server.tree.unsynced
+        ):  # `follow` was called, so `enter` may later ask for other crash states.
             self._crashed = Crashed(self._server.tree)
-            self._entered = NOTHING
+            self._current_state = NOTHING
             lost = self._crashed.lost
             self._server.tree = self._crashed.build(NOTHING)
         else:
@@ -117,27 +125,29 @@ class Daemon:
             self._server.tree.follow()
 
     def crash_states(self, most: int, seed: str, displace: bool = True) -> Choice:
+        """Choose up to `most` crash states of the last power failure (see Crashed.choose)."""
         assert self._crashed
         return self._crashed.choose(most, seed, displace=displace)
 
     def enter(self, state: list[Any]) -> None:
         """Put the disk into a crash state. No process may have a file open."""
         assert self._crashed
-        if State(*state) == self._entered and not self._server.is_used:
+        if State(*state) == self._current_state and not self._server.is_used:
             return
         self._detach()
-        self._entered = State(*state)
-        self._server.tree = self._crashed.build(self._entered)
+        self._current_state = State(*state)
+        self._server.tree = self._crashed.build(self._current_state)
         self._attach()
 
     def describe(self, state: list[Any]) -> tuple[str, list[int], list[str]]:
-        """Return (a crash state's description, positions of its reordered changes, first word of each unsynced change).
+        """Return (a crash state's description, positions of its reordered changes, operation of each unsynced change).
 
         A change is reordered if it has reached the disk although an earlier change has not.
         """
         assert self._crashed
-        verbs = [str(change).partition(" ")[0] for change in self._crashed.changes]
-        return self._crashed.describe(State(*state)), self._crashed.overtakers(State(*state)), verbs
+        crash_state = State(*state)
+        operations = [change.operation for change in self._crashed.changes]
+        return self._crashed.describe(crash_state), self._crashed.overtakers(crash_state), operations
 
     def hears_syncs(self) -> bool:
         return self._server.hears_syncs
@@ -163,7 +173,9 @@ class Daemon:
         """Return "off", "slow", "failing", "full" or "standing still", or "" for a disk that works."""
         if self._server.points.at is not None:
             return "standing still"
-        return "off" if self._server.is_off else {"fail": "failing"}.get(self._server.how, self._server.how)
+        if self._server.is_off:
+            return "off"
+        return "failing" if self._server.how == "fail" else self._server.how
 
     def points(self) -> dict[str, int]:
         return self._server.points.seen()
@@ -191,11 +203,13 @@ class Daemon:
         """
         self._detach()
         try:
-            found = self._server.tree.find_byte(pick)
-            if found is None:
+            chosen_byte = self._server.tree.find_byte(pick)
+            if chosen_byte is None:
                 return {}
-            path, node, offset = found
-            flipped = self._server.watched = Flipped(node, offset, int(pick * 1000) % 8)
+            path, node, offset = chosen_byte
+            bit = int(pick * 1000) % 8  # The same number also chooses one of the byte's eight bits.
+            flipped = Flipped(node, offset, bit)  # The constructor flips the bit in the file.
+            self._server.watched = flipped
             return {"file": os.fsdecode(path), "offset": offset, "bit": flipped.bit}
         finally:
             self._attach()
@@ -204,8 +218,10 @@ class Daemon:
         """Damage a file that was written after the set-up (damage.py). No process may have a file open."""
         self._detach()
         try:
-            self._server.watched, facts = damage(self._server.tree, how, seed, self._set_up_ns, self._damaged)
-            return facts
+            self._server.watched, details = damage(
+                self._server.tree, how, seed, self._set_up_ns, self._damage_counts
+            )
+            return details
         finally:
             self._attach()
 
@@ -215,16 +231,16 @@ class Daemon:
 
     def restore(self) -> dict[str, bool]:
         """Undo the last damage, unless a program has overwritten it. Return {"was_read", "was_written"}."""
-        flipped = self._server.watched
+        damaged_part = self._server.watched
         self._server.watched = None
-        if flipped is None:
+        if damaged_part is None:
             return {}
         self._detach()
         try:
-            flipped.restore()
+            damaged_part.restore()
         finally:
             self._attach()
-        return {"was_read": flipped.was_read, "was_written": flipped.was_written}
+        return {"was_read": damaged_part.was_read, "was_written": damaged_part.was_written}
 
     def files(self) -> dict[str, tuple[str, int]]:
         """Return {path: (host path, host inode)} of all regular files. Reading the host path bypasses the disk."""
@@ -247,39 +263,47 @@ class Daemon:
         return getattr(self, do)(**arguments)
 
     def _attach(self) -> None:
-        self._device = self._way.mount(self._directory)
+        """Mount the disk, and answer the kernel's requests in a new thread until `_detach` closes the pipe."""
+        self._device = self._backend.mount(self._directory)
         self._server.is_off = self._server.is_used = False
-        wake, self._stop = os.pipe()
-        self._thread = threading.Thread(target=self._serve, args=(self._device, wake), daemon=True)
+        stop_reader, self._stop_writer = os.pipe()
+        self._thread = threading.Thread(target=self._serve, args=(self._device, stop_reader), daemon=True)
         self._thread.start()
 
-    def _serve(self, device: int, wake: int) -> None:
-        self._server.serve(device, wake)
-        os.close(wake)
+    def _serve(self, device: int, stop_reader: int) -> None:
+        self._server.serve(device, stop_reader)
+        os.close(stop_reader)
         os.close(device)  # every request of a program that still has a file open fails from now on
 
     def _detach(self) -> None:
+        """Turn the disk off, end the thread that serves it, and unmount it."""
         if self._thread is None:
             return
         self._server.turn_off()
-        os.close(self._stop)
+        os.close(self._stop_writer)
         self._thread.join()
         self._thread = None
         with contextlib.suppress(OSError):  # somebody else has unmounted it
-            self._way.unmount(self._directory)
+            self._backend.unmount(self._directory)
 
 
 def main() -> None:
+    """Mount the disk, report that on stdout, and run commands until the disk is unmounted."""
     parser = argparse.ArgumentParser()
     parser.add_argument("directory", type=Path)
     parser.add_argument("--private", action="store_true")
     parser.add_argument("--strict", action="store_true")
     parser.add_argument("--stay", action="store_true")
     options = parser.parse_args()
-    _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))  # every file on the disk is an open file here
-    for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
-        signal.signal(number, lambda *_: sys.exit())
+
+    _, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(
+        resource.RLIMIT_NOFILE, (hard_limit, hard_limit)
+    )  # every file on the disk is an open file here
+    for signal_number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
+        # Exit with an exception, so that the `finally` below unmounts the disk.
+        signal.signal(signal_number, lambda *_: sys.exit())
+
     daemon = None
     try:
         remove_dead(control.answers)
@@ -291,10 +315,10 @@ def main() -> None:
                 " choose another directory"
             )
         with control.listen(options.directory) as server:
-            way = find_way(options.directory, private=options.private)
-            daemon = Daemon(options.directory, way, strict=options.strict)
+            backend = find_way(options.directory, private=options.private)
+            daemon = Daemon(options.directory, backend, strict=options.strict)
             daemon.copy_all()
-            print(json.dumps({"pid": os.getpid(), "private": way.is_private}), flush=True)
+            print(json.dumps({"pid": os.getpid(), "private": backend.is_private}), flush=True)
             if not options.stay:
                 threading.Thread(target=_end_with_stdin, args=[options.directory], daemon=True).start()
             control.serve(server, daemon.carry_out)

@@ -10,7 +10,7 @@ from typing import Any
 from crosswind.clusters.disks.content import PAGE_BYTES, Content
 from crosswind.clusters.disks.flipped import Flipped
 from crosswind.clusters.disks.kinds import kind_of
-from crosswind.clusters.disks.node import Node
+from crosswind.clusters.disks.node import MTIME, Node
 from crosswind.clusters.disks.tree import Tree
 
 
@@ -27,7 +27,7 @@ class Cut:
         self.was_read = self.was_written = False
         self._before_bytes = node.size_bytes
         self._after_bytes = size_bytes
-        self._end = {
+        self._removed_data = {
             start: os.pread(self._content.fd, end - start, start)
             for start, end in self._content.written(size_bytes)
         }
@@ -42,7 +42,7 @@ class Cut:
         self.was_written |= self._content.size_bytes != self._after_bytes
         if not self.was_written:
             self._content.resize(self._before_bytes)
-            for start, data in self._end.items():
+            for start, data in self._removed_data.items():
                 self._content.write(start, data)
             self._content.sync()
 
@@ -57,31 +57,41 @@ def damage(
     hit:      how often each kind of file has been damaged so far; this call updates the count
     """
     draw = Random(seed)
-    files = [
-        (path, node, node.content, pages)
-        for path, node in sorted(tree.walk(), key=lambda found: found[0])
-        if node.content is not None and node.times_ns[1] > since_ns and (pages := _data(node.content))
-    ]
-    if not files:
+    candidates = []
+    for path, node in sorted(tree.walk(), key=lambda path_and_node: path_and_node[0]):
+        if node.content is None or node.times_ns[MTIME] <= since_ns:
+            continue
+        if pages := _nonzero_bytes_by_page(node.content):
+            candidates.append((path, node, node.content, pages))
+    if not candidates:
         return None, {}
-    # A file is drawn by its amount of data, but a small one beside a long log soon gets its turn.
-    weights = [sum(pages.values()) / (1 + hit[kind_of(path)]) ** 5 for path, *_, pages in files]
-    ((path, node, content, pages),) = draw.choices(files, weights)
+
+    # A file is drawn by its amount of data. The weight falls steeply with each damage to the same kind of file, so
+    # that a small file beside a long log is soon drawn too.
+    weights = [sum(pages.values()) / (1 + hit[kind_of(path)]) ** 5 for path, _, _, pages in candidates]
+    path, node, content, pages = draw.choices(candidates, weights)[0]
     hit[kind_of(path)] += 1
-    (start,) = draw.choices(list(pages), list(pages.values()))
-    offset = draw.choice(
-        [at for at, byte in enumerate(os.pread(content.fd, PAGE_BYTES, start), start) if byte]
-    )
-    tree.sync_all()  # or a power failure would take the damage back
-    facts = {"file": os.fsdecode(path), "offset": offset, "size_bytes": node.size_bytes}
+
+    # Draw a page by its amount of data, and then one of the page's non-zero bytes.
+    page_start = draw.choices(list(pages), list(pages.values()))[0]
+    page = os.pread(content.fd, PAGE_BYTES, page_start)
+    offset = draw.choice([page_start + index for index, byte in enumerate(page) if byte])
+
+    tree.sync_all()  # Otherwise a power failure would undo the damage.
+    details = {"file": os.fsdecode(path), "offset": offset, "size_bytes": node.size_bytes}
+    # The constructors of Cut and Flipped change the file.
     if how == "cut":
-        return Cut(node, offset), facts
+        return Cut(node, offset), details
     flipped = Flipped(node, offset, draw.randrange(8))
-    return flipped, facts | {"bit": flipped.bit}
+    return flipped, details | {"bit": flipped.bit}
 
 
-def _data(content: Content) -> dict[int, int]:
+def _nonzero_bytes_by_page(content: Content) -> dict[int, int]:
     """Return {offset of a page: number of its non-zero bytes}, without the pages that contain only zeros."""
-    starts = (at for start, end in content.written() for at in range(start, end, PAGE_BYTES))
-    pages = ((at, os.pread(content.fd, PAGE_BYTES, at)) for at in starts)
-    return {at: count for at, page in pages if (count := len(page) - page.count(0))}
+    counts = {}
+    for start, end in content.written():
+        for offset in range(start, end, PAGE_BYTES):
+            page = os.pread(content.fd, PAGE_BYTES, offset)
+            if nonzero_bytes := len(page) - page.count(0):
+                counts[offset] = nonzero_bytes
+    return counts

@@ -54,10 +54,15 @@ class Disk:
 
     def __init__(self, path: str | os.PathLike[str], *, private: bool = False, strict: bool = False) -> None:
         self.path = Path(path).resolve()
-        options = [*(["--private"] if private else []), *(["--strict"] if strict else [])]
-        self._process, said = start(self.path, *options)
+        options = []
+        if private:
+            options.append("--private")
+        if strict:
+            options.append("--strict")
+        self._process, greeting = start(self.path, *options)
         self.pid = self._process.pid
-        self._joined = int(said["pid"]) if said["private"] else None
+        # A program sees a private disk only after it has joined the namespaces of this process.
+        self._namespace_pid = int(greeting["pid"]) if greeting["private"] else None
 
     def __enter__(self) -> Disk:
         return self
@@ -79,13 +84,13 @@ class Disk:
         pass_syncs: whether the program's calls of sync() and syncfs() reach the disk too. This delays its start by
             about 30 ms
         """
-        enter = ["sh", "-c", 'cd "$0" && exec "$@"', str(self.path), *command]
+        wrapped = ["sh", "-c", 'cd "$0" && exec "$@"', str(self.path), *command]
         if pass_syncs:
-            enter[:0] = syncs.command(self.path)
-        if self._joined is None:
-            return enter
+            wrapped = syncs.command(self.path) + wrapped
+        if self._namespace_pid is None:
+            return wrapped
         as_user = ["--preserve-credentials", "--user"] if needs_user_namespace() else []
-        return ["nsenter", f"--target={self._joined}", *as_user, "--mount", "--", *enter]
+        return ["nsenter", f"--target={self._namespace_pid}", *as_user, "--mount", "--", *wrapped]
 
     def cut_power(self, *programs: subprocess.Popen[Any], torn: Torn = None) -> Lost:
         """Simulate a power failure: kill all the programs at once, and discard their unsynced writes.
@@ -96,13 +101,13 @@ class Disk:
         torn: a random seed that decides how much of the unsynced data survives;
               or "zeros", which keeps new file names and lengths, but the unsynced appended bytes read as zeros
         """
-        self._end(programs, self.off)
+        self._stop_and_kill(programs, self.off)
         return self.on(torn)
 
     def kill(self, *programs: subprocess.Popen[Any]) -> None:
         """Kill the programs like `cut_power`, but keep their unsynced writes. Then call `release`."""
         if any(program.poll() is None for program in programs) or self._processes(programs):
-            self._end(programs, lambda: None)
+            self._stop_and_kill(programs, lambda: None)
         self.release()
 
     def points(self) -> dict[str, int]:
@@ -119,7 +124,7 @@ class Disk:
         A call matches if it is in `points` and not in `but`. points=None stands for all calls. Once the disk blocks,
         every change and sync waits for `release`, `kill` or `cut_power`. Arming a blocked disk does nothing.
         """
-        self.ask("arm", points=None if points is None else _list(points), but=_list(but), nth=nth)
+        self.ask("arm", points=None if points is None else _as_list(points), but=_as_list(but), nth=nth)
 
     def disarm(self) -> str | None:
         """Undo `arm`. If the disk has already reached its crash point, leave it blocked and return the point."""
@@ -200,8 +205,8 @@ class Disk:
 
         Return {"was_read", "was_written"}, which tell whether a program has read or written the damaged byte.
         """
-        did: dict[str, bool] = self.ask("restore")
-        return did
+        result: dict[str, bool] = self.ask("restore")
+        return result
 
     def exit_code(self) -> int | None:
         """Return how the process that serves the disk has ended, or None while it runs."""
@@ -213,37 +218,50 @@ class Disk:
         self._process.stdin.close()
         try:
             self._process.wait(UNMOUNTED_WITHIN_S)
-        except subprocess.TimeoutExpired:  # it stands still
+        except subprocess.TimeoutExpired:  # The disk's process hangs.
             self._process.kill()
             self._process.wait()
-        if self._process.returncode != 0 and self._joined is None:  # it could not unmount by itself
+        if self._process.returncode != 0 and self._namespace_pid is None:  # it could not unmount by itself
             remove_dead(control.answers)
 
-    def _end(self, programs: Sequence[subprocess.Popen[Any]], when_stopped: Callable[[], None]) -> None:
+    def _stop_and_kill(
+        self, programs: Sequence[subprocess.Popen[Any]], when_stopped: Callable[[], None]
+    ) -> None:
+        """Stop the programs with SIGSTOP, call `when_stopped`, kill the programs, and wait until they have ended.
+
+        If the disk is blocked at a crash point, `when_stopped` is not called.
+        """
         for program in programs:
             if program.poll() is None and os.getpgid(program.pid) != program.pid:
                 raise ValueError(
                     f"process {program.pid} is not the leader of a process group; start it with process_group=0"
                 )
+
         stopped: Tree = {}
         try:
-            stands = self.disarm() is not None
-            if not stands:
+            is_blocked = self.disarm() is not None
+            # A thread whose call the disk holds cannot stop, so wait for the stop only if the disk is not blocked.
+            if not is_blocked:
                 for wait_s in stopping(lambda: self._processes(programs)):
                     time.sleep(wait_s)
-            # A thread that the disk holds cannot stop, so do not wait for that.
-            while new := {pid: of for pid, of in self._processes(programs).items() if pid not in stopped}:
-                send(new, signal.SIGSTOP)
-                stopped |= new
-            if not stands:
+            # Repeat until no new process appears, because a process may have forked just before its signal.
+            while True:
+                processes = self._processes(programs)
+                new_processes = {pid: processes[pid] for pid in processes if pid not in stopped}
+                if not new_processes:
+                    break
+                send(new_processes, signal.SIGSTOP)
+                stopped |= new_processes
+            if not is_blocked:
                 when_stopped()
         finally:
             send(stopped or self._processes(programs), signal.SIGKILL)
+
         deadline_s = time.monotonic() + SIGNAL_OBEYED_S
-        while left := [pid for pid in stopped if process_state(pid) not in ENDED]:
+        while survivors := [pid for pid in stopped if process_state(pid) not in ENDED]:
             if time.monotonic() > deadline_s:
                 raise ClusterError(
-                    f"process {left[0]} could not be killed for the power failure;"
+                    f"process {survivors[0]} could not be killed for the power failure;"
                     " run the program as the same user as Crosswind"
                 )
             time.sleep(POLL_S)
@@ -251,11 +269,12 @@ class Disk:
             program.wait()
 
     def _processes(self, programs: Sequence[subprocess.Popen[Any]]) -> Tree:
+        """Return the programs, the daemons that use the disk, and all their descendants."""
         daemons = daemons_on(self.path, after=self.pid) if programs else []
         return family([*(program.pid for program in programs), *daemons])
 
 
-def _list(points: Collection[str]) -> list[str]:
+def _as_list(points: Collection[str]) -> list[str]:
     return [points] if isinstance(points, str) else list(points)
 
 
@@ -284,8 +303,8 @@ def start(directory: Path, *options: str) -> tuple[subprocess.Popen[str], dict[s
     assert process.stdout is not None
     with process.stdout:
         line = process.stdout.readline()
-    said = json.loads(line) if line else {"error": "its process ended"}
-    if "error" in said:
+    greeting = json.loads(line) if line else {"error": "its process ended"}
+    if "error" in greeting:
         process.communicate()
-        raise ClusterError(f"cannot create a disk that can lose power: {said['error']}")
-    return process, said
+        raise ClusterError(f"cannot create a disk that can lose power: {greeting['error']}")
+    return process, greeting

@@ -21,12 +21,14 @@ class Flipped:
         self.was_read = self.was_written = False
         (self._before,) = os.pread(self._fd, 1, offset)
         if self._before == 1 << bit:
-            bit = (bit + 1) % 8  # a byte that is not zero can be told from one that is gone
+            # Flipping this bit would leave a zero, which cannot be told from a byte that is gone.
+            bit = (bit + 1) % 8
         self.bit = bit
-        self._after = bytes([self._before ^ 1 << bit])
+        self._after = bytes([self._before ^ (1 << bit)])
         os.pwrite(self._fd, self._after, offset)
 
     def is_in(self, node: Node, offset: int, size_bytes: int) -> bool:
+        """Return whether the flipped bit is within this range of this file."""
         return node is self._node and 0 <= self._offset - offset < size_bytes
 
     def restore(self) -> None:

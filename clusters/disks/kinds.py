@@ -5,7 +5,8 @@ from __future__ import annotations
 import re
 from functools import lru_cache
 
-# Further kinds are all called `*`: a program may name its files after its users' keys.
+# The limits on the number of kinds. Further kinds are all called `*`, because a program may name its files after its
+# users' keys.
 MOST_IN_A_DIRECTORY = 40
 MOST = 400
 
@@ -25,24 +26,32 @@ def kind_of(name: bytes, *, temporary: bool = False) -> str:
 
     temporary: whether the file was created like a mkstemp file. If so, even a part that looks like a word may be random
     """
-    text = "".join(c if c.isprintable() else "?" for c in name.decode(errors="replace"))
-    if _FAN_OUT.fullmatch(text):
+    text = "".join(
+        character if character.isprintable() else "?" for character in name.decode(errors="replace")
+    )
+    if _FAN_OUT.fullmatch(
+        text
+    ):  # A name of two hex digits spreads files over directories, as in .git/objects/.
         return "#"
-    text = (_TEMPLATE if temporary else _TEMPORARY).sub(r"\1#", _UUID.sub("#", text))
-    return _NUMBERS.sub("#", _TOKEN.sub(lambda token: "#" if _is_random(token[0]) else token[0], text))
+    text = _UUID.sub("#", text)
+    random_letters = _TEMPLATE if temporary else _TEMPORARY
+    text = random_letters.sub(r"\1#", text)
+    text = _TOKEN.sub(lambda token: "#" if _is_random(token[0]) else token[0], text)
+    return _NUMBERS.sub("#", text)
 
 
 def _is_random(token: str) -> bool:
-    return bool(_HEX.fullmatch(token)) or (
-        len(token) > 5 and not _WORDS.fullmatch(token.rstrip("0123456789"))
-    )
+    """Return whether a token looks like a hex number, or is long and does not look like words."""
+    if _HEX.fullmatch(token):
+        return True
+    return len(token) > 5 and not _WORDS.fullmatch(token.rstrip("0123456789"))
 
 
 class Kinds:
     """The path patterns, such as `wal/#.wal`, that were seen on one disk. Only a limited number of patterns is kept."""
 
     def __init__(self) -> None:
-        self._in: dict[str, set[str]] = {}
+        self._kinds_by_directory: dict[str, set[str]] = {}
         self._count = 0
 
     def path(self, parts: list[str]) -> str:
@@ -52,11 +61,11 @@ class Kinds:
         """
         path = ""
         for part in parts:
-            known = self._in.setdefault(path, set())
-            if part not in known:
-                if len(known) >= MOST_IN_A_DIRECTORY or self._count >= MOST:
+            known_kinds = self._kinds_by_directory.setdefault(path, set())
+            if part not in known_kinds:
+                if len(known_kinds) >= MOST_IN_A_DIRECTORY or self._count >= MOST:
                     return f"{path}*"
-                known.add(part)
+                known_kinds.add(part)
                 self._count += 1
             path += f"{part}/"
         return path[:-1] or "."

@@ -8,8 +8,12 @@ from typing import Optional, Union
 
 from crosswind.clusters.disks.content import Content
 
-# What stands for the name of a file that was opened with O_TMPFILE.
+# The placeholder for the name of a file that was opened with O_TMPFILE.
 UNNAMED = b"(unnamed)"
+# The indices of `Node.times_ns`.
+ATIME = 0
+MTIME = 1
+CTIME = 2
 
 
 @dataclass(eq=False)
@@ -65,7 +69,7 @@ class Xattr:
     value: bytes | None
 
 
-# What a journal makes durable as a whole. A rename has two entries.
+# A change that a journal makes durable as a whole. A rename has two entries.
 Step = Union[tuple[Entry, ...], Xattr]
 
 
@@ -77,9 +81,9 @@ def apply(step: Step) -> None:
             step.node.xattrs[step.name] = step.value
         return
     for folder, name, node in step:
-        before = folder.entries.pop(name, None)
-        if before is not None:
-            before.links -= 1
+        old_node = folder.entries.pop(name, None)
+        if old_node is not None:
+            old_node.links -= 1
         if node is not None:
             folder.entries[name] = node
             node.links += 1

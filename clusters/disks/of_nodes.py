@@ -19,9 +19,10 @@ from crosswind.clusters.machine.host import KILLED, SIGKILL, disk_trouble, reaso
 
 # How long a node that starts from files with a flipped bit may take to answer, or to refuse them.
 STARTED_WITHIN_S = 15.0
-# A node may notice its damage only when it hears from the others.
+# How long a node with damaged files must keep running. It may notice the damage only when it hears from the others.
 STAYS_S = 0.5
 POLL_S = 0.1
+# How often to check that the disks' processes are still running.
 LOOK_S = 1.0
 
 
@@ -50,11 +51,11 @@ class Disks:
         for directory in directories.values():
             directory.mkdir(parents=True)
         mounting = [asyncio.to_thread(Disk, path, private=self._private) for path in directories.values()]
-        done = await asyncio.gather(*mounting, return_exceptions=True)
-        for name, disk in zip(directories, done, strict=True):
+        results = await asyncio.gather(*mounting, return_exceptions=True)
+        for name, disk in zip(directories, results, strict=True):
             if isinstance(disk, Disk):
                 self._disks[name] = disk
-        for error in done:
+        for error in results:
             if isinstance(error, BaseException):
                 raise error
 
@@ -91,19 +92,19 @@ class Disks:
 
     async def files(self, node: str) -> dict[str, tuple[str, int]]:
         """Return {path: (host path, host inode)} for a node's files. Reading the host path bypasses the node's disk."""
-        return dict((await self._each([node], lambda disk: disk.ask("files")))[0])
+        return dict((await self._on_each_disk([node], lambda disk: disk.ask("files")))[0])
 
     async def sync(self) -> None:
-        await self._each(self._disks, Disk.sync)
+        await self._on_each_disk(self._disks, Disk.sync)
 
     async def off(self, nodes: Sequence[str]) -> None:
-        await self._each(nodes, Disk.off)
+        await self._on_each_disk(nodes, Disk.off)
 
     async def on(self, nodes: Sequence[str], torn: Torn) -> Facts:
-        lost = await self._each(nodes, lambda disk: disk.on(torn))
+        losses = await self._on_each_disk(nodes, lambda disk: disk.on(torn))
         return {
-            node: {"lost_bytes": of.bytes, "lost_files": of.files, "lost_entries": of.entries}
-            for node, of in zip(nodes, lost, strict=True)
+            node: {"lost_bytes": lost.bytes, "lost_files": lost.files, "lost_entries": lost.entries}
+            for node, lost in zip(nodes, losses, strict=True)
         }
 
     async def harm(self, node: str, how: str, delay_s: float = 0.0) -> Facts:
@@ -111,33 +112,37 @@ class Disks:
             await self._set_failing(node, failing=True)
         if how == "full":
             self.filled.add(node)
-        await self._each([node], lambda disk: disk.harm(how, delay_s))
+        await self._on_each_disk([node], lambda disk: disk.harm(how, delay_s))
         return {node: {"harm": how}}
 
     async def heal(self, node: str) -> Facts:
-        (affected,) = await self._each([node], Disk.heal)
-        if failed := node in self._failing:
-            await self._set_failing(node, failing=False)
-        return {node: {"slow_syncs": 0 if failed else affected, "refused": affected if failed else 0}}
+        (affected,) = await self._on_each_disk([node], Disk.heal)
+        if node not in self._failing:
+            return {node: {"slow_syncs": affected, "refused": 0}}
+        await self._set_failing(node, failing=False)
+        return {node: {"slow_syncs": 0, "refused": affected}}
 
     async def _set_failing(self, node: str, *, failing: bool) -> None:
         if self.look:
             await self.look(node)
-        (self._failing.add if failing else self._failing.discard)(node)
+        if failing:
+            self._failing.add(node)
+        else:
+            self._failing.discard(node)
 
     async def points(self, node: str) -> dict[str, int]:
         """Return how often the node has reached each crash point."""
-        return dict((await self._each([node], Disk.points))[0])
+        return dict((await self._on_each_disk([node], Disk.points))[0])
 
     async def arm(
         self, node: str, points: Collection[str] | None = None, *, but: Collection[str] = (), nth: int = 1
     ) -> None:
         """Make a node's disk block at a crash point (Disk.arm). The node does not have to be running."""
-        await self._each([node], lambda disk: disk.arm(points, but=but, nth=nth))
+        await self._on_each_disk([node], lambda disk: disk.arm(points, but=but, nth=nth))
 
     async def disarm(self, nodes: Sequence[str]) -> dict[str, str]:
         """Undo `arm`. Return {node: point} for the disks that have reached their crash point; these stay blocked."""
-        points = await self._each(nodes, Disk.disarm)
+        points = await self._on_each_disk(nodes, Disk.disarm)
         return {node: point for node, point in zip(nodes, points, strict=True) if point}
 
     async def reached(self, node: str, timeout_s: float) -> str | None:
@@ -153,29 +158,29 @@ class Disks:
         """
         if fail and await self.disarm([node]):
             await self._set_failing(node, failing=True)
-        return dict((await self._each([node], lambda disk: disk.release(fail=fail)))[0])
+        return dict((await self._on_each_disk([node], lambda disk: disk.release(fail=fail)))[0])
 
     async def flip(self, node: str, pick: float) -> Facts:
         """Flip a bit in the files of a node that is down (Disk.flip)."""
         self._failing.add(node)
-        flipped: Facts = (await self._each([node], lambda disk: disk.flip(pick)))[0]
+        flipped: Facts = (await self._on_each_disk([node], lambda disk: disk.flip(pick)))[0]
         return flipped
 
     async def damage(self, node: str, how: str, seed: int) -> Facts:
         """Damage a file of a node that is down (damage.py). After that, an exit of the node is expected."""
-        (facts,) = await self._each([node], lambda disk: disk.ask("damage", how=how, seed=seed))
-        if facts:
+        (details,) = await self._on_each_disk([node], lambda disk: disk.ask("damage", how=how, seed=seed))
+        if details:
             self.damaged.add(node)
-        return dict(facts)
+        return dict(details)
 
     async def was_read(self, node: str) -> bool:
-        return any(await self._each([node], lambda disk: disk.ask("was_read")))
+        return any(await self._on_each_disk([node], lambda disk: disk.ask("was_read")))
 
     async def restore(self, node: str) -> Facts:
         """Undo the flipped bit of a node that is down (Disk.restore)."""
         self._failing.discard(node)
-        did: Facts = (await self._each([node], Disk.restore))[0]
-        return did
+        result: Facts = (await self._on_each_disk([node], Disk.restore))[0]
+        return result
 
     def excuses(self, node: str) -> bool:
         """Return whether the state of a node's disk would explain an exit of the node.
@@ -199,8 +204,8 @@ class Disks:
         for node, disk in self._disks.items():
             code = disk.exit_code()
             if code is not None:
-                why = KILLED if code in SIGKILL else f"its process ended with exit code {code}"
-                raise ClusterError(f"the disk of {node} ended: {why}")
+                cause = KILLED if code in SIGKILL else f"its process ended with exit code {code}"
+                raise ClusterError(f"the disk of {node} ended: {cause}")
 
     async def failure(self) -> ClusterError:
         """Wait until the process that serves one of the disks exits, and return an error that says why."""
@@ -212,19 +217,22 @@ class Disks:
             await asyncio.sleep(LOOK_S)
 
     async def still_harmed(self) -> list[str]:
-        states = await self._each(self._disks, Disk.state)
+        states = await self._on_each_disk(self._disks, Disk.state)
         return [
             f"the disk of {node} is {state}" for node, state in zip(self._disks, states, strict=True) if state
         ]
 
     async def unmount(self) -> None:
-        await self._each(self._disks, Disk.unmount)
+        await self._on_each_disk(self._disks, Disk.unmount)
         self._disks.clear()
 
-    async def _each(self, nodes: Sequence[str] | Mapping[str, Disk], act: Callable[[Disk], Any]) -> list[Any]:
+    async def _on_each_disk(
+        self, nodes: Sequence[str] | Mapping[str, Disk], action: Callable[[Disk], Any]
+    ) -> list[Any]:
+        """Call `action` with the disk of each node, in parallel threads, and return the results in order."""
         if missing := [node for node in nodes if node not in self._disks]:
             raise ClusterError(f"{', '.join(missing)} has no disk")
-        return await asyncio.gather(*(asyncio.to_thread(act, self._disks[node]) for node in nodes))
+        return await asyncio.gather(*(asyncio.to_thread(action, self._disks[node]) for node in nodes))
 
 
 class HasDisks(ABC):
@@ -262,34 +270,37 @@ class HasDisks(ABC):
         """Save the data that must survive the power failure. The nodes are paused, or blocked at a crash point."""
 
     async def cut_power(self, nodes: Sequence[str], torn: Torn) -> Facts:
-        # A disk that stands still makes nothing durable, and the threads that it holds cannot pause.
-        standing = await self.disks.disarm(nodes)
-        if others := [node for node in nodes if node not in standing]:
-            await self.pause(
-                others
-            )  # first, so that no node answers anybody after another has lost its power
+        """Simulate a power failure of these nodes, and return what each has lost."""
+        # A disk that is blocked at a crash point makes nothing durable, and the threads that it holds cannot pause.
+        blocked_nodes = await self.disks.disarm(nodes)
+        other_nodes = [node for node in nodes if node not in blocked_nodes]
+        # Pause the nodes first, so that none of them answers a request after another has lost its power.
+        if other_nodes:
+            await self.pause(other_nodes)
         await self._before_power_off(nodes)
-        await self.disks.off(others)
-        gone = await self.kill(nodes, lose_unsynced=False)
+        await self.disks.off(other_nodes)
+        killed = await self.kill(nodes, lose_unsynced=False)
         lost = await self.disks.on(nodes, torn)
-        return {name: gone[name] | lost[name] for name in nodes}
+        return {name: killed[name] | lost[name] for name in nodes}
 
     async def slow_disk(self, node: str, times: float) -> Facts:
         return await self.disks.harm(node, "slow", times / 1e3)
 
     async def harm_disk(self, node: str, how: str) -> Facts:
-        return await self.disks.harm(node, {"errors": "fail"}.get(how, how))
+        return await self.disks.harm(node, "fail" if how == "errors" else how)
 
     async def mend_disk(self, node: str) -> Facts:
         return await self.disks.heal(node)
 
     async def rot(self, node: str, pick: float) -> Facts:
+        """Kill a node, flip a bit in its files, and start it again."""
         killed = await self.kill([node], lose_unsynced=False)
         flipped = await self.disks.flip(node, pick)
         await self._start_node(node)
         return {node: killed[node] | flipped}
 
     async def unrot(self, node: str) -> Facts:
+        """Kill a node after `rot`, and flip the bit back."""
         running = await self._answers(node) or await self._runs(node)
         if not running:
             self.starts[node] -= 1  # it has refused to start
@@ -306,7 +317,9 @@ class HasDisks(ABC):
         await asyncio.gather(*map(self._start_node, nodes))
 
     async def keep_damage(self, node: str) -> Facts:
-        runs = accepted = await self._answers(node, STAYS_S)
+        """Check whether a node runs with its damaged file. If it does not, undo the damage and start it again."""
+        accepted = await self._answers(node, STAYS_S)
+        runs = accepted
         was_read = await self.disks.was_read(node)
         if not accepted:
             await self.kill([node], lose_unsynced=False)

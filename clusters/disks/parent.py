@@ -24,60 +24,72 @@ KILL = "kill"
 LEAVE = "leave"
 STREAMS = ("stdin", "stdout", "stderr")
 _PR_SET_CHILD_SUBREAPER = 36
-# As a shell's for a command that it cannot execute.
+# The exit code of a shell for a command that it cannot execute.
 _CANNOT_RUN = 126
 
 
 def _kill_all() -> None:
     """Kill all descendants. They get SIGSTOP first, so that none of them reacts to the exit of another."""
     stopped: Tree = {}
-    while new := {pid: of for pid, of in descendants(os.getpid()).items() if pid not in stopped}:
-        send(new, signal.SIGSTOP)
-        stopped |= new
+    while True:
+        processes = descendants(os.getpid())
+        new_processes = {pid: processes[pid] for pid in processes if pid not in stopped}
+        if not new_processes:
+            break
+        send(new_processes, signal.SIGSTOP)
+        stopped |= new_processes
     send(stopped, signal.SIGKILL)
 
 
 def _reap(process: subprocess.Popen[bytes]) -> None:
-    with contextlib.suppress(ChildProcessError):
+    """Reap children until none is left, and then report the exit code of `process`. Kill the rest when it exits."""
+    with contextlib.suppress(ChildProcessError):  # No child is left.
         while True:
             pid, status = os.wait()
             if pid == process.pid and process.returncode is None:
                 process.returncode = os.waitstatus_to_exitcode(status)
-            if (
-                process.returncode is not None
-                and os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT) is None
-            ):
+            if process.returncode is None:
+                continue
+            exited_child = os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT)
+            if exited_child is None:  # All the remaining children are still running.
                 _kill_all()
-    _say(process.returncode)
+    _report_exit_code(process.returncode)
 
 
-def _say(code: int) -> None:
+def _report_exit_code(code: int) -> None:
     with contextlib.suppress(BrokenPipeError):
         os.write(1, b"%d" % code)
 
 
 def _start(command: list[str], env: dict[str, str], directory: Path) -> None:
     stdin, stdout, stderr = (directory / name for name in STREAMS)
-    with stdin.open("rb") as given, stdout.open("wb") as out, stderr.open("wb") as err:
+    with stdin.open("rb") as input_file, stdout.open("wb") as output_file, stderr.open("wb") as error_file:
         try:
-            process = subprocess.Popen(command, stdin=given, stdout=out, stderr=err, env=env, process_group=0)
+            process = subprocess.Popen(
+                command, stdin=input_file, stdout=output_file, stderr=error_file, env=env, process_group=0
+            )
         except (OSError, ValueError) as error:
-            err.write(str(error).encode())
-            err.flush()
-            _say(_CANNOT_RUN)
+            error_file.write(str(error).encode())
+            error_file.flush()
+            _report_exit_code(_CANNOT_RUN)
         else:
             threading.Thread(target=_reap, args=[process]).start()
 
 
 def main(directory: Path, test: int) -> None:
+    """Run the commands from stdin. `directory` holds their standard streams, and `test` is the pid of the test."""
     ctypes.CDLL(None).prctl(_PR_SET_CHILD_SUBREAPER, *map(ctypes.c_ulong, (1, 0, 0, 0)))
-    for number in (signal.SIGTERM, signal.SIGHUP):
-        signal.signal(number, lambda *_: sys.exit())
+    for signal_number in (signal.SIGTERM, signal.SIGHUP):
+        signal.signal(signal_number, lambda *_: sys.exit())
     try:
-        for command in map(json.loads, sys.stdin):
-            if command == LEAVE:
+        for message in map(json.loads, sys.stdin):
+            if message == LEAVE:
                 return
-            _kill_all() if command == KILL else _start(command[0], command[1], directory)
+            if message == KILL:
+                _kill_all()
+            else:
+                command, env = message
+                _start(command, env, directory)
     finally:
         _kill_all()
     scratch.clear(scratch.UNMOUNTED_WITHIN_S, test)

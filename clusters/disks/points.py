@@ -22,10 +22,11 @@ from typing import Any
 from crosswind.clusters.disks.fuse.calls import CALLS, point_of
 from crosswind.clusters.errors import ClusterError
 
-# The kernel announces only a waiting thread's first signal, so a disk that stands still looks for SIGKILL.
+# How often a blocked disk looks for SIGKILL. It has to poll, because the kernel announces only the first signal that a
+# waiting thread gets.
 LOOK_S = 0.01
 MOST_RECORDED = 100_000
-_VERBS = "|".join(dict.fromkeys(call for call, _ in CALLS.values()))
+_OPERATIONS = "|".join(dict.fromkeys(call for call, _ in CALLS.values()))
 
 
 @dataclass(frozen=True, eq=False)
@@ -39,16 +40,24 @@ class Held:
 
 @dataclass
 class _Armed:
+    """The crash point that a disk waits for.
+
+    points:       the points at which the disk may block. None stands for the default point of every call
+    excluded:     the points at which the disk must not block
+    matches_left: the number of matching calls until the disk blocks
+    """
+
     points: frozenset[str] | None
-    but: frozenset[str]
-    left: int
+    excluded: frozenset[str]
+    matches_left: int
 
     def match(self, call: str) -> str | None:
-        sides = [point_of(call)] if self.points is None else [f"before {call}", f"after {call}"]
-        for point in sides:
-            if point not in self.but and (self.points is None or point in self.points):
-                self.left -= 1
-                return None if self.left else point
+        """Count the call if it matches. Return its crash point if the disk must block there."""
+        candidates = [point_of(call)] if self.points is None else [f"before {call}", f"after {call}"]
+        for point in candidates:
+            if point not in self.excluded and (self.points is None or point in self.points):
+                self.matches_left -= 1
+                return None if self.matches_left else point
         return None
 
 
@@ -63,37 +72,39 @@ class Points:
         self.at: str | None = None
         self.ignoring = False
         self._changed = threading.Condition()
-        self._seen: Counter[str] = Counter()
+        self._call_counts: Counter[str] = Counter()
         self._recorded: list[str] | None = None
         self._armed: _Armed | None = None
         self._held: list[Held] = []
-        self._first: Held | None = None
-        self._count = 0
+        self._call_at_point: Held | None = None
+        self._held_count = 0
 
     def holds(self, call: str, hold: Callable[[], Held]) -> bool:
-        """Count a call, and return whether it has to wait."""
+        """Count a call, and return whether it has to wait. `hold` creates the record of a call that waits."""
         if self.ignoring:
             return False
         with self._changed:
-            self._seen[call] += 1
+            self._call_counts[call] += 1
             if self.at is None:
                 if self._recorded is not None and len(self._recorded) < MOST_RECORDED:
                     self._recorded.append(call)
                 self.at = self._armed.match(call) if self._armed else None
                 if self.at is None:
                     return False
+
+            # The disk is blocked, either by this call or by an earlier one.
             self._held.append(hold())
-            self._count += 1
-            if self._first is None:
+            self._held_count += 1
+            if self._call_at_point is None:
                 self._armed = None
-                self._first = self._held[0]
-                threading.Thread(target=self._watch, args=[self._first], daemon=True).start()
+                self._call_at_point = self._held[0]
+                threading.Thread(target=self._watch, args=[self._call_at_point], daemon=True).start()
                 self._changed.notify_all()
             return True
 
     def seen(self) -> dict[str, int]:
         with self._changed:
-            return {point_of(call): count for call, count in self._seen.items()}
+            return {point_of(call): count for call, count in self._call_counts.items()}
 
     def record(self) -> list[str]:
         """Return the calls since the last `record`, in order, and start a new recording."""
@@ -105,7 +116,7 @@ class Points:
     def arm(self, points: Collection[str] | None, but: Collection[str], nth: int) -> None:
         for point in points or ():
             if not is_point(point):
-                raise ClusterError(f"{point!r} is not a crash point; write `before|after {_VERBS} FILE`")
+                raise ClusterError(f"{point!r} is not a crash point; write `before|after {_OPERATIONS} FILE`")
         if nth < 1:
             raise ClusterError(f"nth is {nth}; expected 1 or more, since calls are counted from 1")
         with self._changed:
@@ -125,17 +136,23 @@ class Points:
             return self.at
 
     def release(self, *, fail: bool = False) -> dict[str, Any]:
-        """Disarm, and let the held calls continue. With `fail`, the call at the crash point fails instead."""
+        """Disarm, and let the held calls continue. With `fail`, the call at the crash point fails instead.
+
+        Return {"point": the crash point or None, "held": the number of calls that were blocked}.
+        """
         with self._changed:
             self._drop(_is_killed)
             for held in self._held:
-                held.refuse() if fail and held is self._first else held.carry_out()
-            said = {"point": self.disarm(), "held": self._count}
+                if fail and held is self._call_at_point:
+                    held.refuse()
+                else:
+                    held.carry_out()
+            result = {"point": self.disarm(), "held": self._held_count}
             self.at = None
-            self._first = None
+            self._call_at_point = None
             self._held = []
-            self._count = 0
-            return said
+            self._held_count = 0
+            return result
 
     def crash(self, turn_off: Callable[[], None]) -> None:
         """Discard the blocked calls and turn the disk off, in one atomic step."""
@@ -144,31 +161,36 @@ class Points:
             turn_off()
             self.release()
 
-    def _watch(self, first: Held) -> None:
-        """While the disk is blocked at the call `first`, answer the blocked calls of threads that were killed.
+    def _watch(self, call_at_point: Held) -> None:
+        """Answer the blocked calls of threads that were killed, for as long as the disk is blocked at this call.
 
         A killed thread cannot exit until its call has been answered.
         """
         with self._changed:
-            while self._first is first:
+            while self._call_at_point is call_at_point:
                 self._drop(_is_killed)
                 self._changed.wait(LOOK_S)
 
     def _drop(self, is_dead: Callable[[int], bool]) -> None:
+        """Answer the held calls of dead threads. They fail, except for the call at an `after` point."""
         for held in [held for held in self._held if is_dead(held.thread)]:
             self._held.remove(held)
-            happens = held is self._first and str(self.at).startswith("after")
-            held.carry_out() if happens else held.refuse()
+            if held is self._call_at_point and str(self.at).startswith("after"):
+                held.carry_out()
+            else:
+                held.refuse()
 
 
 def is_point(text: str) -> bool:
-    return bool(re.fullmatch(f"(before|after) ({_VERBS}) .+", text))
+    return bool(re.fullmatch(f"(before|after) ({_OPERATIONS}) .+", text))
 
 
 def _is_killed(thread: int) -> bool:
+    """Return whether SIGKILL is pending for a thread or for its process."""
     try:
         status = Path(f"/proc/{thread}/status").read_bytes()
     except OSError:
         return False
-    pending = re.findall(rb"^(?:Sig|Shd)Pnd:\s*(\w+)", status, re.MULTILINE)
-    return any(int(mask, 16) >> (signal.SIGKILL - 1) & 1 for mask in pending)
+    pending_masks = re.findall(rb"^(?:Sig|Shd)Pnd:\s*(\w+)", status, re.MULTILINE)
+    sigkill_bit = 1 << (signal.SIGKILL - 1)
+    return any(int(mask, 16) & sigkill_bit for mask in pending_masks)

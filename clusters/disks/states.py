@@ -56,12 +56,12 @@ TEARS = {
         sectors[: len(sectors) // 2] + sectors[len(sectors) // 2 + 1 :]
     ),
 }
-# For each state that is asked for, so many are compared at most: comparing all would take quadratic time.
-_COMPARED = 5
-# States with zeros get one of so many places in a sample.
+# At most this many candidates are compared for each requested state, because comparing all would take quadratic time.
+_CANDIDATES_PER_STATE = 5
+# The states with zeros get one in this many places of a sample.
 _ZEROS_SHARE = 5
-# Comparing ends after so many sectors and changes, which take a few seconds. Further states count as distinct.
-_MOST_WORK = 1_000_000
+# Comparing ends after this many sectors and changes, which take a few seconds. Further states count as distinct.
+_MAX_WORK = 1_000_000
 
 
 class State(NamedTuple):
@@ -112,10 +112,12 @@ class _File:
     size_bytes: int
     solid_bytes: int
     sectors: dict[int, bytes] = field(default_factory=dict)
-    # The sectors and pages that no further write can reach, and the first sector that a lost truncation has freed.
-    held: set[int] = field(default_factory=set)
-    unplaced: set[int] = field(default_factory=set)
-    freed: int | None = None
+    # The sectors of a missing write. Later writes to them are missing too.
+    blocked_sectors: set[int] = field(default_factory=set)
+    # The pages whose new block is not in place, so that no write can reach them.
+    unallocated_pages: set[int] = field(default_factory=set)
+    # The first sector that a lost truncation has freed.
+    first_freed_sector: int | None = None
     # Whether all further appends are missing.
     lacks_appends: bool = False
 
@@ -148,16 +150,19 @@ class Crashed:
         tree.unsynced = None
         self._tree = tree
         self.lost = tree.lose_power(None)
+
+        # A crash state may contain the durable nodes, and the nodes that an unsynced change of names refers to.
         self._nodes = {tree.root, *tree.nodes()}
         for change in changes:
             if isinstance(change, Journaled):
                 self._nodes.update(_nodes_of(change.step))
         self._owners = {node.content: node for node in self._nodes if node.content is not None}
+        # The tree has undone the writes only of those files that still have a name.
         for content, node in self._owners.items():
             if not node.links:
                 content.lose_power(None)
         self.changes: list[Change] = [
-            it for it in changes if isinstance(it, Journaled) or it.content in self._owners
+            change for change in changes if isinstance(change, Journaled) or change.content in self._owners
         ]
 
     def choose(self, most: int, seed: str, *, displace: bool = True) -> Choice:
@@ -172,74 +177,118 @@ class Crashed:
         everything = State(0, count, count)
         only_journal = State(0, 0, count)
         states = list(dict.fromkeys([NOTHING, everything, *self._states(), only_journal]))
+        usual_order = self._sampling_order(states, most, seed)
+
+        # The first state with zeros (no write has arrived) is always tried first. The others follow at random.
+        first_with_zeros = len(states)
+        states += self._states_with_zeros()
+        zeros_order = list(range(first_with_zeros, len(states)))
+        Random(seed).shuffle(zeros_order)
+        zeros_order.sort(key=lambda index: index != first_with_zeros)
+
+        # The sample is {digest: indices of the states that have this digest}.
+        sample: dict[bytes, list[int]] = {}
+        work_per_digest = count + sum(
+            len(change.sectors) for change in self.changes if isinstance(change, Write)
+        )
+        digest_counter = itertools.count()
+
+        def add_to_sample(candidates: list[int], limit: int) -> int:
+            """Add up to `limit` distinct states to the sample, and return how many were added."""
+            size_before = len(sample)
+            for index in candidates[: limit * _CANDIDATES_PER_STATE]:
+                if next(digest_counter) * work_per_digest < _MAX_WORK:
+                    digest = self._digest(states[index])
+                else:
+                    digest = b"%d" % index  # The state counts as distinct.
+                if digest in sample:
+                    sample[digest].append(index)
+                elif len(sample) < size_before + limit:
+                    sample[digest] = [index]
+            return len(sample) - size_before
+
+        usual_count = add_to_sample(usual_order, most)
+        zeros_count = add_to_sample(zeros_order, max(most - usual_count, most // _ZEROS_SHARE))
+        groups = list(sample.values())
+        if displace:  # Drop the last of the usual states, to make room for those with zeros.
+            del groups[most - zeros_count : usual_count]
+
+        # Each group of equal states is represented by its simplest state, which has the lowest index.
+        chosen_indices = sorted(min(group) for group in groups)
+        covered_count = sum(len(group) for group in groups)
+        return Choice(
+            states=[states[index] for index in chosen_indices],
+            equal=covered_count - len(groups),
+            others=len(states) - covered_count,
+        )
+
+    def _sampling_order(self, states: list[State], sample_size: int, seed: str) -> list[int]:
+        """Return the indices of the states, in the order in which they are considered for a sample.
+
+        First comes NOTHING, then "everything" and the journal without any write, then the favoured states, and then
+        the rest. Within each of these classes, the order is random.
+        """
+        count = len(self.changes)
+        everything = State(0, count, count)
+        only_journal = State(0, 0, count)
         order = list(range(len(states)))
         Random(seed).shuffle(order)
-        # A state that lacks one change tries its order with all later ones, so these get most of a sample.
-        lacks_one = [
-            it for it in order if states[it].end == count and not states[it].start and not states[it].tear
+
+        # A state that lacks one change tests that change's order with all later ones, so these get most of a sample.
+        lacking_one = [
+            index
+            for index in order
+            if states[index].start == 0 and states[index].end == count and not states[index].tear
         ]
-        favoured = set(lacks_one[: most * 2 // 3])
-        order.sort(key=lambda it: (it > 0, states[it] not in (everything, only_journal), it not in favoured))
-        first = len(states)
-        states += self._states_with_zeros()
-        with_zeros = list(range(first, len(states)))
-        Random(seed).shuffle(with_zeros)
-        with_zeros.sort(key=lambda it: it > first)
-
-        found: dict[bytes, list[int]] = {}
-        work = count + sum(len(change.sectors) for change in self.changes if isinstance(change, Write))
-        turns = itertools.count()
-
-        def draw(positions: list[int], places: int) -> int:
-            """Add distinct states to the sample, and return how many were added.
-
-            positions: the candidates, as indices into `states`
-            places:    the maximum number of states to add
-            """
-            had = len(found)
-            for position in positions[: places * _COMPARED]:
-                is_compared = next(turns) * work < _MOST_WORK
-                digest = self._digest(states[position]) if is_compared else b"%d" % position
-                if digest in found or len(found) < had + places:
-                    found.setdefault(digest, []).append(position)
-            return len(found) - had
-
-        usual = draw(order, most)
-        added = draw(with_zeros, max(most - usual, most // _ZEROS_SHARE))
-        groups = list(found.values())
-        if displace:
-            del groups[most - added : usual]
-        covered = sum(map(len, groups))
-        return Choice(
-            [states[it] for it in sorted(map(min, groups))], covered - len(groups), len(states) - covered
+        favoured = set(lacking_one[: sample_size * 2 // 3])
+        order.sort(
+            key=lambda index: (
+                states[index] != NOTHING,
+                states[index] not in (everything, only_journal),
+                index not in favoured,
+            )
         )
+        return order
 
     def build(self, state: State) -> Tree:
         """Return a new file tree with the content of a crash state. All of its data is durable."""
         tree = self._tree.successor()
         outcome = self._outcome(state)
+
+        # Copy the durable nodes, and link the copies with each other.
         copies = {
-            node: replace(node, times_ns=list(node.times_ns), xattrs={**node.xattrs}) for node in self._nodes
+            node: replace(node, times_ns=list(node.times_ns), xattrs=dict(node.xattrs))
+            for node in self._nodes
         }
         for node, copy in copies.items():
-            copy.entries = {name: copies[it] for name, it in node.entries.items()}
+            copy.entries = {name: copies[child] for name, child in node.entries.items()}
             copy.parent = copies.get(node.parent) if node.parent else None
         tree.root = copies[self._tree.root]
+
+        # Replay on the copies the part of the journal that has reached the disk.
         for step in outcome.steps:
             if isinstance(step, Xattr):
                 apply(replace(step, node=copies[step.node]))
             else:
-                apply(tuple((copies[folder], name, node and copies[node]) for folder, name, node in step))
-        for old, node in self._owners.items():
-            if copies[node].links:
-                new = copies[node].content = tree.new_content()
-                old.copy_to(new)
-                if file := outcome.files.get(old):
-                    new.resize(file.solid_bytes)
-                    for number, data in file.sectors.items():
-                        new.write(number * SECTOR_BYTES, data)
-                    new.resize(file.size_bytes)
-                new.sync()
+                apply(
+                    tuple(
+                        (copies[folder], name, copies[node] if node else None) for folder, name, node in step
+                    )
+                )
+
+        # Give each file that has a name its durable bytes, and the sectors that have reached the disk.
+        for durable_content, node in self._owners.items():
+            if not copies[node].links:
+                continue
+            content = tree.new_content()
+            copies[node].content = content
+            durable_content.copy_to(content)
+            if file := outcome.files.get(durable_content):
+                content.resize(file.solid_bytes)
+                for sector, data in file.sectors.items():
+                    content.write(sector * SECTOR_BYTES, data)
+                content.resize(file.size_bytes)
+            content.sync()
         return tree
 
     def describe(self, state: State) -> str:
@@ -249,104 +298,152 @@ class Crashed:
 
     def _describe_zeros(self, outcome: _Outcome) -> str:
         changes = self.changes
-        first, *others = outcome.zeroed
-        more = f" and {len(others):,} more" if others else ""
-        if first in outcome.arrived:
-            return f"`{changes[first]}` ended in zeros: the disk had the length, but only the first bytes"
-        later = [it for it in outcome.arrived if it > first]
-        overtaken = f"; the later `{changes[later[-1]]}` had reached the disk" if later else ""
-        return (
-            f"`{changes[first]}`{more} left only zeros: the disk had the length, but not the bytes{overtaken}"
+        first_zeroed, *other_zeroed = outcome.zeroed
+        more = f" and {len(other_zeroed):,} more" if other_zeroed else ""
+        if first_zeroed in outcome.arrived:
+            return (
+                f"`{changes[first_zeroed]}` ended in zeros: the disk had the length, but only the first bytes"
+            )
+        later_arrived = [position for position in outcome.arrived if position > first_zeroed]
+        overtaken = (
+            f"; the later `{changes[later_arrived[-1]]}` had reached the disk" if later_arrived else ""
         )
+        return f"`{changes[first_zeroed]}`{more} left only zeros: the disk had the length, but not the bytes{overtaken}"
 
     def _describe_missing(self, state: State, outcome: _Outcome) -> str:
+        """Describe a crash state in which no append has left zeros."""
         changes = self.changes
         if not outcome.missing:
             return "all that was written had reached the disk" if changes else ""
         if not outcome.arrived:
             more = f" and {len(changes) - 1:,} more" if len(changes) > 1 else ""
             return f"all that was not synced was lost: `{changes[0]}`{more}"
-        if state.tear and state.end - 1 in outcome.missing and state.end - 1 in outcome.arrived:
-            torn = changes[state.end - 1]
+
+        last_write = state.end - 1
+        has_partly_arrived = last_write in outcome.missing and last_write in outcome.arrived
+        if state.tear and has_partly_arrived:
+            torn = changes[last_write]
             part = "only a part" if isinstance(torn, Write) and torn.new_pages else state.tear
             return f"`{torn}` was torn: {part} had reached the disk"
-        last = outcome.arrived[-1]
-        earlier = [it for it in outcome.missing if it < last]
-        if not earlier and last in outcome.missing:
-            return f"only a part of `{changes[last]}` had reached the disk"
-        if not earlier:
-            return f"the disk had all up to `{changes[last]}`, but not `{changes[outcome.missing[0]]}`"
-        more = f" and {len(earlier) - 1} more were" if len(earlier) > 1 else " was"
-        return f"`{changes[earlier[0]]}`{more} missing, but the later `{changes[last]}` had reached the disk"
+
+        last_arrived = outcome.arrived[-1]
+        earlier_missing = [position for position in outcome.missing if position < last_arrived]
+        if not earlier_missing and last_arrived in outcome.missing:
+            return f"only a part of `{changes[last_arrived]}` had reached the disk"
+        if not earlier_missing:
+            return (
+                f"the disk had all up to `{changes[last_arrived]}`, but not `{changes[outcome.missing[0]]}`"
+            )
+        more = f" and {len(earlier_missing) - 1} more were" if len(earlier_missing) > 1 else " was"
+        first_missing = changes[earlier_missing[0]]
+        return (
+            f"`{first_missing}`{more} missing, but the later `{changes[last_arrived]}` had reached the disk"
+        )
 
     def overtakers(self, state: State) -> list[int]:
         """Return the log positions of the changes that have reached the disk although an earlier change has not."""
         outcome = self._outcome(state)
-        return (
-            outcome.arrived[bisect.bisect(outcome.arrived, outcome.missing[0]) :] if outcome.missing else []
-        )
+        if not outcome.missing:
+            return []
+        first_overtaker = bisect.bisect(outcome.arrived, outcome.missing[0])
+        return outcome.arrived[first_overtaker:]
 
     def _states(self) -> Iterator[State]:
+        """Yield the states without zeros, the simplest first. The module's docstring explains their kinds."""
         count = len(self.changes)
-        writes = {at: it for at, it in enumerate(self.changes) if isinstance(it, Write)}
-        journaled = [at for at in range(count) if at not in writes or _needs_journal(writes[at])]
-        for at in range(count):  # each prefix
-            yield State(0, at, at)
-        for at in writes:  # all but one
-            yield State(0, count, count, without=at)
-        for at in journaled:
-            yield State(0, count, at)
-        for at in writes:  # only one
-            yield State(at, at + 1, 0)
-            if journaled and journaled[0] <= at:
-                yield State(at, at + 1, at + 1)
-        for at in journaled:
-            yield State(0, 0, at + 1)
-        for at, write in writes.items():  # torn
-            places = tuple(range(len(write.sectors)))
-            if len(places) > 1:
-                for tear in {TEARS[it](places): it for it in reversed(TEARS)}.values():
-                    yield State(0, at + 1, at + 1, tear=tear)
+        writes = {
+            position: change for position, change in enumerate(self.changes) if isinstance(change, Write)
+        }
+        journal_positions = [
+            position
+            for position in range(count)
+            if position not in writes or _needs_journal(writes[position])
+        ]
+
+        # Each prefix.
+        for position in range(count):
+            yield State(end=position, journal=position)
+
+        # All but one: one write is missing, or the journal ends early.
+        for position in writes:
+            yield State(end=count, journal=count, without=position)
+        for position in journal_positions:
+            yield State(end=count, journal=position)
+
+        # Only one: a single write, without and with the journal up to it. Or only a prefix of the journal.
+        for position in writes:
+            yield State(start=position, end=position + 1, journal=0)
+            if journal_positions and journal_positions[0] <= position:
+                yield State(start=position, end=position + 1, journal=position + 1)
+        for position in journal_positions:
+            yield State(end=0, journal=position + 1)
+
+        # Torn.
+        for position, write in writes.items():
+            sector_indices = tuple(range(len(write.sectors)))
+            if len(sector_indices) > 1:
+                # Several tears of a short write keep the same sectors. Of those, only the first in TEARS is used.
+                tear_by_sectors = {TEARS[tear](sector_indices): tear for tear in reversed(TEARS)}
+                for tear in tear_by_sectors.values():
+                    yield State(end=position + 1, journal=position + 1, tear=tear)
 
     def _states_with_zeros(self) -> Iterator[State]:
+        """Yield the states in which a file has its new length, but lacks the appended bytes."""
         count = len(self.changes)
-        appends = [at for at, it in enumerate(self.changes) if isinstance(it, Write) and _appends(it)]
+        appends = [
+            position
+            for position, change in enumerate(self.changes)
+            if isinstance(change, Write) and _appends(change)
+        ]
         if appends:  # every file has its length, and no write has arrived
-            yield State(0, 0, count, zeros=True)
-        for at in appends:  # each prefix, and the length of the next append
-            yield State(0, at, at + 1, zeros=True)
-        for at in appends:  # all but the end of one file
-            yield State(0, count, count, without=at, zeros=True)
-        for at in appends:  # each prefix, and the next append with zeros at its end
-            yield State(0, at + 1, at + 1, tear="all but its last changed sector", zeros=True)
+            yield State(end=0, journal=count, zeros=True)
+        for position in appends:  # each prefix, and the length of the next append
+            yield State(end=position, journal=position + 1, zeros=True)
+        for position in appends:  # all but the end of one file
+            yield State(end=count, journal=count, without=position, zeros=True)
+        for position in appends:  # each prefix, and the next append with zeros at its end
+            yield State(
+                end=position + 1, journal=position + 1, tear="all but its last changed sector", zeros=True
+            )
 
     def _outcome(self, state: State) -> _Outcome:
+        """Replay the log of changes, and return what reaches the disk in this crash state."""
         outcome = _Outcome()
-        for at, change in enumerate(self.changes):
-            is_whole = arrives = journaled = at < state.journal
+        for position, change in enumerate(self.changes):
+            journaled = position < state.journal
+            # A change other than a write arrives as a whole with the journal, or not at all.
+            arrives = journaled
+            is_whole = journaled
             if isinstance(change, Journaled):
-                outcome.steps += [change.step] * journaled
+                if journaled:
+                    outcome.steps.append(change.step)
             else:
-                size_bytes = change.content.size_bytes
-                file = outcome.files.setdefault(change.content, _File(size_bytes, size_bytes))
+                durable_bytes = change.content.size_bytes
+                file = outcome.files.setdefault(change.content, _File(durable_bytes, durable_bytes))
                 if isinstance(change, Resize):
-                    _resize(file, change.size_bytes, journaled=journaled)
+                    _apply_resize(file, change.size_bytes, journaled=journaled)
                 else:
-                    had_bytes = file.size_bytes
-                    arrives, is_whole = _write(file, change, state, at)
+                    size_before = file.size_bytes
+                    arrives, is_whole = _apply_write(file, change, state, position)
                     if state.zeros and journaled and _appends(change) and not is_whole:
+                        # The journal has the new length, although some of the appended bytes are missing.
                         file.size_bytes = max(file.size_bytes, change.size_after)
                         if change.sectors:
-                            outcome.zeroed.append(at)
-                    elif not arrives and change.sectors and file.size_bytes > had_bytes:  # Write.size_follows
-                        outcome.zeroed.append(at)
-            outcome.arrived += [at] * arrives
-            outcome.missing += [at] if not is_whole else []
+                            outcome.zeroed.append(position)
+                    elif not arrives and change.sectors and file.size_bytes > size_before:
+                        # The write is missing, but it has still made the file longer (see Write.size_follows).
+                        outcome.zeroed.append(position)
+            if arrives:
+                outcome.arrived.append(position)
+            if not is_whole:
+                outcome.missing.append(position)
         return outcome
 
     def _digest(self, state: State) -> bytes:
         """Return a hash of a crash state. Two states have the same hash only if programs see the same files in both."""
         outcome = self._outcome(state)
+
+        # Find the final value of each directory entry and extended attribute that the journal changes.
         entries: dict[tuple[Node, bytes], Node | None] = {}
         xattrs: dict[tuple[int, bytes], bytes | None] = {}
         for step in outcome.steps:
@@ -354,25 +451,33 @@ class Crashed:
                 xattrs[step.node.number, step.name] = step.value
             else:
                 entries |= {(folder, name): node for folder, name, node in step}
-        names = []
-        links = {node: node.links for node in map(self._owners.__getitem__, outcome.files)}
+
+        # Hash the entries that differ from the durable ones, and count the names of each changed file.
+        changed_entries = []
+        changed_files = [self._owners[content] for content in outcome.files]
+        link_counts = {node: node.links for node in changed_files}
         for (folder, name), node in entries.items():
-            before = folder.entries.get(name)
-            if before is not node:
-                names.append((folder.number, name, node.number if node else 0))
-                for changed, by in ((before, -1), (node, 1)):
-                    if changed in links:
-                        links[changed] += by
-        digest = hashlib.blake2b(repr((sorted(names), sorted(xattrs.items()))).encode())
+            durable_node = folder.entries.get(name)
+            if durable_node is node:
+                continue
+            changed_entries.append((folder.number, name, node.number if node else 0))
+            if durable_node in link_counts:
+                link_counts[durable_node] -= 1
+            if node in link_counts:
+                link_counts[node] += 1
+        digest = hashlib.blake2b(repr((sorted(changed_entries), sorted(xattrs.items()))).encode())
+
+        # Hash the sizes of the files that have a name, and their sectors that differ from the durable ones.
         for content, file in outcome.files.items():
             node = self._owners[content]
-            if links[node]:
-                digest.update(b"file %d %d %d;" % (node.number, file.size_bytes, file.solid_bytes))
-                for number, data in sorted(cut_off(file.sectors, file.size_bytes).items()):
-                    (old,) = read_sectors(content, range(number, number + 1))
-                    old = old[: max(0, file.solid_bytes - number * SECTOR_BYTES)]
-                    if data != old.ljust(SECTOR_BYTES, b"\0"):
-                        digest.update(b"sector %d;%b" % (number, data))
+            if not link_counts[node]:
+                continue
+            digest.update(b"file %d %d %d;" % (node.number, file.size_bytes, file.solid_bytes))
+            for sector, data in sorted(cut_off(file.sectors, file.size_bytes).items()):
+                (durable_data,) = read_sectors(content, range(sector, sector + 1))
+                durable_data = durable_data[: max(0, file.solid_bytes - sector * SECTOR_BYTES)]
+                if data != durable_data.ljust(SECTOR_BYTES, b"\0"):
+                    digest.update(b"sector %d;%b" % (sector, data))
         return digest.digest()
 
 
@@ -384,55 +489,70 @@ def _appends(write: Write) -> bool:
     return write.size_after > write.size_before
 
 
-def _resize(file: _File, size_bytes: int, *, journaled: bool) -> None:
+def _apply_resize(file: _File, size_bytes: int, *, journaled: bool) -> None:
+    """Apply a change of size to the file if the journal has it. Otherwise only note which sectors it has freed."""
     if journaled:
         file.sectors = cut_off(file.sectors, size_bytes)
-        file.held = {number for number in file.held if number * SECTOR_BYTES < size_bytes}
-        file.unplaced = {page for page in file.unplaced if page * PAGE_BYTES < size_bytes}
+        file.blocked_sectors = {
+            number for number in file.blocked_sectors if number * SECTOR_BYTES < size_bytes
+        }
+        file.unallocated_pages = {page for page in file.unallocated_pages if page * PAGE_BYTES < size_bytes}
         file.size_bytes = size_bytes
         file.solid_bytes = min(file.solid_bytes, size_bytes)
-    elif file.freed is None or size_bytes // SECTOR_BYTES < file.freed:
-        file.freed = size_bytes // SECTOR_BYTES
+    elif file.first_freed_sector is None or size_bytes // SECTOR_BYTES < file.first_freed_sector:
+        file.first_freed_sector = size_bytes // SECTOR_BYTES
 
 
-def _write(file: _File, write: Write, state: State, at: int) -> tuple[bool, bool]:
+def _apply_write(file: _File, write: Write, state: State, position: int) -> tuple[bool, bool]:
     """Apply to the file the part of a write that has reached the disk in this crash state.
 
+    position: the write's position in the change log
     Return (whether any of the write was applied, whether all of it was).
     """
-    file.lacks_appends |= state.zeros and at == state.without
-    is_left_out = at == state.without or (file.lacks_appends and _appends(write))
-    journaled = at < state.journal
-    is_kept = state.start <= at < state.end and not is_left_out
+    if state.zeros and position == state.without:
+        file.lacks_appends = True
+    is_left_out = position == state.without or (file.lacks_appends and _appends(write))
+    journaled = position < state.journal
+    is_kept = state.start <= position < state.end and not is_left_out
+
+    # These effects occur even if none of the write's bytes arrive.
     if journaled:
         file.size_bytes = max(file.size_bytes, write.size_follows)
     if is_left_out:
-        file.held.update(write.sectors)
+        file.blocked_sectors.update(write.sectors)
     if not (journaled and is_kept):
-        file.unplaced |= write.new_pages
+        file.unallocated_pages |= write.new_pages
     if not is_kept:
         return False, False
-    numbers = [number for number in write.sectors if number not in file.held]
-    if state.tear and at == state.end - 1:
-        numbers = TEARS[state.tear](numbers)
-    ends_early = numbers == list(write.sectors)[: len(numbers)] and not (state.zeros and state.tear)
+
+    # Find the sectors that arrive.
+    sectors = [sector for sector in write.sectors if sector not in file.blocked_sectors]
+    if state.tear and position == state.end - 1:
+        sectors = TEARS[state.tear](sectors)
+    # A new block that lacks one of its sectors reads as zeros, unless the write has merely ended early.
+    is_prefix = sectors == list(write.sectors)[: len(sectors)]
+    ends_early = is_prefix and not (state.zeros and state.tear)
     if not ends_early:
-        file.unplaced |= write.new_pages & set(map(_page_of, write.sectors.keys() - set(numbers)))
-    numbers = [number for number in numbers if _page_of(number) not in file.unplaced]
+        missing_sectors = write.sectors.keys() - set(sectors)
+        file.unallocated_pages |= write.new_pages & {_page_of(sector) for sector in missing_sectors}
+    sectors = [sector for sector in sectors if _page_of(sector) not in file.unallocated_pages]
     if not journaled:
-        numbers = [
-            number
-            for number in numbers
-            if max(write.offset, number * SECTOR_BYTES) < file.size_bytes
-            and (file.freed is None or number < file.freed)
+        # Without the journal, a write reaches neither beyond the file's size nor the sectors that were freed.
+        sectors = [
+            sector
+            for sector in sectors
+            if max(write.offset, sector * SECTOR_BYTES) < file.size_bytes
+            and (file.first_freed_sector is None or sector < file.first_freed_sector)
         ]
-    file.sectors.update((number, write.sectors[number]) for number in numbers)
-    has_all = len(numbers) == len(write.sectors)
-    if journaled and (numbers or has_all):
-        sectors = -(-write.end // SECTOR_BYTES) if has_all else numbers[-1] + 1
-        file.size_bytes = max(file.size_bytes, min(write.size_after, sectors * SECTOR_BYTES))
-    is_whole = has_all and file.size_bytes >= min(write.end, write.size_after)
-    return bool(numbers) or is_whole, is_whole
+    file.sectors.update((sector, write.sectors[sector]) for sector in sectors)
+
+    # With the journal, the file grows up to the last sector that has arrived.
+    has_all_sectors = len(sectors) == len(write.sectors)
+    if journaled and (sectors or has_all_sectors):
+        end_sector = (write.end + SECTOR_BYTES - 1) // SECTOR_BYTES if has_all_sectors else sectors[-1] + 1
+        file.size_bytes = max(file.size_bytes, min(write.size_after, end_sector * SECTOR_BYTES))
+    is_whole = has_all_sectors and file.size_bytes >= min(write.end, write.size_after)
+    return bool(sectors) or is_whole, is_whole
 
 
 def _page_of(sector: int) -> int:
@@ -442,4 +562,9 @@ def _page_of(sector: int) -> int:
 def _nodes_of(step: Step) -> list[Node]:
     if isinstance(step, Xattr):
         return [step.node]
-    return [it for folder, _, node in step for it in (folder, node) if it is not None]
+    nodes = []
+    for folder, _, node in step:
+        nodes.append(folder)
+        if node is not None:
+            nodes.append(node)
+    return nodes

@@ -15,17 +15,17 @@ from pathlib import Path
 from random import Random
 from typing import Any, Literal, Union
 
-from crosswind.clusters.disks.content import Content
+from crosswind.clusters.disks.content import PAGE_BYTES, Content
 from crosswind.clusters.disks.fuse.protocol import ROOT
-from crosswind.clusters.disks.node import UNNAMED, Entry, Node, Step, Xattr, apply
+from crosswind.clusters.disks.node import CTIME, MTIME, UNNAMED, Entry, Node, Step, Xattr, apply
 from crosswind.clusters.disks.unsynced import Journaled, Unsynced
 
 # How much of the unsynced data had reached the disk at a power failure. None: nothing. A number: a part that this
 # seed draws. "zeros": all names and lengths, but no bytes.
 Torn = Union[int, Literal["zeros"], None]
 
-# So many files are named in words.
-_NAMED = 3
+# The description of a loss names at most this many files.
+_MAX_NAMES_SHOWN = 3
 
 
 @dataclass(frozen=True)
@@ -45,13 +45,19 @@ class Lost:
     def __str__(self) -> str:
         if not self.files and not self.entries:
             return "everything was synced, so nothing was lost"
-        taken = (
-            [f"{_count(self.bytes, 'unsynced byte')} of {_count(self.files, 'file')}"] if self.files else []
-        )
+        losses = []
+        if self.files:
+            losses.append(
+                f"{_count_with_noun(self.bytes, 'unsynced byte')} of {_count_with_noun(self.files, 'file')}"
+            )
         if self.entries:
-            names = ", ".join([*self.names[:_NAMED], *(["…"] if len(self.names) > _NAMED else [])])
-            taken.append(f"{_count(self.entries, 'unsynced change')} of directories ({names})")
-        return f"lost {' and '.join(taken)}"
+            names = list(self.names[:_MAX_NAMES_SHOWN])
+            if len(self.names) > _MAX_NAMES_SHOWN:
+                names.append("…")
+            losses.append(
+                f"{_count_with_noun(self.entries, 'unsynced change')} of directories ({', '.join(names)})"
+            )
+        return f"lost {' and '.join(losses)}"
 
     __repr__ = __str__  # pytest shows it so after an assertion that fails
 
@@ -75,10 +81,10 @@ class Tree:
         self.store = store
         self._strict = strict
         self._numbers = itertools.count(ROOT + 1)
-        # What undoes the steps that no sync has made durable, oldest first.
+        # The undo step of each change that no sync has made durable, oldest first.
         self._journal: list[Step] = []
         self.unsynced: Unsynced | None = None
-        self._resized: set[Content] = set()
+        self._resized: set[Content] = set()  # The files whose size the next journal commit makes durable.
         self.changed: set[Node] = set()
 
     def follow(self) -> None:
@@ -115,12 +121,12 @@ class Tree:
 
     def change(self, *entries: Entry) -> None:
         """Add, replace or remove directory entries in one atomic step."""
-        before = tuple((folder, name, folder.entries.get(name)) for folder, name, _ in entries)
-        self._step(entries, before[::-1])
+        old_entries = tuple((folder, name, folder.entries.get(name)) for folder, name, _ in entries)
+        self._step(entries, old_entries[::-1])
         for folder, name, node in entries:
             if node is not None and node.content is not None:
                 node.content.path = folder.path_of(name)
-        for folder, _, node in (*before, *entries):
+        for folder, _, node in (*old_entries, *entries):
             self.touch(folder)
             if node is not None:
                 self.changed.add(node)
@@ -128,7 +134,7 @@ class Tree:
     def set_xattr(self, node: Node, name: bytes, value: bytes | None) -> None:
         """Set an extended attribute, or remove it."""
         self._step(Xattr(node, name, value), Xattr(node, name, node.xattrs.get(name)))
-        node.times_ns[2] = time.time_ns()
+        node.times_ns[CTIME] = time.time_ns()
         self.changed.add(node)
 
     def _step(self, step: Step, undo: Step) -> None:
@@ -139,14 +145,17 @@ class Tree:
 
     def touch(self, node: Node) -> None:
         """Update a node's mtime and ctime after a change of its content."""
-        node.times_ns[1] = node.times_ns[2] = time.time_ns()
+        node.times_ns[MTIME] = node.times_ns[CTIME] = time.time_ns()
         self.changed.add(node)
 
     def write(self, content: Content, offset: int, data: memoryview) -> int:
+        """Write to a file, and return the number of written bytes."""
         end = offset + len(data)
         size_follows = 0
         if not self._strict and content.fills_a_block(offset, end):
-            size_follows = min(end, -(-content.size_bytes // 4096) * 4096)
+            # The next journal commit makes the new size durable, but only up to the end of the existing block.
+            block_end = (content.size_bytes + PAGE_BYTES - 1) // PAGE_BYTES * PAGE_BYTES
+            size_follows = min(end, block_end)
             content.size_follows(size_follows)
             self._resized.add(content)
         if not self.unsynced:
@@ -174,36 +183,40 @@ class Tree:
         only_data: act as fdatasync, which leaves out attributes that are not needed to read the content
         """
         content = node.content
-        takes_blocks = content is not None and content.sync()
-        if self.unsynced and content is not None:
-            self.unsynced.synced(content)
+        needs_new_blocks = False
+        if content is not None:
+            needs_new_blocks = content.sync()
+            if self.unsynced:
+                self.unsynced.synced(content)
+
         if self._strict:
+            # Only this node's own extended attributes and directory entries become durable.
             if not only_data:
                 self._journal = [
-                    it for it in self._journal if not (isinstance(it, Xattr) and it.node is node)
+                    undo for undo in self._journal if not (isinstance(undo, Xattr) and undo.node is node)
                 ]
             if stat.S_ISDIR(node.mode):
                 self._settle(node)
-        elif (
-            takes_blocks
-            or content is None
-            or content in self._resized
-            or (node in self.changed and not only_data)
-        ):
+            return
+
+        # There is one journal. It is committed as a whole if this node needs anything from it.
+        has_changed_attributes = node in self.changed and not only_data
+        if content is None or needs_new_blocks or content in self._resized or has_changed_attributes:
             self.write_journal()
 
     def sync_all(self) -> None:
         for node in self.nodes():
             if node.content is not None:
                 node.content.sync()
-        for change in self.unsynced.changes if self.unsynced else ():
-            if not isinstance(change, Journaled):
-                change.content.sync()  # a file without a name may still get one
         if self.unsynced:
+            for change in self.unsynced.changes:
+                if not isinstance(change, Journaled):
+                    change.content.sync()  # a file without a name may still get one
             self.unsynced.changes.clear()
         self.write_journal()
 
     def write_journal(self) -> None:
+        """Commit the journal, which makes all changes of names, sizes and attributes durable."""
         for content in self._resized:
             content.settle_size()
         self._resized.clear()
@@ -215,20 +228,34 @@ class Tree:
     def lose_power(self, seed: Torn) -> Lost:
         """Undo the unsynced changes, and return what was lost. With a `seed`, some of the changes may survive."""
         draw = Random(seed) if isinstance(seed, int) else None
-        zeros = seed == "zeros"
-        before = self._contents()
-        kept = draw.randint(0, len(self._journal)) if draw else len(self._journal) if zeros else 0
-        undone = self._journal[kept:]
-        for step in reversed(undone):
+        keeps_lengths = seed == "zeros"
+        contents_before = self._contents()
+
+        # A prefix of the journal survives, and the later steps are undone.
+        if draw:
+            surviving_steps = draw.randint(0, len(self._journal))
+        elif keeps_lengths:
+            surviving_steps = len(self._journal)
+        else:
+            surviving_steps = 0
+        undo_steps = self._journal[surviving_steps:]
+        for step in reversed(undo_steps):
             apply(step)
         self._journal.clear()
         self._resized.clear()
         self.changed.clear()
-        after = self._contents()
-        lost_bytes = [content.size_bytes for content in before if content not in after]
-        lost_bytes += [content.lose_power(draw, keeps_length=zeros) for content in after]
-        names = [os.fsdecode(name) for step in undone for name in _names(step)]
-        return Lost(sum(map(bool, lost_bytes)), sum(lost_bytes), len(names), tuple(dict.fromkeys(names)))
+
+        # A file that has lost its last name loses all its bytes. The other files lose their unsynced writes.
+        contents_after = self._contents()
+        lost_bytes = [content.size_bytes for content in contents_before if content not in contents_after]
+        lost_bytes += [content.lose_power(draw, keeps_length=keeps_lengths) for content in contents_after]
+        names = [os.fsdecode(name) for step in undo_steps for name in _names(step)]
+        return Lost(
+            files=sum(1 for count in lost_bytes if count),
+            bytes=sum(lost_bytes),
+            entries=len(names),
+            names=tuple(dict.fromkeys(names)),
+        )
 
     def nodes(self) -> Iterator[Node]:
         """Return every node that has a name, once for each name."""
@@ -249,24 +276,31 @@ class Tree:
 
         pick: a number from 0 up to 1 that chooses the byte
         """
-        parts = [
-            (path, node, start, end)
-            for path, node in sorted(self.walk(), key=lambda found: found[0])
-            if node.content is not None
-            for start, end in node.content.written()
-        ]
-        skip = int(pick * sum(end - start for *_, start, end in parts))
-        while parts and skip >= parts[0][3] - parts[0][2]:
-            skip -= parts[0][3] - parts[0][2]
-            parts.append(parts.pop(0))
-        for path, node, start, end in parts:
-            data = os.pread(_fd(node), end - start - skip, start + skip)
-            if rest := data.lstrip(b"\0"):
-                return path, node, start + skip + len(data) - len(rest)
-            skip = 0
+        data_ranges = []
+        for path, node in sorted(self.walk(), key=lambda path_and_node: path_and_node[0]):
+            if node.content is not None:
+                data_ranges += [(path, node, start, end) for start, end in node.content.written()]
+
+        # `pick` points into the concatenation of all ranges. Rotate the list until it begins with that range.
+        skip_bytes = int(pick * sum(end - start for _, _, start, end in data_ranges))
+        while data_ranges:
+            _, _, start, end = data_ranges[0]
+            if skip_bytes < end - start:
+                break
+            skip_bytes -= end - start
+            data_ranges.append(data_ranges.pop(0))
+
+        # Take the first non-zero byte from there on.
+        for path, node, start, end in data_ranges:
+            data = os.pread(_fd(node), end - start - skip_bytes, start + skip_bytes)
+            leading_zeros = len(data) - len(data.lstrip(b"\0"))
+            if leading_zeros < len(data):
+                return path, node, start + skip_bytes + leading_zeros
+            skip_bytes = 0
         return None
 
     def _contents(self) -> dict[Content, None]:
+        """Return the contents of all files that have a name, as an ordered set."""
         return dict.fromkeys(node.content for node in self.nodes() if node.content is not None)
 
     def _settle(self, folder: Node) -> None:
@@ -276,15 +310,17 @@ class Tree:
         """
         folders = {folder}
         while True:
-            changed = [_folders(step) for step in self._journal]
-            reached = set().union(*(these for these in changed if these & folders))
-            if reached <= folders:
+            folders_of_steps = [_folders(step) for step in self._journal]
+            linked_folders = set().union(
+                *(step_folders for step_folders in folders_of_steps if step_folders & folders)
+            )
+            if linked_folders <= folders:
                 break
-            folders |= reached
+            folders |= linked_folders
         self._journal = [step for step in self._journal if not _folders(step) & folders]
 
 
-def _count(how_many: int, noun: str) -> str:
+def _count_with_noun(how_many: int, noun: str) -> str:
     return f"{how_many:,} {noun}{'' if how_many == 1 else 's'}"
 
 

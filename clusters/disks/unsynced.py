@@ -34,18 +34,28 @@ class Write:
     size_after: int
     size_follows: int
 
+    @property
+    def operation(self) -> str:
+        return "write"
+
     def __str__(self) -> str:
-        return f"write {_shown(self.path)} (offset {self.offset}, length {self.end - self.offset})"
+        return f"write {_printable(self.path)} (offset {self.offset}, length {self.end - self.offset})"
 
 
 @dataclass(frozen=True, eq=False)
 class Resize:
+    """An unsynced change of a file's size."""
+
     path: bytes
     content: Content
     size_bytes: int
 
+    @property
+    def operation(self) -> str:
+        return "truncate"
+
     def __str__(self) -> str:
-        return f"truncate {_shown(self.path)} (to length {self.size_bytes})"
+        return f"truncate {_printable(self.path)} (to length {self.size_bytes})"
 
 
 @dataclass(frozen=True, eq=False)
@@ -54,6 +64,10 @@ class Journaled:
 
     call: str
     step: Step
+
+    @property
+    def operation(self) -> str:
+        return _operation_of(self.step)
 
     def __str__(self) -> str:
         return self.call
@@ -71,23 +85,39 @@ class Unsynced:
     @contextlib.contextmanager
     def writing(self, content: Content, offset: int, end: int, size_follows: int) -> Iterator[None]:
         """Log the write that happens inside this `with` block."""
-        numbers = range(offset // SECTOR_BYTES, -(-end // SECTOR_BYTES))
-        pages = range(offset // PAGE_BYTES, -(-end // PAGE_BYTES))
+        sector_numbers = range(offset // SECTOR_BYTES, (end + SECTOR_BYTES - 1) // SECTOR_BYTES)
+        pages = range(offset // PAGE_BYTES, (end + PAGE_BYTES - 1) // PAGE_BYTES)
         new_pages = {page for page in pages if content.is_hole(page * PAGE_BYTES)}
         size_before = content.size_bytes
-        before = read_sectors(content, numbers)
+        old_sectors = read_sectors(content, sector_numbers)
+
         yield
-        after = read_sectors(content, numbers)
-        sectors = {number: new for number, old, new in zip(numbers, before, after) if new != old}
-        sizes = size_before, content.size_bytes, size_follows
-        if sectors or content.size_bytes > size_before:
-            self.changes.append(Write(content.path, content, offset, end, sectors, new_pages, *sizes))
+
+        new_sectors = read_sectors(content, sector_numbers)
+        changed_sectors = {
+            number: new for number, old, new in zip(sector_numbers, old_sectors, new_sectors) if new != old
+        }
+        size_after = content.size_bytes
+        if changed_sectors or size_after > size_before:
+            self.changes.append(
+                Write(
+                    content.path,
+                    content,
+                    offset,
+                    end,
+                    changed_sectors,
+                    new_pages,
+                    size_before,
+                    size_after,
+                    size_follows,
+                )
+            )
 
     def resized(self, content: Content, size_bytes: int) -> None:
         self.changes.append(Resize(content.path, content, size_bytes))
 
     def stepped(self, step: Step) -> None:
-        self.changes.append(Journaled(_call(step), step))
+        self.changes.append(Journaled(_describe_step(step), step))
 
     def synced(self, content: Content) -> None:
         """Remove a file's writes and size changes from the log, because the file has been synced."""
@@ -102,24 +132,31 @@ class Unsynced:
 
         Only the writes remain, without the parts that a later truncation has cut off.
         """
-        smallest: dict[Content, int] = {}
+        # The log is read backwards, so this holds the smallest size that each file gets after the current change.
+        smallest_sizes: dict[Content, int] = {}
         for change in reversed(self.changes):
             if isinstance(change, Resize):
                 size_bytes = change.size_bytes
-                smallest[change.content] = min(smallest.get(change.content, size_bytes), size_bytes)
+                smallest_sizes[change.content] = min(
+                    smallest_sizes.get(change.content, size_bytes), size_bytes
+                )
             elif isinstance(change, Write):
                 change.size_follows = 0
-                if change.content in smallest:
-                    change.size_after = min(change.size_after, smallest[change.content])
+                if change.content in smallest_sizes:
+                    change.size_after = min(change.size_after, smallest_sizes[change.content])
                     change.sectors = cut_off(change.sectors, change.size_after)
-        self.changes = [it for it in self.changes if isinstance(it, Write) and it.offset < it.size_after]
+        self.changes = [
+            change
+            for change in self.changes
+            if isinstance(change, Write) and change.offset < change.size_after
+        ]
 
 
 def read_sectors(content: Content, numbers: range) -> list[bytes]:
     """Return these sectors of a file, with zeros beyond its end."""
     size_bytes = len(numbers) * SECTOR_BYTES
     data = os.pread(content.fd, size_bytes, numbers.start * SECTOR_BYTES).ljust(size_bytes, b"\0")
-    return [data[at : at + SECTOR_BYTES] for at in range(0, size_bytes, SECTOR_BYTES)]
+    return [data[offset : offset + SECTOR_BYTES] for offset in range(0, size_bytes, SECTOR_BYTES)]
 
 
 def cut_off(sectors: dict[int, bytes], size_bytes: int) -> dict[int, bytes]:
@@ -131,15 +168,26 @@ def cut_off(sectors: dict[int, bytes], size_bytes: int) -> dict[int, bytes]:
     }
 
 
-def _call(step: Step) -> str:
+def _operation_of(step: Step) -> str:
+    """Return the name of a step's operation, such as `rename`."""
+    if isinstance(step, Xattr):
+        return "removexattr" if step.value is None else "setxattr"
+    if len(step) > 1:
+        return "rename"
+    _, _, node = step[0]
+    return "remove" if node is None else "create"
+
+
+def _describe_step(step: Step) -> str:
     """Describe a step as a call, such as `rename a to b`. Call this before the step is applied."""
     if isinstance(step, Xattr):
         path = step.node.parent.path_of(step.node.name) if step.node.parent else b"."
-        return f"{'removexattr' if step.value is None else 'setxattr'} {_shown(path)} ({_shown(step.name)})"
-    paths = [_shown(folder.path_of(name)) for folder, name, _ in step]
-    verb = "rename" if len(step) > 1 else "remove" if step[0][2] is None else "create"
-    return f"{verb} {' to '.join(paths)}"
+        return f"{_operation_of(step)} {_printable(path)} ({_printable(step.name)})"
+    paths = [_printable(folder.path_of(name)) for folder, name, _ in step]
+    return f"{_operation_of(step)} {' to '.join(paths)}"
 
 
-def _shown(name: bytes) -> str:
-    return "".join(c if c.isprintable() else "?" for c in name.decode(errors="replace"))
+def _printable(name: bytes) -> str:
+    return "".join(
+        character if character.isprintable() else "?" for character in name.decode(errors="replace")
+    )

@@ -10,7 +10,8 @@ from crosswind.clusters.disks.fuse.protocol import Op, Set
 from crosswind.clusters.disks.kinds import Kinds, kind_of
 from crosswind.clusters.disks.node import UNNAMED, Node
 
-# {request: its call, and where the name of its file begins; None: the request is about the node itself}
+# {request: (its operation, the offset of the file's name in its body)}. The offset is None for a request that is about
+# the node itself.
 CALLS: dict[int, tuple[str, int | None]] = {
     Op.WRITE: ("write", None),
     Op.FSYNC: ("sync", None),
@@ -38,16 +39,22 @@ def name_call(op: int, node: Node, body: memoryview, kinds: Kinds) -> str | None
 
     `op` must be a key of CALLS.
     """
-    if op == Op.WRITE and protocol.WRITE.unpack_from(body)[3] & protocol.FROM_CACHE:
-        return None  # the kernel writes mapped pages back, which it also does for a killed program
-    if op == Op.SETATTR and not protocol.SETATTR.unpack_from(body)[0] & Set.SIZE:
-        return None
+    if op == Op.WRITE:
+        _, _, _, write_flags, _, _, _ = protocol.WRITE.unpack_from(body)
+        if write_flags & protocol.FROM_CACHE:
+            return None  # The kernel writes mapped pages back, which it also does for a killed program.
+    if op == Op.SETATTR:
+        changed_attributes = protocol.SETATTR.unpack_from(body)[0]
+        if not changed_attributes & Set.SIZE:
+            return None
     if op in (Op.SETXATTR, Op.REMOVEXATTR) and not xattrs.is_supported(op, body):
         return None
-    call, name_at = CALLS[op]
+
+    # Collect the patterns of the path's parts, from the file up to the root.
+    operation, name_offset = CALLS[op]
     parts = [kind_of(UNNAMED)] if op == Op.TMPFILE else []
-    if name_at is not None:
-        name = protocol.names(body[name_at:])[0]
+    if name_offset is not None:  # `node` is the directory of the named file.
+        name = protocol.names(body[name_offset:])[0]
         if op == Op.CREATE:
             temporary = is_mkstemp(body)
         else:
@@ -56,7 +63,7 @@ def name_call(op: int, node: Node, body: memoryview, kinds: Kinds) -> str | None
     while node.parent is not None:
         parts.append(kind_of(node.name, temporary=node.name == node.temporary_name))
         node = node.parent
-    return f"{call} {kinds.path(parts[::-1])}"
+    return f"{operation} {kinds.path(parts[::-1])}"
 
 
 def is_mkstemp(create: memoryview) -> bool:

@@ -71,19 +71,21 @@ class Helped:
             raise ClusterError(f"{HELPER} is not installed; to install it: apt-get install fuse3")
 
     def mount(self, directory: Path) -> int:
-        ours, theirs = socket.socketpair()
-        with ours, theirs:
-            env = {**os.environ, "_FUSE_COMMFD": str(theirs.fileno())}
+        # fusermount3 opens the device, and sends its descriptor through the socket that _FUSE_COMMFD names.
+        our_socket, helper_socket = socket.socketpair()
+        with our_socket, helper_socket:
+            env = {**os.environ, "_FUSE_COMMFD": str(helper_socket.fileno())}
             options = f"default_permissions,subtype={KIND.partition('.')[2]},fsname=crosswind"
             try:
-                _run(HELPER, "-o", options, "--", str(directory), env=env, pass_fds=[theirs.fileno()])
+                _run(HELPER, "-o", options, "--", str(directory), env=env, pass_fds=[helper_socket.fileno()])
             except ClusterError as error:
                 if "Permission denied" in str(error):
                     raise ClusterError(f"{error}; {CONFINED}") from None
                 if "Operation not permitted" in str(error):
                     raise ClusterError(f"{error}; a Docker container needs {IN_DOCKER}") from None
                 raise
-            _, (device, *_), _, _ = socket.recv_fds(ours, 1, 1)
+            _, descriptors, _, _ = socket.recv_fds(our_socket, bufsize=1, maxfds=1)
+        device = descriptors[0]
         os.set_blocking(device, False)
         return device
 
@@ -107,39 +109,43 @@ def find_way(directory: Path, *, private: bool) -> Way:
             f"{DEVICE} is missing, or this user may not open it; as root,"
             f" run `modprobe fuse` and `chmod 666 {DEVICE}`; a Docker container needs {IN_DOCKER}"
         )
+
     is_root = os.geteuid() == 0
-    refused = _refusal(directory, private=private) if private or is_root else "only root mounts by itself"
-    if not refused:
-        return Direct(private=private)
+    if private or is_root:
+        refusal = _try_direct_mount(directory, private=private)
+        if not refusal:
+            return Direct(private=private)
+    else:
+        refusal = "only root mounts by itself"
     if is_root:
         raise ClusterError(
-            f"mounting is not permitted, even for root ({refused}); a Docker container needs {IN_DOCKER}"
+            f"mounting is not permitted, even for root ({refusal}); a Docker container needs {IN_DOCKER}"
         )
     try:
         return Helped()
     except ClusterError as error:
-        raise ClusterError(f"{error} ({refused})") from None
+        raise ClusterError(f"{error} ({refusal})") from None
 
 
-def _refusal(directory: Path, *, private: bool) -> str:
+def _try_direct_mount(directory: Path, *, private: bool) -> str:
     """Try to mount with the Direct backend, and return why that fails, or "" if it works.
 
     The attempt runs in a child process, because a process cannot leave the namespaces again.
     """
-    ours, theirs = os.pipe()
+    reader, writer = os.pipe()
     child = os.fork()
     if child == 0:
         try:
-            way = Direct(private=private)
-            way.mount(directory)
-            way.unmount(directory)
+            backend = Direct(private=private)
+            backend.mount(directory)
+            backend.unmount(directory)
         except OSError as error:
-            os.write(theirs, f"{error.filename}: {error.strerror}".encode())
+            os.write(writer, f"{error.filename}: {error.strerror}".encode())
         finally:
             os._exit(0)
-    os.close(theirs)
-    with open(ours, encoding="utf-8") as said:  # noqa: PTH123 - a descriptor
-        refusal = said.read()
+    os.close(writer)
+    with open(reader, encoding="utf-8") as pipe:  # noqa: PTH123 - a descriptor
+        refusal = pipe.read()
     os.waitpid(child, 0)
     return refusal
 
@@ -153,15 +159,14 @@ def remove_dead(lives: Callable[[Path], bool]) -> list[Path]:
     removed = []
     uid = os.geteuid()
     for line in Path("/proc/self/mounts").read_text(encoding="utf-8").splitlines():
-        _, directory, kind, options, *_ = line.split()
-        path = Path(
-            os.fsdecode(directory.encode().decode("unicode_escape").encode("latin-1"))
-        )  # \\040: a space
+        _, escaped_path, file_system, options, *_ = line.split()
+        # The kernel writes some characters as octal escapes, for example a space as \040.
+        path = Path(os.fsdecode(escaped_path.encode().decode("unicode_escape").encode("latin-1")))
         is_ours = uid == 0 or f",user_id={uid}," in options
-        if kind == KIND and is_ours and not lives(path) and not _is_served(path):
-            way: Way = Direct(private=False) if uid == 0 else Helped()
+        if file_system == KIND and is_ours and not lives(path) and not _is_served(path):
+            backend: Way = Direct(private=False) if uid == 0 else Helped()
             try:
-                way.unmount(path)
+                backend.unmount(path)
             except OSError as error:
                 if error.errno in (errno.EINVAL, errno.ENOENT):  # another process has removed it meanwhile
                     continue
@@ -199,8 +204,8 @@ def needs_user_namespace() -> bool:
 
 
 def _run(*command: str, env: dict[str, str] | None = None, pass_fds: list[int] | None = None) -> None:
-    done = subprocess.run(
+    result = subprocess.run(
         command, env=env, pass_fds=pass_fds or [], capture_output=True, text=True, check=False
     )
-    if done.returncode != 0:
-        raise ClusterError(f"{done.stderr.strip() or ' '.join(command) + ' failed'}")
+    if result.returncode != 0:
+        raise ClusterError(result.stderr.strip() or f"{' '.join(command)} failed")

@@ -163,7 +163,17 @@ def initialised(request: memoryview) -> bytes:
     """Return the answer to INIT."""
     _, minor, readahead, flags = INIT.unpack_from(request)
     return INITIALISED.pack(
-        VERSION, min(minor, MINOR), readahead, flags & WANTED, 64, 48, MOST_BYTES, 1, MOST_BYTES >> 12, 0, 0
+        VERSION,
+        min(minor, MINOR),
+        readahead,
+        flags & WANTED,
+        64,  # the maximum number of requests in the background
+        48,  # the number of such requests from which the file system counts as congested
+        MOST_BYTES,
+        1,  # the granularity of timestamps, in ns
+        MOST_BYTES // 4096,  # the maximum number of pages in a request
+        0,
+        0,
     )
 
 

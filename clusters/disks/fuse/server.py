@@ -11,7 +11,7 @@ import time
 import traceback
 from collections.abc import Callable, Iterable
 from functools import partial
-from typing import Any, Literal
+from typing import Literal
 
 from crosswind.clusters.disks import syncs
 from crosswind.clusters.disks.content import Content
@@ -21,19 +21,19 @@ from crosswind.clusters.disks.fuse import protocol, xattrs
 from crosswind.clusters.disks.fuse.calls import CALLS, is_mkstemp, name_call
 from crosswind.clusters.disks.fuse.protocol import Op, Set, Unsupported
 from crosswind.clusters.disks.kinds import Kinds
-from crosswind.clusters.disks.node import Node
+from crosswind.clusters.disks.node import ATIME, CTIME, MTIME, Node
 from crosswind.clusters.disks.points import Held, Points
 from crosswind.clusters.disks.tree import Tree
 
 Harm = Literal["", "slow", "fail", "full"]
 
 _SYNCS = frozenset({Op.FSYNC, Op.FSYNCDIR, Op.SYNCFS})
-# What needs room on the disk.
+# The requests that need space on the disk.
 _GROWS = frozenset(
     {Op.WRITE, Op.FALLOCATE, Op.CREATE, Op.MKNOD, Op.MKDIR, Op.SYMLINK, Op.TMPFILE, Op.SETXATTR}
 )
-# What a harmed disk does to each request: the error, or 0: answer late.
-_HARMS: dict[Harm, tuple[int, frozenset[Op]]] = {
+# {fault: (errno, the requests that it affects)}. With an errno of 0, these requests succeed but are answered late.
+_FAULT_EFFECTS: dict[Harm, tuple[int, frozenset[Op]]] = {
     "": (0, frozenset()),
     "slow": (0, _SYNCS | {Op.WRITE}),
     "fail": (
@@ -43,9 +43,10 @@ _HARMS: dict[Harm, tuple[int, frozenset[Op]]] = {
     "full": (errno.ENOSPC, _GROWS),
 }
 _UNANSWERED = (Op.FORGET, Op.BATCH_FORGET, Op.INTERRUPT)
-# What tells a program nothing about the files.
-_BLIND = (Op.GETATTR, Op.STATFS)
+# The requests that tell a program nothing about the files.
+_REVEAL_NOTHING = (Op.GETATTR, Op.STATFS)
 _BUFFER_BYTES = protocol.MOST_BYTES + 65536
+_MAX_NAME_BYTES = 255
 # The request's user and group.
 Who = tuple[int, int]
 
@@ -57,6 +58,7 @@ class Server:
     watched: the damaged part of a file. The server records whether a program reads or writes that part
     lacked:  the unsupported features that programs have asked for
     is_used: whether a program has read or changed the files since they were mounted
+    how:     the current fault, or "" for none
     hears_syncs: whether sync() and syncfs() are passed on to this disk (syncs.py)
     """
 
@@ -69,18 +71,20 @@ class Server:
         self.points = Points()
         self._kinds = Kinds()
         self.lock = threading.Lock()  # while it is held, no request changes the tree
-        self._nodes: dict[int, Node] = {}
+        self._nodes: dict[int, Node] = {}  # The nodes to which the kernel holds references, by their id.
+        # {handle of an open directory: (name, node id, mode) of each entry}
         self._listings: dict[int, list[tuple[bytes, int, int]]] = {}
         self.how: Harm = ""
-        self._harmed = 0
+        self._affected_requests = 0
         self._delay_s = 0.0
-        self._changed = threading.Event()  # set when slow requests must wait no longer
+        self._fault_changed = threading.Event()  # set when slow requests must wait no longer
         self.watched: Flipped | Cut | None = None
-        self._answers: dict[int, Callable[[Node, memoryview, Who], bytes]] = {
+        # A handler gets the node that the request is about, the request's body and the caller. It returns the reply.
+        self._handlers: dict[int, Callable[[Node, memoryview, Who], bytes]] = {
             Op.LOOKUP: self._lookup,
-            Op.GETATTR: lambda node, body, who: _attributes_for(node),
+            Op.GETATTR: lambda node, body, caller: _attributes_for(node),
             Op.SETATTR: self._set_attributes,
-            Op.READLINK: lambda node, body, who: node.target,
+            Op.READLINK: lambda node, body, caller: node.target,
             Op.SYMLINK: self._symlink,
             Op.MKNOD: self._mknod,
             Op.MKDIR: self._mkdir,
@@ -91,21 +95,21 @@ class Server:
             Op.READ: self._read,
             Op.WRITE: self._write,
             Op.STATFS: self._statfs,
-            Op.RELEASE: lambda node, body, who: b"",
+            Op.RELEASE: lambda node, body, caller: b"",
             Op.FSYNC: self._sync,
             Op.OPENDIR: self._open_directory,
             Op.READDIR: self._read_directory,
             Op.RELEASEDIR: self._close_directory,
             Op.FSYNCDIR: self._sync,
             Op.CREATE: self._create,
-            Op.DESTROY: lambda node, body, who: b"",
+            Op.DESTROY: lambda node, body, caller: b"",
             Op.FALLOCATE: self._allocate,
             Op.RENAME2: self._rename2,
             Op.TMPFILE: self._create_unnamed,
-            Op.SETXATTR: lambda node, body, who: xattrs.write(self.tree, node, body),
-            Op.GETXATTR: lambda node, body, who: xattrs.read(node, body),
-            Op.LISTXATTR: lambda node, body, who: xattrs.names(node, body),
-            Op.REMOVEXATTR: lambda node, body, who: xattrs.remove(self.tree, node, body),
+            Op.SETXATTR: lambda node, body, caller: xattrs.write(self.tree, node, body),
+            Op.GETXATTR: lambda node, body, caller: xattrs.read(node, body),
+            Op.LISTXATTR: lambda node, body, caller: xattrs.names(node, body),
+            Op.REMOVEXATTR: lambda node, body, caller: xattrs.remove(self.tree, node, body),
             Op.IOCTL: _ioctl,
             Op.SYNCFS: self._sync_all,
         }
@@ -119,6 +123,7 @@ class Server:
         poll.register(stop, select.POLLIN)
         buffer = bytearray(_BUFFER_BYTES)
         view = memoryview(buffer)
+
         while True:
             try:
                 length = os.readv(device, [buffer])
@@ -127,7 +132,7 @@ class Server:
                     return
                 continue
             except OSError as error:
-                if error.errno in (errno.ENODEV, errno.ECONNABORTED):
+                if error.errno in (errno.ENODEV, errno.ECONNABORTED):  # the file system was unmounted
                     return
                 if error.errno in (errno.ENOENT, errno.EINTR):  # the request was interrupted
                     continue
@@ -146,100 +151,126 @@ class Server:
     def harm(self, how: Harm, delay_s: float = 0.0) -> int:
         """Set the disk's fault: "slow", "fail", "full", or "" for none. Return how many requests the old fault hit."""
         with self.lock:
-            harmed = self._harmed
-            self._harmed = 0
+            affected_requests = self._affected_requests
+            self._affected_requests = 0
             self.how = how
             self._delay_s = delay_s
         self._release_slow()
-        return harmed
+        return affected_requests
 
     def _release_slow(self) -> None:
-        changed = self._changed
-        self._changed = threading.Event()
-        changed.set()
+        """Wake the requests that the `slow` fault delays. Later requests wait for a new event."""
+        old_event = self._fault_changed
+        self._fault_changed = threading.Event()
+        old_event.set()
 
     def _handle(self, device: int, request: memoryview) -> None:
-        _, op, number, of, uid, gid, thread, _ = protocol.HEADER.unpack_from(request)
+        """Answer one request from the kernel, or hold it back if the disk is blocked at a crash point."""
+        _, op, request_id, node_id, uid, gid, thread, _ = protocol.HEADER.unpack_from(request)
         body = request[protocol.HEADER.size :]
-        told = xattrs.name_in(op, body) if op == Op.SETXATTR else b""
-        if told == syncs.SYNC:
+
+        # syncs.py sends its two messages by setting extended attributes with reserved names.
+        xattr_name = xattrs.name_in(op, body) if op == Op.SETXATTR else b""
+        if xattr_name == syncs.SYNC:
             op = Op.SYNCFS
-        if told == syncs.LISTENING:
+        if xattr_name == syncs.LISTENING:
             self.hears_syncs = True
-            _answer(device, number, b"")
-        elif op in _UNANSWERED:
-            self._forget(op, of, body)
-        elif op == Op.INIT:
-            _answer(device, number, protocol.initialised(body))
-        else:
-            self.is_used |= op not in _BLIND
-
-            def hold() -> Held:
-                later = partial(self._carry_out, device, number, op, of, memoryview(bytes(body)), (uid, gid))
-                return Held(thread, later, partial(_answer, device, number, errno.EIO))
-
-            node = self._nodes.get(of) if op in CALLS and not self.is_off else None
-            call = name_call(op, node, body, self._kinds) if node else None
-            if call is None or not self.points.holds(call, hold):
-                self._carry_out(device, number, op, of, body, (uid, gid))
-
-    def _carry_out(self, device: int, number: int, op: int, of: int, body: memoryview, who: Who) -> None:
-        error, affected = _HARMS[self.how]
-        if op not in affected or self.is_off:
-            _answer(device, number, self._act(op, of, body, who))
+            _answer(device, request_id, b"")
             return
-        self._harmed += 1
-        if error == 0:
-            # The disk is slow, not the kernel's cache: other files' requests go on meanwhile.
-            late = (self._changed, self._delay_s, device, number, op, of, bytes(body), who)
-            threading.Thread(target=self._later, args=late, daemon=True).start()
-        else:
-            _answer(device, number, error)
+        if op in _UNANSWERED:
+            self._forget(op, node_id, body)
+            return
+        if op == Op.INIT:
+            _answer(device, request_id, protocol.initialised(body))
+            return
 
-    def _later(
-        self, changed: threading.Event, delay_s: float, device: int, number: int, op: int, *request: Any
+        if op not in _REVEAL_NOTHING:
+            self.is_used = True
+
+        def hold() -> Held:
+            # The next request overwrites the buffer, so a request that waits needs a copy of its body.
+            body_copy = memoryview(bytes(body))
+            carry_out = partial(self._carry_out, device, request_id, op, node_id, body_copy, (uid, gid))
+            refuse = partial(_answer, device, request_id, errno.EIO)
+            return Held(thread, carry_out, refuse)
+
+        # Only the requests in CALLS can be crash points.
+        node = self._nodes.get(node_id) if op in CALLS and not self.is_off else None
+        call = name_call(op, node, body, self._kinds) if node else None
+        if call is None or not self.points.holds(call, hold):
+            self._carry_out(device, request_id, op, node_id, body, (uid, gid))
+
+    def _carry_out(
+        self, device: int, request_id: int, op: int, node_id: int, body: memoryview, caller: Who
     ) -> None:
-        changed.wait(delay_s)
-        of, body, who = request
-        _answer(device, number, self._act(op, of, memoryview(body), who))
+        """Execute and answer a request, unless the current fault delays it or makes it fail."""
+        error, affected_ops = _FAULT_EFFECTS[self.how]
+        if op not in affected_ops or self.is_off:
+            _answer(device, request_id, self._execute(op, node_id, body, caller))
+            return
+        self._affected_requests += 1
+        if error == 0:
+            # The request waits in its own thread, so that the requests for other files go on meanwhile.
+            execute = partial(self._execute, op, node_id, memoryview(bytes(body)), caller)
+            arguments = (self._fault_changed, self._delay_s, device, request_id, execute)
+            threading.Thread(target=self._answer_late, args=arguments, daemon=True).start()
+        else:
+            _answer(device, request_id, error)
 
-    def _act(self, op: int, of: int, body: memoryview, who: Who) -> bytes | int:
+    def _answer_late(
+        self,
+        fault_changed: threading.Event,
+        delay_s: float,
+        device: int,
+        request_id: int,
+        execute: Callable[[], bytes | int],
+    ) -> None:
+        """Execute and answer a request after a delay, which ends early if the fault changes."""
+        fault_changed.wait(delay_s)
+        _answer(device, request_id, execute())
+
+    def _execute(self, op: int, node_id: int, body: memoryview, caller: Who) -> bytes | int:
         """Handle one request, and return its answer or an errno."""
-        act = self._answers.get(op)
-        if act is None:
-            return errno.ENOSYS  # the kernel does not ask again, and does without
+        handler = self._handlers.get(op)
+        if handler is None:
+            return (
+                errno.ENOSYS
+            )  # The kernel then manages without this kind of request, and does not send it again.
         with self.lock:
             if self.is_off:
                 return errno.EIO
             try:
-                return act(self._nodes[of], body, who)
+                return handler(self._nodes[node_id], body, caller)
             except OSError as error:
                 if isinstance(error, Unsupported):
                     self.lacked.add(str(error.strerror))
                 return error.errno or errno.EIO
             except Exception:
+                # This is a bug in the disk. The daemon reports it in its reply to the next command.
                 self.bug = traceback.format_exc()
                 self.is_off = True
                 return errno.EIO
 
-    def _forget(self, op: int, of: int, body: memoryview) -> None:
+    def _forget(self, op: int, node_id: int, body: memoryview) -> None:
         """Handle a FORGET request: drop the nodes to which the kernel no longer holds a reference."""
-        forgotten: Iterable[tuple[int, int]] = ()
+        forgotten: Iterable[tuple[int, int]] = ()  # (node id, number of dropped references)
         if op == Op.FORGET:
-            forgotten = [(of, *protocol.FORGET.unpack_from(body))]
+            (lookups,) = protocol.FORGET.unpack_from(body)
+            forgotten = [(node_id, lookups)]
         elif op == Op.BATCH_FORGET:
             forgotten = protocol.FORGET_ONE.iter_unpack(body[protocol.BATCH_FORGET.size :])
         with self.lock:
-            for number, lookups in forgotten:
-                node = self._nodes.get(number)
+            for forgotten_id, lookups in forgotten:
+                node = self._nodes.get(forgotten_id)
                 if node is not None:
                     node.lookups -= lookups
-                    if node.lookups <= 0 and number != protocol.ROOT:
-                        del self._nodes[number]
+                    if node.lookups <= 0 and forgotten_id != protocol.ROOT:
+                        del self._nodes[forgotten_id]
 
     # Names.
 
-    def _entry(self, node: Node) -> bytes:
+    def _entry_reply(self, node: Node) -> bytes:
+        """Return the reply that tells the kernel about a node, and count the kernel's new reference to it."""
         if node.number not in self._nodes:
             self._nodes[node.number] = node
             node.lookups = 0
@@ -247,132 +278,143 @@ class Server:
         forever = protocol.FOREVER_S
         return protocol.ENTRY.pack(node.number, 0, forever, forever, 0, 0) + _attributes(node)
 
-    def _lookup(self, folder: Node, body: memoryview, who: Who) -> bytes:
-        return self._entry(_find(folder, bytes(body[:-1])))
+    def _lookup(self, folder: Node, body: memoryview, caller: Who) -> bytes:
+        return self._entry_reply(_find(folder, bytes(body[:-1])))
 
-    def _mknod(self, folder: Node, body: memoryview, who: Who) -> bytes:
+    def _mknod(self, folder: Node, body: memoryview, caller: Who) -> bytes:
         mode, device, _, _ = protocol.MKNOD.unpack_from(body)
         (name,) = protocol.names(body[protocol.MKNOD.size :])
-        return self._entry(self.tree.make(folder, name, mode, *who, device))
+        return self._entry_reply(self.tree.make(folder, name, mode, *caller, device))
 
-    def _mkdir(self, folder: Node, body: memoryview, who: Who) -> bytes:
+    def _mkdir(self, folder: Node, body: memoryview, caller: Who) -> bytes:
         mode, _ = protocol.MKDIR.unpack_from(body)
         (name,) = protocol.names(body[protocol.MKDIR.size :])
-        return self._entry(self.tree.make(folder, name, stat.S_IFDIR | mode, *who))
+        return self._entry_reply(self.tree.make(folder, name, stat.S_IFDIR | mode, *caller))
 
-    def _create(self, folder: Node, body: memoryview, who: Who) -> bytes:
+    def _create(self, folder: Node, body: memoryview, caller: Who) -> bytes:
         _, mode, _, _ = protocol.CREATE.unpack_from(body)
         (name,) = protocol.names(body[protocol.CREATE.size :])
-        made = self.tree.make(folder, name, stat.S_IFREG | stat.S_IMODE(mode), *who)
-        made.temporary_name = name if is_mkstemp(body) else b""
-        return self._entry(made) + protocol.OPENED.pack(0, 0, 0)
+        node = self.tree.make(folder, name, stat.S_IFREG | stat.S_IMODE(mode), *caller)
+        node.temporary_name = name if is_mkstemp(body) else b""
+        return self._entry_reply(node) + protocol.OPENED.pack(0, 0, 0)
 
-    def _create_unnamed(self, folder: Node, body: memoryview, who: Who) -> bytes:
+    def _create_unnamed(self, folder: Node, body: memoryview, caller: Who) -> bytes:
         _, mode, _, _ = protocol.CREATE.unpack_from(body)
-        made = self.tree.make_unnamed(folder, stat.S_IFREG | stat.S_IMODE(mode), *who)
-        return self._entry(made) + protocol.OPENED.pack(0, 0, 0)
+        node = self.tree.make_unnamed(folder, stat.S_IFREG | stat.S_IMODE(mode), *caller)
+        return self._entry_reply(node) + protocol.OPENED.pack(0, 0, 0)
 
-    def _symlink(self, folder: Node, body: memoryview, who: Who) -> bytes:
+    def _symlink(self, folder: Node, body: memoryview, caller: Who) -> bytes:
         name, target = protocol.names(body)
-        made = self.tree.make(folder, name, stat.S_IFLNK | 0o777, *who)
-        made.target = target
-        return self._entry(made)
+        node = self.tree.make(folder, name, stat.S_IFLNK | 0o777, *caller)
+        node.target = target
+        return self._entry_reply(node)
 
-    def _link(self, folder: Node, body: memoryview, who: Who) -> bytes:
+    def _link(self, folder: Node, body: memoryview, caller: Who) -> bytes:
         node = self._nodes[protocol.LINK.unpack_from(body)[0]]
         (name,) = protocol.names(body[protocol.LINK.size :])
         if name in folder.entries:
             raise FileExistsError(errno.EEXIST, "")
         self.tree.change((folder, name, node))
-        return self._entry(node)
+        return self._entry_reply(node)
 
-    def _remove(self, folder: Node, body: memoryview, who: Who) -> bytes:
+    def _remove(self, folder: Node, body: memoryview, caller: Who) -> bytes:
         name = bytes(body[:-1])
         if _find(folder, name).entries:
             raise OSError(errno.ENOTEMPTY, "")
         self.tree.change((folder, name, None))
         return b""
 
-    def _rename(self, folder: Node, body: memoryview, who: Who) -> bytes:
-        (into,) = protocol.RENAME.unpack_from(body)
-        return self._move(folder, self._nodes[into], 0, *protocol.names(body[protocol.RENAME.size :]))
+    def _rename(self, folder: Node, body: memoryview, caller: Who) -> bytes:
+        (new_folder_id,) = protocol.RENAME.unpack_from(body)
+        return self._move(
+            folder, self._nodes[new_folder_id], 0, *protocol.names(body[protocol.RENAME.size :])
+        )
 
-    def _rename2(self, folder: Node, body: memoryview, who: Who) -> bytes:
-        into, flags, _ = protocol.RENAME2.unpack_from(body)
-        return self._move(folder, self._nodes[into], flags, *protocol.names(body[protocol.RENAME2.size :]))
+    def _rename2(self, folder: Node, body: memoryview, caller: Who) -> bytes:
+        new_folder_id, flags, _ = protocol.RENAME2.unpack_from(body)
+        return self._move(
+            folder, self._nodes[new_folder_id], flags, *protocol.names(body[protocol.RENAME2.size :])
+        )
 
-    def _move(self, folder: Node, into: Node, flags: int, old: bytes, new: bytes) -> bytes:
-        node = _find(folder, old)
-        there = into.entries.get(new)
+    def _move(self, folder: Node, new_folder: Node, flags: int, old_name: bytes, new_name: bytes) -> bytes:
+        """Rename an entry, with the flags of renameat2."""
+        node = _find(folder, old_name)
+        existing_node = new_folder.entries.get(new_name)
         if flags == protocol.EXCHANGE:
-            self.tree.change((folder, old, _find(into, new)), (into, new, node))
+            self.tree.change((folder, old_name, _find(new_folder, new_name)), (new_folder, new_name, node))
         elif flags not in (0, protocol.NO_REPLACE):
             raise Unsupported("RENAME_WHITEOUT", errno.EINVAL)
-        elif there is not None and flags:
+        elif existing_node is not None and flags == protocol.NO_REPLACE:
             raise FileExistsError(errno.EEXIST, "")
-        elif there is not None and there.entries:
+        elif existing_node is not None and existing_node.entries:
             raise OSError(errno.ENOTEMPTY, "")
-        elif there is not node:
-            self.tree.change((folder, old, None), (into, new, node))
+        elif existing_node is not node:
+            self.tree.change((folder, old_name, None), (new_folder, new_name, node))
         return b""
 
     # Directories are read from a copy, so that a program may remove files while it reads.
 
-    def _open_directory(self, folder: Node, body: memoryview, who: Who) -> bytes:
+    def _open_directory(self, folder: Node, body: memoryview, caller: Who) -> bytes:
         handle = max(self._listings, default=0) + 1
         self._listings[handle] = []
         return protocol.OPENED.pack(handle, 0, 0)
 
-    def _read_directory(self, folder: Node, body: memoryview, who: Who) -> bytes:
+    def _read_directory(self, folder: Node, body: memoryview, caller: Who) -> bytes:
+        """Return as many entries as fit into the kernel's buffer. An offset is an index into the listing."""
         handle, offset, size_bytes = protocol.READ.unpack_from(body)
         if offset == 0:
-            here = (folder.number, stat.S_IFDIR)
-            self._listings[handle] = [(b".", *here), (b"..", *here)] + [
-                (name, node.number, node.mode) for name, node in folder.entries.items()
-            ]
-        said = bytearray()
-        for following, (name, number, mode) in enumerate(self._listings[handle][offset:], offset + 1):
-            entry = protocol.DIRENT.pack(number, following, len(name), stat.S_IFMT(mode) >> 12) + name
-            entry += bytes(-len(entry) % 8)
-            if len(said) + len(entry) > size_bytes:
-                break
-            said += entry
-        return bytes(said)
+            listing = [(b".", folder.number, stat.S_IFDIR), (b"..", folder.number, stat.S_IFDIR)]
+            listing += [(name, node.number, node.mode) for name, node in folder.entries.items()]
+            self._listings[handle] = listing
 
-    def _close_directory(self, folder: Node, body: memoryview, who: Who) -> bytes:
-        self._listings.pop(protocol.READ.unpack_from(body)[0], None)
+        reply = bytearray()
+        for next_offset, (name, node_id, mode) in enumerate(self._listings[handle][offset:], offset + 1):
+            file_type = stat.S_IFMT(mode) >> 12  # as in `d_type` of readdir(3)
+            entry = protocol.DIRENT.pack(node_id, next_offset, len(name), file_type) + name
+            entry += bytes(-len(entry) % 8)  # Each entry is padded to a multiple of 8 bytes.
+            if len(reply) + len(entry) > size_bytes:
+                break
+            reply += entry
+        return bytes(reply)
+
+    def _close_directory(self, folder: Node, body: memoryview, caller: Who) -> bytes:
+        handle, _, _ = protocol.READ.unpack_from(body)
+        self._listings.pop(handle, None)
         return b""
 
     # Files.
 
-    def _set_attributes(self, node: Node, body: memoryview, who: Who) -> bytes:
-        which, _, _, size_bytes, _, *times, mode, _, uid, gid, _ = protocol.SETATTR.unpack_from(body)
+    def _set_attributes(self, node: Node, body: memoryview, caller: Who) -> bytes:
+        """Handle truncate, chmod, chown and utimes. The request's flags say which of its fields are valid."""
+        flags, _, _, size_bytes, _, *times, mode, _, uid, gid, _ = protocol.SETATTR.unpack_from(body)
+        atime_s, mtime_s, _, atime_ns, mtime_ns, _ = times
         now_ns = time.time_ns()
-        if which & Set.SIZE and node.content is not None:
+        if flags & Set.SIZE and node.content is not None:
             self.tree.resize(node.content, size_bytes)
-            node.times_ns[1] = now_ns
-        if which & Set.DROP_PRIVILEGES:
+            node.times_ns[MTIME] = now_ns
+        if flags & Set.DROP_PRIVILEGES:
             _drop_privileges(node)
-        if which & Set.MODE:
+        if flags & Set.MODE:
             node.mode = stat.S_IFMT(node.mode) | stat.S_IMODE(mode)
-        if which & Set.UID:
+        if flags & Set.UID:
             node.uid = uid
-        if which & Set.GID:
+        if flags & Set.GID:
             node.gid = gid
-        for place, given, now in ((0, Set.ATIME, Set.ATIME_NOW), (1, Set.MTIME, Set.MTIME_NOW)):
-            if which & given:
-                node.times_ns[place] = now_ns if which & now else times[place] * 10**9 + times[place + 3]
-        node.times_ns[2] = now_ns
+        if flags & Set.ATIME:
+            node.times_ns[ATIME] = now_ns if flags & Set.ATIME_NOW else atime_s * 10**9 + atime_ns
+        if flags & Set.MTIME:
+            node.times_ns[MTIME] = now_ns if flags & Set.MTIME_NOW else mtime_s * 10**9 + mtime_ns
+        node.times_ns[CTIME] = now_ns
         self.tree.changed.add(node)
         return _attributes_for(node)
 
-    def _read(self, node: Node, body: memoryview, who: Who) -> bytes:
+    def _read(self, node: Node, body: memoryview, caller: Who) -> bytes:
         _, offset, size_bytes = protocol.READ.unpack_from(body)
         if self.watched is not None and self.watched.is_in(node, offset, size_bytes):
             self.watched.was_read = True
         return os.pread(_content(node).fd, size_bytes, offset)
 
-    def _write(self, node: Node, body: memoryview, who: Who) -> bytes:
+    def _write(self, node: Node, body: memoryview, caller: Who) -> bytes:
         _, offset, size_bytes, flags, _, _, _ = protocol.WRITE.unpack_from(body)
         if flags & protocol.DROP_PRIVILEGES:
             _drop_privileges(node)
@@ -383,7 +425,7 @@ class Server:
         self.tree.touch(node)
         return protocol.WRITTEN.pack(written, 0)
 
-    def _allocate(self, node: Node, body: memoryview, who: Who) -> bytes:
+    def _allocate(self, node: Node, body: memoryview, caller: Who) -> bytes:
         _, offset, length, mode, _ = protocol.FALLOCATE.unpack_from(body)
         if mode & ~(protocol.KEEP_SIZE | protocol.PUNCH_HOLE | protocol.ZERO_RANGE):
             raise Unsupported(f"fallocate with mode {mode:#x}")
@@ -395,20 +437,27 @@ class Server:
         self.tree.touch(node)
         return b""
 
-    def _sync(self, node: Node, body: memoryview, who: Who) -> bytes:
+    def _sync(self, node: Node, body: memoryview, caller: Who) -> bytes:
         _, flags = protocol.FSYNC.unpack_from(body)
         self.tree.sync(node, only_data=bool(flags & protocol.DATA_ONLY))
         return b""
 
-    def _sync_all(self, node: Node, body: memoryview, who: Who) -> bytes:
+    def _sync_all(self, node: Node, body: memoryview, caller: Who) -> bytes:
         self.tree.sync_all()
         return b""
 
-    def _statfs(self, node: Node, body: memoryview, who: Who) -> bytes:
-        room = os.statvfs(self.tree.store)
-        free = 0 if self.how == "full" else room.f_bavail
+    def _statfs(self, node: Node, body: memoryview, caller: Who) -> bytes:
+        host = os.statvfs(self.tree.store)
+        free_blocks = 0 if self.how == "full" else host.f_bavail
         return protocol.STATFS.pack(
-            room.f_blocks, free, free, room.f_files, room.f_ffree, room.f_bsize, 255, room.f_frsize
+            host.f_blocks,
+            free_blocks,
+            free_blocks,
+            host.f_files,
+            host.f_ffree,
+            host.f_bsize,
+            _MAX_NAME_BYTES,
+            host.f_frsize,
         )
 
 
@@ -419,20 +468,25 @@ def _find(folder: Node, name: bytes) -> Node:
     return node
 
 
-def _ioctl(node: Node, body: memoryview, who: Who) -> bytes:
+def _ioctl(node: Node, body: memoryview, caller: Who) -> bytes:
     """Refuse an ioctl.
 
     Only file system ioctls (type `f`, used by chattr for example) are reported as unsupported features. Other ioctls,
     such as those for terminals, fail on ext4 too.
     """
     _, _, command = protocol.IOCTL.unpack_from(body)
-    if command >> 8 & 0xFF == ord("f"):
+    ioctl_type = (command >> 8) & 0xFF
+    if ioctl_type == ord("f"):
         raise Unsupported(f"ioctl {command:#x}", errno.ENOTTY)
     raise OSError(errno.ENOTTY, "")
 
 
 def _drop_privileges(node: Node) -> None:
-    node.mode &= ~(stat.S_ISUID | (stat.S_ISGID if node.mode & stat.S_IXGRP else 0))
+    """Clear the setuid bit, and also the setgid bit if the group may execute the file."""
+    privileges = stat.S_ISUID
+    if node.mode & stat.S_IXGRP:
+        privileges |= stat.S_ISGID
+    node.mode &= ~privileges
 
 
 def _content(node: Node) -> Content:
@@ -442,21 +496,22 @@ def _content(node: Node) -> Content:
 
 
 def _attributes(node: Node) -> bytes:
+    """Encode a node's attributes for the kernel."""
     size_bytes = node.size_bytes
     times = node.times_ns
     return protocol.ATTRIBUTES.pack(
         node.number,
         size_bytes,
-        -(-size_bytes // 512),
-        *(time_ns // 10**9 for time_ns in times),
-        *(time_ns % 10**9 for time_ns in times),
+        (size_bytes + 511) // 512,  # the number of blocks, which stat(2) counts in units of 512 bytes
+        *(time_ns // 10**9 for time_ns in times),  # the seconds of atime, mtime and ctime
+        *(time_ns % 10**9 for time_ns in times),  # their nanoseconds
         node.mode,
         node.links,
         node.uid,
         node.gid,
         node.device,
-        4096,
-        0,
+        4096,  # the block size
+        0,  # flags
     )
 
 
@@ -464,14 +519,14 @@ def _attributes_for(node: Node) -> bytes:
     return protocol.ATTRIBUTES_FOR.pack(protocol.FOREVER_S, 0, 0) + _attributes(node)
 
 
-def _answer(device: int, number: int, answer: bytes | int) -> None:
-    """Send the reply to request `number` to the kernel. `answer` is the reply's bytes, or an errno."""
+def _answer(device: int, request_id: int, answer: bytes | int) -> None:
+    """Send the reply to a request to the kernel. `answer` is the reply's bytes, or an errno."""
     try:
         if isinstance(answer, int):
-            os.write(device, protocol.ANSWER.pack(protocol.ANSWER.size, -answer, number))
+            os.write(device, protocol.ANSWER.pack(protocol.ANSWER.size, -answer, request_id))
         else:
-            head = protocol.ANSWER.pack(protocol.ANSWER.size + len(answer), 0, number)
-            os.writev(device, [head, answer])
+            header = protocol.ANSWER.pack(protocol.ANSWER.size + len(answer), 0, request_id)
+            os.writev(device, [header, answer])
     except OSError as error:
         # The request was interrupted, or the file system is unmounted.
         if error.errno not in (errno.ENOENT, errno.ENODEV, errno.EBADF):

@@ -10,14 +10,16 @@ from crosswind.clusters.disks.fuse.protocol import Op
 from crosswind.clusters.disks.node import Node
 from crosswind.clusters.disks.tree import Tree
 
-_NAME_AT: dict[int, int] = {
+_NAME_OFFSETS: dict[int, int] = {
     Op.SETXATTR: protocol.SETXATTR.size,
     Op.GETXATTR: protocol.GETXATTR.size,
     Op.REMOVEXATTR: 0,
 }
-# The others, system.*, are access control lists, which change a file's mode and who may use it.
+# The supported namespaces. The other one, system.*, holds access control lists, which change a file's mode and who may
+# use the file.
 _NAMESPACES = (b"user.", b"trusted.", b"security.")
-# A list of this size says no more than a mode. cp and sed set one for each file, and fall back to chmod.
+# An access control list of this size says no more than a mode.
+# cp and sed set such a list on each file, and fall back to chmod.
 _PLAIN_ACL_BYTES = 28
 
 
@@ -28,11 +30,11 @@ def is_supported(op: int, body: memoryview) -> bool:
 def read(node: Node, body: memoryview) -> bytes:
     if not is_supported(Op.GETXATTR, body):
         raise OSError(errno.EOPNOTSUPP, "")
-    return _fitted(_value(node, name_in(Op.GETXATTR, body)), body)
+    return _fit_to_buffer(_value(node, name_in(Op.GETXATTR, body)), body)
 
 
 def names(node: Node, body: memoryview) -> bytes:
-    return _fitted(b"".join(name + b"\0" for name in node.xattrs), body)
+    return _fit_to_buffer(b"".join(name + b"\0" for name in node.xattrs), body)
 
 
 def write(tree: Tree, node: Node, body: memoryview) -> bytes:
@@ -45,21 +47,21 @@ def write(tree: Tree, node: Node, body: memoryview) -> bytes:
     if flags & os.XATTR_CREATE and name in node.xattrs:
         raise FileExistsError(errno.EEXIST, "")
     if flags & os.XATTR_REPLACE:
-        _value(node, name)
+        _value(node, name)  # raises ENODATA if the attribute does not exist
     tree.set_xattr(node, name, bytes(body[len(body) - size_bytes :]))
     return b""
 
 
 def remove(tree: Tree, node: Node, body: memoryview) -> bytes:
     name = name_in(Op.REMOVEXATTR, body)
-    _value(node, name)
+    _value(node, name)  # raises ENODATA if the attribute does not exist
     tree.set_xattr(node, name, None)
     return b""
 
 
 def name_in(op: int, body: memoryview) -> bytes:
     """Return the name of the attribute that a request is about."""
-    return bytes(body[_NAME_AT[op] :]).partition(b"\0")[0]
+    return bytes(body[_NAME_OFFSETS[op] :]).partition(b"\0")[0]
 
 
 def _value(node: Node, name: bytes) -> bytes:
@@ -68,9 +70,9 @@ def _value(node: Node, name: bytes) -> bytes:
     return node.xattrs[name]
 
 
-def _fitted(answer: bytes, body: memoryview) -> bytes:
+def _fit_to_buffer(answer: bytes, body: memoryview) -> bytes:
     """Return the answer, or only its size if the caller's buffer has size 0. Raises ERANGE if it does not fit."""
-    (room,) = protocol.GETXATTR.unpack_from(body)
-    if 0 < room < len(answer):
+    (buffer_bytes,) = protocol.GETXATTR.unpack_from(body)
+    if 0 < buffer_bytes < len(answer):
         raise OSError(errno.ERANGE, "")
-    return answer if room else protocol.GETXATTR.pack(len(answer))
+    return answer if buffer_bytes else protocol.GETXATTR.pack(len(answer))
