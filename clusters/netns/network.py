@@ -39,7 +39,7 @@ SEEN_WITHIN_S = 2.0
 POLL_S = 0.02
 # Long enough for a side container to start, and for pings through the longest delay.
 ANSWERS_WITHIN_S = 60.0
-# A shaper that stands still cuts every link that it serves.
+# A shaper that hangs cuts every link that it serves. It counts as failed if it does not answer within this time.
 STANDS_STILL_S = 10.0
 WATCH_S = 0.5
 # No poll opens a connection between resets that follow each other within this time.
@@ -53,7 +53,9 @@ class Links(ABC):
 
     def __init__(self) -> None:
         self.seen_within_s = SEEN_WITHIN_S  # 0 for callers that cause traffic only after a fault has begun
-        self._of_clients: set[tuple[Pair, str]] = set()  # the faults on their links
+        self._client_faults: set[tuple[Pair, str]] = (
+            set()
+        )  # (link, fault) for the faults on the clients' links
         self._polls: dict[asyncio.Future[None], str] = {}  # {a poll in flight: its node}
         # {node: when it was last polled}, and {node: when its clients' connections were last reset}
         self._polled_s: dict[str, float] = {}
@@ -64,8 +66,8 @@ class Links(ABC):
         """Send a request to the packet shaper, and return the answer. shaper/verbs.py defines the requests."""
 
     async def still_harmed(self) -> list[str]:
-        harmed = await self.ask("harmed")
-        return [f"{link} is still harmed: {', '.join(faults)}" for link, faults in harmed.items()]
+        faults_by_link = await self.ask("harmed")
+        return [f"{link} is still harmed: {', '.join(faults)}" for link, faults in faults_by_link.items()]
 
     async def poll(self, node: str, ask: Callable[[], Awaitable[T]]) -> T | None:
         """Call `ask` to request a node's status for the harness, and return the answer.
@@ -73,47 +75,53 @@ class Links(ABC):
         If the link between the clients and the node has a fault, send nothing and return None. Otherwise the request's
         packets would count as evidence that the fault affected the clients.
         """
-        if reset_s := self._reset_s.get(node):
+        # Wait a moment after a reset. If another reset follows meanwhile, skip this poll.
+        reset_s = self._reset_s.get(node)
+        if reset_s:
             await asyncio.sleep(reset_s + BETWEEN_RESETS_S - time.monotonic())
-        if reset_s != self._reset_s.get(node) or any(node in link for link, _ in self._of_clients):
+        was_reset_again = reset_s != self._reset_s.get(node)
+        if was_reset_again or any(node in link for link, _ in self._client_faults):
             return None
-        done = asyncio.get_running_loop().create_future()
-        self._polls[done] = node
+
+        poll_ended = asyncio.get_running_loop().create_future()
+        self._polls[poll_ended] = node
         try:
             return await ask()
         finally:
-            del self._polls[done]
+            del self._polls[poll_ended]
             self._polled_s[node] = time.monotonic()
-            done.set_result(None)
+            poll_ended.set_result(None)
 
     async def harm(self, links: Sequence[Pair], faults: Mapping[str, Any]) -> None:
         """Start faults on these links, after waiting for the harness' status requests that are in flight on them."""
-        polled = [link for link in links if CLIENTS in link]
-        self._of_clients |= {(link, fault) for link in polled for fault in faults}
-        await self._after_polls({end for link in polled for end in link})
+        client_links = [link for link in links if CLIENTS in link]
+        self._client_faults |= {(link, fault) for link in client_links for fault in faults}
+        await self._wait_for_polls({end for link in client_links for end in link})
         await self.ask("harm", links=list(links), faults=dict(faults))
 
     async def heal(self, links: Sequence[Pair], faults: Collection[str]) -> Facts:
         """End faults on these links, and return the faults' counters."""
         await self.ask("heal", links=list(links), faults=list(faults))
-        self._of_clients -= {(link, fault) for link in links for fault in faults}
+        self._client_faults -= {(link, fault) for link in links for fault in faults}
         return await self.counts(links, faults)
 
     async def counts(self, links: Sequence[Pair], faults: Collection[str]) -> Facts:
         """Return {"a->b": counters} for these links. The counters cover the time since each fault began."""
-        facts = {f"{a}->{b}": {PROOFS[fault]: 0 for fault in faults} for a, b in links}
+        counters = {
+            f"{sender}->{receiver}": {PROOFS[fault]: 0 for fault in faults} for sender, receiver in links
+        }
         for fault in faults:
-            counted = await self.ask("counts", links=list(links), fault=fault)
-            for (a, b), counts in zip(links, counted, strict=True):
-                facts[f"{a}->{b}"] |= counts
-        return facts
+            link_counts = await self.ask("counts", links=list(links), fault=fault)
+            for (sender, receiver), counts in zip(links, link_counts, strict=True):
+                counters[f"{sender}->{receiver}"] |= counts
+        return counters
 
     async def proven(self, links: Sequence[Pair], faults: Mapping[str, Any]) -> Facts:
         """Start faults, and return their counters once each fault has hit a packet, or after `seen_within_s`."""
         await self.harm(links, faults)
 
-        def are_seen(facts: Facts) -> bool:
-            return all(any(counts[PROOFS[fault]] for counts in facts.values()) for fault in faults)
+        def are_seen(counters: Facts) -> bool:
+            return all(any(counts[PROOFS[fault]] for counts in counters.values()) for fault in faults)
 
         return await until(
             lambda: self.counts(links, faults),
@@ -128,22 +136,30 @@ class Links(ABC):
 
         If b is CLIENTS, reset the connections in the node's namespace instead, so that the clients receive a TCP reset.
         """
-        once = {frozenset(link): link for link in reversed(links)}.values()
-        at: dict[str, dict[str, str]] = {}  # {node: {peer: their link}}
-        for a, b in once:
-            node, peer = (a, b) if b == CLIENTS else (b, a)
-            at.setdefault(node, {})[peer] = f"{a}->{b}"
-        polled = [node for node, peers in at.items() if CLIENTS in peers]
-        self._reset_s |= dict.fromkeys(polled, time.monotonic())
-        await self._after_polls(polled)
-        facts = {f"{a}->{b}": {"reset_connections": 0} for a, b in links}
-        for node, peers in at.items():
-            unpolled_s = 0 if node in self._polls.values() else time.monotonic() - self._polled_s.get(node, 0)
-            counts = await self.ask("reset", node=node, peers=list(peers), unpolled_s=unpolled_s)
-            facts |= {peers[peer]: {"reset_connections": count} for peer, count in counts.items()}
-        return facts
+        # A reset ends both directions of a connection, so each pair of ends is handled once, by its first link.
+        distinct_links = {frozenset(link): link for link in reversed(links)}.values()
+        link_names: dict[str, dict[str, str]] = {}  # {node: {peer: the name of their link}}
+        for a, b in distinct_links:
+            if b == CLIENTS:
+                link_names.setdefault(a, {})[b] = f"{a}->{b}"
+            else:
+                link_names.setdefault(b, {})[a] = f"{a}->{b}"
 
-    async def _after_polls(self, nodes: Collection[str]) -> None:
+        # The harness polls the nodes from the clients' host. Its own connections must not count as evidence.
+        polled_nodes = [node for node, peers in link_names.items() if CLIENTS in peers]
+        self._reset_s |= dict.fromkeys(polled_nodes, time.monotonic())
+        await self._wait_for_polls(polled_nodes)
+
+        counters = {f"{a}->{b}": {"reset_connections": 0} for a, b in links}
+        for node, name_by_peer in link_names.items():
+            is_being_polled = node in self._polls.values()
+            unpolled_s = 0 if is_being_polled else time.monotonic() - self._polled_s.get(node, 0)
+            counts = await self.ask("reset", node=node, peers=list(name_by_peer), unpolled_s=unpolled_s)
+            for peer, count in counts.items():
+                counters[name_by_peer[peer]] = {"reset_connections": count}
+        return counters
+
+    async def _wait_for_polls(self, nodes: Collection[str]) -> None:
         if polls := [poll for poll, node in self._polls.items() if node in nodes]:
             await asyncio.wait(polls, timeout=SEEN_WITHIN_S)
 
@@ -185,6 +201,7 @@ class Network(Links):
         )
         assert process.stdin is not None
         process.stdin.write(program)
+
         network = cls(process, ended)
         try:
             await network.ask("configure", seed=seed, delay_ms=delay_ms)
@@ -213,6 +230,7 @@ class Network(Links):
         return await self._pipe.ask(verb, timeout_s=ANSWERS_WITHIN_S, **arguments)
 
     async def _watch(self) -> None:
+        """Send a cheap request regularly, to notice a shaper that hangs."""
         try:
             while True:
                 await asyncio.sleep(WATCH_S)
@@ -221,7 +239,7 @@ class Network(Links):
             self._fail(error)
 
     def _fail(self, error: ClusterError) -> None:
-        if self._watching:
+        if self._watching:  # Otherwise the shaper is still starting, or is being closed.
             self._ended(error)
 
 
@@ -258,12 +276,15 @@ class HasNetwork:
         return await self._shaper.reset(links)
 
     async def lose_replies(self, links: Sequence[Pair], share: float) -> Facts:
-        facts = await self._shaper.proven([(b, a) for a, b in links], {"lose-reply": share})
-        return {f"{a}->{b}": facts[f"{b}->{a}"] for a, b in links}
+        # Replies travel in the opposite direction, so the fault is set on the reversed links.
+        counters = await self._shaper.proven(
+            [(server, caller) for caller, server in links], {"lose-reply": share}
+        )
+        return {f"{caller}->{server}": counters[f"{server}->{caller}"] for caller, server in links}
 
     async def keep_replies(self, links: Sequence[Pair]) -> Facts:
-        facts = await self._shaper.heal([(b, a) for a, b in links], ["lose-reply"])
-        return {f"{a}->{b}": facts[f"{b}->{a}"] for a, b in links}
+        counters = await self._shaper.heal([(server, caller) for caller, server in links], ["lose-reply"])
+        return {f"{caller}->{server}": counters[f"{server}->{caller}"] for caller, server in links}
 
     async def delay_requests(self, links: Sequence[Pair], share: float, max_ms: float) -> Facts:
         return await self._shaper.proven(links, {"delay-request": [share, max_ms]})
@@ -282,8 +303,9 @@ class HasNetwork:
         before = await self._shaper.ask("round_trips_ms", links=list(links))
         await change()
         after = await self._shaper.ask("round_trips_ms", links=list(links))
-        facts = await self._shaper.counts(links, ["delay"])
+        counters = await self._shaper.counts(links, ["delay"])
         return {
-            f"{a}->{b}": {"rtt_before_ms": then, "rtt_ms": now} | facts[f"{a}->{b}"]
-            for (a, b), then, now in zip(links, before, after, strict=True)
+            f"{sender}->{receiver}": {"rtt_before_ms": before_ms, "rtt_ms": after_ms}
+            | counters[f"{sender}->{receiver}"]
+            for (sender, receiver), before_ms, after_ms in zip(links, before, after, strict=True)
         }

@@ -45,13 +45,16 @@ class Host:
         socket.sethostname(self.name)
         overlay({Path("/etc/machine-id"): uuid.uuid5(uuid.NAMESPACE_DNS, self.name).hex + "\n"})
         _show_interfaces()
+
         for directory in filter(os.path.isdir, self.hidden):
             namespaces.mount("tmpfs", directory)
-        needed = [Path(path) for path in (self.directory, sys.prefix, *os.get_exec_path())]
-        for place in (RUN, SHARED_MEMORY):
-            if place.is_dir() and not any(path.is_relative_to(place) for path in needed):
-                _empty(place)
-        _own_tmp(Path(self.tmp))
+        # /run and /dev/shm start empty, unless the node's directory, Python or a folder of PATH is inside them.
+        needed_paths = [Path(path) for path in (self.directory, sys.prefix, *os.get_exec_path())]
+        for volatile_directory in (RUN, SHARED_MEMORY):
+            is_needed = any(path.is_relative_to(volatile_directory) for path in needed_paths)
+            if volatile_directory.is_dir() and not is_needed:
+                _mount_empty(volatile_directory)
+        _mount_private_tmp(Path(self.tmp))
         os.chdir(self.directory)
 
     @staticmethod
@@ -73,7 +76,9 @@ class Host:
 def _show_interfaces() -> None:
     """Make /sys list this host's interfaces, where the kernel allows it. The rest of /sys stays the machine's."""
     with contextlib.suppress(OSError):
-        namespaces.mount("sysfs", TMP, NOSUID | NODEV | NOEXEC)
+        namespaces.mount(
+            "sysfs", TMP, NOSUID | NODEV | NOEXEC
+        )  # /tmp serves only as a temporary mount point.
         try:
             for part in ("class/net", "devices/virtual/net"):
                 namespaces.bind(TMP / part, Path("/sys", part))
@@ -81,46 +86,51 @@ def _show_interfaces() -> None:
             namespaces.unmount(TMP)
 
 
-def _empty(place: Path) -> None:
+def _mount_empty(directory: Path) -> None:
     """Mount a tmpfs over a directory, and create its subfolders again, such as /run/postgresql.
 
     The directory then looks as it does after a boot.
     """
-    with os.scandir(place) as entries:
+    with os.scandir(directory) as entries:
         folders = [entry.path for entry in entries if entry.is_dir(follow_symlinks=False)]
-    resolver = RESOLVER.resolve()  # systemd keeps it in /run
-    servers = resolver.read_bytes() if resolver.is_relative_to(place) and resolver.exists() else None
-    namespaces.mount("tmpfs", place)
+    # systemd keeps resolv.conf in /run. That file must survive.
+    resolver = RESOLVER.resolve()
+    resolver_settings = None
+    if resolver.is_relative_to(directory) and resolver.exists():
+        resolver_settings = resolver.read_bytes()
+
+    namespaces.mount("tmpfs", directory)
     for folder in folders:
         Path(folder).mkdir()
         Path(folder).chmod(0o1777)  # a server that root starts may switch to its own user
-    if servers is not None:
+    if resolver_settings is not None:
         resolver.parent.mkdir(parents=True, exist_ok=True)
-        resolver.write_bytes(servers)
+        resolver.write_bytes(resolver_settings)
 
 
-def _own_tmp(own: Path) -> None:
+def _mount_private_tmp(private_tmp: Path) -> None:
     """Give the host its own /tmp, because servers create sockets and locks with fixed names there.
 
     The files and folders in the machine's /tmp stay visible, because they may belong to the test.
     """
-    own.mkdir(parents=True, exist_ok=True)
-    own.chmod(0o1777)
-    machines = os.open(TMP, os.O_RDONLY)
-    namespaces.bind(own, TMP)
-    with os.scandir(f"/proc/self/fd/{machines}") as entries:
+    private_tmp.mkdir(parents=True, exist_ok=True)
+    private_tmp.chmod(0o1777)
+    machine_tmp_fd = os.open(TMP, os.O_RDONLY)  # This still reaches the machine's /tmp after the next line.
+    namespaces.bind(private_tmp, TMP)
+    with os.scandir(f"/proc/self/fd/{machine_tmp_fd}") as entries:
         for entry in entries:
             with contextlib.suppress(OSError):  # it is gone, or the node has something else of that name
-                _show(entry, TMP / entry.name)
-    os.close(machines)
+                _show_entry(entry, TMP / entry.name)
+    os.close(machine_tmp_fd)
 
 
-def _show(entry: os.DirEntry[str], at: Path) -> None:
+def _show_entry(entry: os.DirEntry[str], target: Path) -> None:
+    """Make an entry of the machine's /tmp appear at `target`. Sockets, locks and pid files are left out."""
     if entry.is_symlink():
-        at.symlink_to(Path(entry).readlink())
+        target.symlink_to(Path(entry).readlink())
     elif entry.is_dir():
-        at.mkdir(exist_ok=True)
-        namespaces.bind(entry.path, at)
-    elif entry.is_file() and at.suffix not in (".lock", ".pid"):
-        at.touch()
-        namespaces.bind(entry.path, at)
+        target.mkdir(exist_ok=True)
+        namespaces.bind(entry.path, target)
+    elif entry.is_file() and target.suffix not in (".lock", ".pid"):
+        target.touch()
+        namespaces.bind(entry.path, target)

@@ -55,7 +55,9 @@ def new_network() -> None:
     """Move this thread into a new network namespace, whose loopback interface is up."""
     namespaces.unshare(namespaces.NETWORK)
     with socket.socket() as any_socket:
-        fcntl.ioctl(any_socket, _SIOCSIFFLAGS, struct.pack("16sH22x", b"lo", _IFF_UP))
+        fcntl.ioctl(
+            any_socket, _SIOCSIFFLAGS, struct.pack("16sH22x", b"lo", _IFF_UP)
+        )  # struct ifreq: name, flags
     for name, value in (
         ("ipv4/ip_unprivileged_port_start", "0"),
         ("ipv6/conf/default/disable_ipv6", "1"),  # link-local addresses would lead around the faults
@@ -68,9 +70,10 @@ def new_network() -> None:
 
 def overlay(files: Mapping[Path, str]) -> None:
     """Replace the content of files in this mount namespace only. Files that do not exist are skipped."""
-    existing = [path for path in files if path.exists()]
+    existing_paths = [path for path in files if path.exists()]
+    # /tmp serves only as a temporary mount point. The bind mounts keep the files alive after it is unmounted.
     namespaces.mount("tmpfs", "/tmp")
-    for path in existing:
+    for path in existing_paths:
         Path("/tmp", path.name).write_text(files[path])
         namespaces.bind(Path("/tmp", path.name), path)
     namespaces.unmount("/tmp")
@@ -86,14 +89,15 @@ def _hosts(addresses: Mapping[str, str]) -> str:
 
 
 def _enter() -> None:
+    """Move this process into new namespaces, in which host names are resolved only through /etc/hosts."""
     namespaces.become_admin()
     namespaces.unshare(namespaces.MOUNTS)
     new_network()
     files = {HOSTS: _hosts({}), Path("/etc/resolv.conf"): "nameserver 127.0.0.1\n"}
     # The machine's resolvers listen on Unix sockets, which a network namespace does not hide.
-    switch = Path("/etc/nsswitch.conf")
-    if switch.exists():
-        files[switch] = re.sub(r"(?m)^hosts:.*", "hosts: files", switch.read_text())
+    nsswitch = Path("/etc/nsswitch.conf")
+    if nsswitch.exists():
+        files[nsswitch] = re.sub(r"(?m)^hosts:.*", "hosts: files", nsswitch.read_text())
     overlay(files)
     if Path("/run/nscd").is_dir():
         namespaces.mount("tmpfs", "/run/nscd")
@@ -106,7 +110,8 @@ def _main(parent: str, *program: str) -> None:
             namespaces.end_with(int(parent))
         for ignored_by_python in (signal.SIGPIPE, signal.SIGXFSZ):
             signal.signal(ignored_by_python, signal.SIG_DFL)
-        os.execvpe(program[0], program, {k: v for k, v in os.environ.items() if k.lower() not in WEB_PROXIES})
+        env = {name: value for name, value in os.environ.items() if name.lower() not in WEB_PROXIES}
+        os.execvpe(program[0], program, env)
     except OSError as error:
         sys.exit(f"{error.filename or 'namespaces'}: {error.strerror}")
 

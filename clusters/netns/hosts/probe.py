@@ -39,7 +39,7 @@ def refusal() -> str:
     if client_host.is_inside():
         return ""
     with TemporaryDirectory() as directory:
-        done = subprocess.run(
+        result = subprocess.run(
             client_host.command([sys.executable, "-P", "-m", __name__, directory]),
             env=python_env(os.environ),
             stdin=subprocess.DEVNULL,
@@ -47,17 +47,19 @@ def refusal() -> str:
             text=True,
             check=False,
         )
-    if done.returncode == 0:
+    if result.returncode == 0:
         return ""
-    said = done.stderr.strip().rpartition("\n")[2] or f"exit code {done.returncode}"
-    return said if done.returncode == _EXPLAINED else f"this machine refuses namespaces ({said}); {_remedy()}"
+    last_line = result.stderr.strip().rpartition("\n")[2] or f"exit code {result.returncode}"
+    if result.returncode == _EXPLAINED:
+        return last_line
+    return f"this machine refuses namespaces ({last_line}); {_remedy()}"
 
 
 def _remedy() -> str:
-    for name, (forbids, allows) in SETTINGS.items():
+    for name, (forbidding_value, allowing_value) in SETTINGS.items():
         setting = Path("/proc/sys", *name.split("."))
-        if os.access(setting, os.R_OK) and setting.read_text().strip() == forbids:
-            return f"allow them with `sudo sysctl -w {name}={allows}`"
+        if os.access(setting, os.R_OK) and setting.read_text().strip() == forbidding_value:
+            return f"allow them with `sudo sysctl -w {name}={allowing_value}`"
     return f"a Docker container needs `{IN_DOCKER}`"
 
 
@@ -71,14 +73,18 @@ async def _try_network(switch: Switch) -> None:
 
 
 def _main(directory: str) -> None:
+    """Create a host and a network as a cluster would, and exit with an error if a step fails."""
     try:
+        # The child enters the host's namespaces, and the grandchild is the first process in them.
         if os.fork() == 0:
             Host("a", [], "/", directory).enter()
             if os.fork() == 0:
                 Host.finish()
                 os._exit(0)
-            os._exit(bool(os.wait()[1]))
-        if os.wait()[1]:
+            _, status = os.wait()
+            os._exit(1 if status else 0)
+        _, status = os.wait()
+        if status:
             sys.exit(1)
         asyncio.run(_try_network(Switch()))
     except OSError as error:

@@ -16,11 +16,14 @@ from crosswind.clusters.netns.shaper import rules
 TABLE = "crosswind-relays"
 # {chain: (hook, priority)}: prerouting and postrouting, where addresses are usually translated
 CHAINS = {"ports": (0, -100), "callers": (4, 100)}
-# offsets in their headers
+# The offsets of fields in the headers of IPv4, IPv6, and TCP or UDP.
 _SOURCE_ADDRESS = 12
+_DESTINATION_ADDRESS = 16
+_IPV6_DESTINATION_ADDRESS = 24
 _DESTINATION_PORT = 2
 _DNS_PORT = 53
 _CLOSED_PORT = 65_535
+# The (hook, priority) of the chain for outgoing packets.
 _OUTPUT = (3, -100)
 EVERY_PORT = 0
 
@@ -38,56 +41,58 @@ def redirect(ports: Mapping[int, int], callers: Collection[str]) -> None:
         translate that address back, so that the server sees the caller's address
     """
     changes = rules.change(nft.nft_table_msg, nft.NFT_MSG_NEWTABLE, 0, name=TABLE)
-    for chain, (number, priority) in CHAINS.items():
-        changes += _chain(chain, number, priority)
-    for port, relay in ports.items():
+    for chain, (hook_number, priority) in CHAINS.items():
+        changes += _chain(chain, hook_number, priority)
+    for port, relay_port in ports.items():
         to_port = _to_port(port)
-        changes += _rule(
-            "ports",
-            *to_port,
-            genex("socket", {"key": 0, "dreg": 1}),  # matches only if there is one
-            _value(relay.to_bytes(2)),
-            genex("redir", {"reg_proto_min": 1}),
-        )
-        # A server that starts while the first packet is delayed would else take that connection past its relay.
-        changes += _rule(
-            "ports", *to_port, _value(_CLOSED_PORT.to_bytes(2)), genex("redir", {"reg_proto_min": 1})
-        )
+        is_listening = genex("socket", {"key": 0, "dreg": 1})  # This matches only if the packet has a socket.
+        changes += _append_for_ipv4_tcp("ports", *to_port, is_listening, *_redirect_to(relay_port))
+        # Without this rule, a server that starts while the first packet is delayed would get that connection
+        # directly, and not through its relay.
+        changes += _append_for_ipv4_tcp("ports", *to_port, *_redirect_to(_CLOSED_PORT))
     for caller in callers:
-        changes += _rule(
+        changes += _append_for_ipv4_tcp(
             "callers",
             *rules.field(rules.NETWORK_HEADER, _SOURCE_ADDRESS, socket.inet_aton(stand_in(caller))),
-            _value(socket.inet_aton(caller)),
+            _load_value(socket.inet_aton(caller)),
             genex("nat", {"type": 0, "family": socket.AF_INET, "reg_addr_min": 1}),
         )
     _commit(changes)
 
 
 def enclose(allowed: Collection[tuple[str, int | None]]) -> None:
-    """Refuse TCP and UDP that leave this thread's network namespace, but for DNS. Call `redirect` first.
+    """Refuse TCP and UDP that leave this thread's network namespace, except for DNS. Call `redirect` first.
 
     The calls are led to a closed port, because connection tracking would not report those that a filter rejects.
     allowed: the addresses that stay open, each with its port, or with None for all ports
     """
-    matches = [rules.meta("OIF", rules.LOOPBACK), _to_port(_DNS_PORT)]
+    exemptions = [rules.meta("OIF", rules.LOOPBACK), _to_port(_DNS_PORT)]
     for address, port in allowed:
-        family, offset = (socket.AF_INET6, 24) if ":" in address else (socket.AF_INET, 16)
+        is_ipv6 = ":" in address
+        family = socket.AF_INET6 if is_ipv6 else socket.AF_INET
+        offset = _IPV6_DESTINATION_ADDRESS if is_ipv6 else _DESTINATION_ADDRESS
         to_host = rules.field(rules.NETWORK_HEADER, offset, ip_address(address).packed)
-        matches.append(rules.meta("NFPROTO", bytes([family])) + to_host + _to_port(port))
+        exemptions.append(rules.meta("NFPROTO", bytes([family])) + to_host + _to_port(port))
+
     changes = _chain("exits", *_OUTPUT)
-    changes += b"".join(_append("exits", *it, *verdict(rules.NF_ACCEPT)) for it in matches)
+    for exemption in exemptions:
+        changes += _append("exits", *exemption, *verdict(rules.NF_ACCEPT))
     for protocol in (socket.IPPROTO_TCP, socket.IPPROTO_UDP):
-        closed = _value(_CLOSED_PORT.to_bytes(2)), genex("redir", {"reg_proto_min": 1})
-        changes += _append("exits", *rules.meta("L4PROTO", bytes([protocol])), *closed)
+        changes += _append("exits", *rules.meta("L4PROTO", bytes([protocol])), *_redirect_to(_CLOSED_PORT))
     _commit(changes)
+
+
+def _redirect_to(port: int) -> rules.Expressions:
+    """Return the expressions that redirect a packet to a local port."""
+    return [_load_value(port.to_bytes(2)), genex("redir", {"reg_proto_min": 1})]
 
 
 def _to_port(port: int | None) -> rules.Expressions:
     return rules.field(rules.TRANSPORT_HEADER, _DESTINATION_PORT, port.to_bytes(2)) if port else []
 
 
-def _chain(name: str, number: int, priority: int) -> bytes:
-    hook = {"attrs": [("NFTA_HOOK_HOOKNUM", number), ("NFTA_HOOK_PRIORITY", priority)]}
+def _chain(name: str, hook_number: int, priority: int) -> bytes:
+    hook = {"attrs": [("NFTA_HOOK_HOOKNUM", hook_number), ("NFTA_HOOK_PRIORITY", priority)]}
     return rules.change(
         nft.nft_chain_msg, nft.NFT_MSG_NEWCHAIN, 0, table=TABLE, name=name, hook=hook, type="nat"
     )
@@ -100,17 +105,18 @@ def _commit(changes: bytes) -> None:
         rules.commit(channel, changes)
 
 
-def _rule(chain: str, *expressions: Any) -> bytes:
+def _append_for_ipv4_tcp(chain: str, *expressions: Any) -> bytes:
     tcp = rules.meta("NFPROTO", bytes([socket.AF_INET])) + rules.meta("L4PROTO", bytes([socket.IPPROTO_TCP]))
     return _append(chain, *tcp, *expressions)
 
 
 def _append(chain: str, *expressions: Any) -> bytes:
-    how = NLM_F_CREATE | NLM_F_APPEND
+    flags = NLM_F_CREATE | NLM_F_APPEND
     return rules.change(
-        nft.nft_rule_msg, nft.NFT_MSG_NEWRULE, how, table=TABLE, chain=chain, expressions=list(expressions)
+        nft.nft_rule_msg, nft.NFT_MSG_NEWRULE, flags, table=TABLE, chain=chain, expressions=list(expressions)
     )
 
 
-def _value(data: bytes) -> Any:
+def _load_value(data: bytes) -> Any:
+    """Return the expression that loads a value into register 1, from which the next expression reads it."""
     return genex("immediate", {"dreg": 1, "data": {"attrs": [("NFTA_DATA_VALUE", data)]}})

@@ -19,6 +19,8 @@ SUBNET = "10.77.0"
 # No host has this address. Many servers choose their own address by the default route.
 GATEWAY = f"{SUBNET}.254"
 _NUD_PERMANENT = 0x80
+# The last part of the clients' address. The nodes are numbered from 1.
+_CLIENTS_NUMBER = 100
 
 
 class Switch:
@@ -31,7 +33,7 @@ class Switch:
     def __init__(self) -> None:
         self.ends: dict[str, End] = {}
         self.unix_tables: dict[str, int] = {}
-        self._held: list[int] = []
+        self._open_fds: list[int] = []
 
     def open(self, nodes: Sequence[str]) -> None:
         """Create a network that connects the hosts of these nodes and the clients' host. Raises ClusterError."""
@@ -56,8 +58,8 @@ class Switch:
         if self.ends:
             _in_new_thread(_unplug)
             self.ends = {}
-        while self._held:
-            os.close(self._held.pop())
+        while self._open_fds:
+            os.close(self._open_fds.pop())
 
     def dial(self, node: str, ports: Iterable[int]) -> None:
         """Connect to a node's ports from inside its own namespace, so that no network fault applies. Raises OSError."""
@@ -71,11 +73,11 @@ class Switch:
     def on_host(self, name: str, work: Callable[[], None]) -> None:
         """Call a function in the network of a node, or of the clients."""
 
-        def joined() -> None:
+        def join_and_work() -> None:
             namespaces.join(self.ends[name].namespace)
             work()
 
-        _in_new_thread(joined)
+        _in_new_thread(join_and_work)
 
     def _claim(self) -> None:
         """Reserve the clients' host for this cluster by binding an abstract Unix socket.
@@ -92,32 +94,40 @@ class Switch:
                     "another cluster runs on these hosts; end it first,"
                     " or combine the two systems into one system with `roles`"
                 ) from None
-            self._held.append(claim.detach())
+            self._open_fds.append(claim.detach())
 
-    def _hold(self, file: str = "ns/net") -> int:
+    def _keep_open(self, file: str = "ns/net") -> int:
         """Open a file in /proc/thread-self, and return its descriptor. The open file keeps its namespace alive."""
-        self._held.append(os.open(f"/proc/thread-self/{file}", os.O_RDONLY))
-        return self._held[-1]
+        self._open_fds.append(os.open(f"/proc/thread-self/{file}", os.O_RDONLY))
+        return self._open_fds[-1]
 
     def _wire(self, nodes: Sequence[str]) -> None:
+        """Create a namespace for each node and one for the bridge, and connect every host to the bridge."""
         from pyroute2 import IPRoute
 
         _unplug()
-        spaces = {CLIENTS: self._hold()}
+        namespace_fds = {CLIENTS: self._keep_open()}
         for name in nodes:
             client_host.new_network()
-            spaces[name], self.unix_tables[name] = self._hold(), self._hold("net/unix")
-        numbers = {name: number for number, name in enumerate(nodes, 1)} | {CLIENTS: 100}
+            namespace_fds[name] = self._keep_open()
+            self.unix_tables[name] = self._keep_open("net/unix")
+
+        # A host's number is the last part of its IP address and of its MAC address.
+        numbers = {name: number for number, name in enumerate(nodes, 1)}
+        numbers[CLIENTS] = _CLIENTS_NUMBER
         for name, number in numbers.items():
-            self.ends[name] = End(f"/proc/{os.getpid()}/fd/{spaces[name]}", (f"{SUBNET}.{number}",))
+            self.ends[name] = End(f"/proc/{os.getpid()}/fd/{namespace_fds[name]}", (f"{SUBNET}.{number}",))
+
+        # The bridge has a namespace of its own. A veth pair leads from there to each host.
         client_host.new_network()
-        self._hold()
+        self._keep_open()
         with IPRoute(groups=0) as links:
             links.link("add", ifname="switch", kind="bridge", br_mcast_snooping=0, state="up")
             bridge = socket.if_nametoindex("switch")
             for name, number in numbers.items():
-                peer = {"ifname": INTERFACE, "net_ns_fd": spaces[name], "address": _mac(number)}
+                peer = {"ifname": INTERFACE, "net_ns_fd": namespace_fds[name], "address": _mac(number)}
                 links.link("add", ifname=f"port{number}", kind="veth", peer=peer, master=bridge, state="up")
+
         for name, number in numbers.items():
             namespaces.join(self.ends[name].namespace)
             _configure(number, [other for other in numbers.values() if other != number])
@@ -132,8 +142,9 @@ def _configure(number: int, others: Sequence[int]) -> None:
         host.link("set", index=index, state="up")
         host.addr("add", index=index, address=f"{SUBNET}.{number}", prefixlen=24, broadcast=f"{SUBNET}.255")
         host.route("add", dst="0.0.0.0/0", gateway=GATEWAY)
-        host.route("add", dst="224.0.0.0/4", oif=index, scope="link")
-        # The kernel limits the entries that ARP learns, for all namespaces together, and then drops packets.
+        host.route("add", dst="224.0.0.0/4", oif=index, scope="link")  # multicast
+        # The neighbours are entered by hand. The kernel limits the entries that ARP learns, for all namespaces
+        # together, and drops packets beyond that limit.
         for other in others:
             host.neigh(
                 "add", ifindex=index, dst=f"{SUBNET}.{other}", lladdr=_mac(other), state=_NUD_PERMANENT

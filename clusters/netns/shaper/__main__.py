@@ -16,11 +16,11 @@ def _crash(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
 
 
 async def main() -> None:
-    _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
+    _, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (hard_limit, hard_limit))
     asyncio.get_running_loop().set_exception_handler(_crash)
-    requests, tell = await standard_streams()
-    await serve(requests, Shaper(), tell)
+    requests, send = await standard_streams()
+    await serve(requests, Shaper(), send)
 
 
 if __name__ == "__main__":

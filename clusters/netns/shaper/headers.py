@@ -12,6 +12,14 @@ SYN = 0x02
 RST = 0x04
 # {protocol: the types of an echo request and of its reply}
 ECHO = {IPPROTO_ICMP: (8, 0), IPPROTO_ICMPV6: (128, 129)}
+# The sizes of headers in bytes. That of TCP is without options.
+_IPV6_HEADER_BYTES = 40
+_TCP_HEADER_BYTES = 20
+_UDP_HEADER_BYTES = 8
+_ICMP_HEADER_BYTES = 8
+# This much of a segment is kept: enough for a TCP header, and for a ping with the payload PROBE.
+_SEGMENT_BYTES = 24
+_TIME_TO_LIVE = 64
 
 
 class Headers:
@@ -23,29 +31,37 @@ class Headers:
     """
 
     def __init__(self, data: bytes, size: int) -> None:
-        if data[0] >> 4 == 4:
-            start = 4 * (data[0] & 0x0F)
+        # The IP header (RFC 791, RFC 8200). Lengths of headers are given in words of 4 bytes.
+        ip_version = data[0] >> 4
+        if ip_version == 4:
+            header_bytes = 4 * (data[0] & 0x0F)
             protocol = data[9]
-            self._addresses = data[12:20]
+            self._addresses = data[12:20]  # the source and the destination
         else:
-            start = 40
+            header_bytes = _IPV6_HEADER_BYTES
             protocol = data[6]
             self._addresses = data[8:40]
-        self._segment = segment = data[start : start + 24].ljust(24, b"\0")
+
+        # The header of the transport protocol.
+        segment = data[header_bytes : header_bytes + _SEGMENT_BYTES].ljust(_SEGMENT_BYTES, b"\0")
+        self._segment = segment
         self.flow = b""
         self.flags = 0
         self.is_probe = False
         self.is_control = protocol == IPPROTO_IGMP
         if protocol == IPPROTO_TCP:
-            self.flow = self._addresses + segment[:4]
+            ports = segment[:4]
+            self.flow = self._addresses + ports
             self.flags = segment[13]
-            start += 4 * (segment[12] >> 4)
+            data_offset_words = segment[12] >> 4
+            header_bytes += 4 * data_offset_words
         elif protocol == IPPROTO_UDP:
-            start += 8
+            header_bytes += _UDP_HEADER_BYTES
         elif protocol in ECHO:
-            self.is_probe = segment[8:] == PROBE
-            self.is_control = segment[0] not in ECHO[protocol]
-        self.payload = max(0, size - start)
+            icmp_type = segment[0]
+            self.is_probe = segment[_ICMP_HEADER_BYTES:] == PROBE
+            self.is_control = icmp_type not in ECHO[protocol]
+        self.payload = max(0, size - header_bytes)
 
     @property
     def says_something(self) -> bool:
@@ -62,15 +78,22 @@ class Headers:
 
     @property
     def acknowledged(self) -> bytes:
+        """The acknowledgement number of a TCP packet."""
         return self._segment[8:12]
 
     def as_reset(self) -> bytes:
         """Return a TCP reset packet that can be delivered instead of this packet."""
+        # Keep the ports and the sequence number (8 bytes). The header has 5 words, and only the flag RST.
         segment = struct.pack("!8s4xBB2x", self._segment, 5 << 4, RST)
-        segment += checksum(self._addresses + struct.pack("!HH", IPPROTO_TCP, 20) + segment) + bytes(2)
-        if len(self._addresses) == 8:  # the kernel fills in the length and the checksum
-            return struct.pack("!B7xBB2x", 0x45, 64, IPPROTO_TCP) + self._addresses + segment
-        return struct.pack("!B3xHBB", 0x60, 20, IPPROTO_TCP, 64) + self._addresses + segment
+        pseudo_header = self._addresses + struct.pack("!HH", IPPROTO_TCP, _TCP_HEADER_BYTES)
+        urgent_pointer = bytes(2)
+        segment += checksum(pseudo_header + segment) + urgent_pointer
+        if len(self._addresses) == 8:
+            # IPv4 with a header of 5 words. The kernel fills in the length and the checksum.
+            ip_header = struct.pack("!B7xBB2x", 0x45, _TIME_TO_LIVE, IPPROTO_TCP)
+        else:
+            ip_header = struct.pack("!B3xHBB", 0x60, _TCP_HEADER_BYTES, IPPROTO_TCP, _TIME_TO_LIVE)  # IPv6
+        return ip_header + self._addresses + segment
 
 
 def checksum(data: bytes) -> bytes:

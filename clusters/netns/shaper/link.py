@@ -13,11 +13,12 @@ from crosswind.clusters.netns.shaper.queues import Packet
 
 # Faults that need packets of the size that a wire carries.
 EXACT = frozenset({"loss", "duplicate", "reorder", "rate_bytes_s"})
-# A link with a rate drops what would wait longer. A wait below NOTICED_S proves nothing.
+# A link with a rate limit drops packets that would wait longer than BACKLOG_S. A wait below NOTICED_S is no evidence.
 BACKLOG_S = 1.0
 NOTICED_S = 0.001
 # How long a packet waits for another one to overtake it.
 OVERTAKEN_WITHIN_S = 0.25
+# The maximum number of packets that a cut link keeps until it is healed.
 MOST_KEPT = 4096
 
 
@@ -44,13 +45,16 @@ class Link:
         self._listens = listens
         self._answered: dict[bytes, bytes] = {}  # {flow: how far its requests have been answered}
         self._loop = asyncio.get_running_loop()
-        self._begun: Counter[str] = Counter()
-        self._draws: dict[str, Random] = {}
-        self._kept: dict[tuple[bytes, bool], Packet] = {}
-        self._in_flight: deque[tuple[float, Packet, Headers | None]] = deque()
-        self._aside: list[tuple[Packet, Headers]] = []
-        self._arrival: asyncio.TimerHandle | None = None
-        self._patience: asyncio.TimerHandle | None = None
+        self._start_counts: Counter[str] = Counter()
+        self._generators: dict[str, Random] = {}
+        # {(flow, whether a program caused the packet): the latest such packet that a cut has blocked}
+        self._withheld: dict[tuple[bytes, bool], Packet] = {}
+        self._in_flight: deque[tuple[float, Packet, Headers | None]] = (
+            deque()
+        )  # (time of arrival, packet, headers)
+        self._awaiting_overtake: list[tuple[Packet, Headers]] = []
+        self._arrival_timer: asyncio.TimerHandle | None = None
+        self._overtake_timer: asyncio.TimerHandle | None = None
         self._busy_until_s = 0.0
 
     @property
@@ -60,33 +64,41 @@ class Link:
     @property
     def delay_s(self) -> float:
         """The mean delay now."""
-        return self._delay_s + float(self.faults.get("delay", (0,))[0]) / 1e3
+        if "delay" not in self.faults:
+            return self._delay_s
+        extra_ms, _ = self.faults["delay"]
+        return self._delay_s + float(extra_ms) / 1e3
 
     def harm(self, faults: Mapping[str, Any]) -> None:
         """Start faults, or change their settings. Each fault has its own independent random generator."""
         for name in faults.keys() - self.faults.keys():
-            self._begun[name] += 1
-            self._draws[name] = Random(f"{self._seed}/{name}/{self._begun[name]}")
+            self._start_counts[name] += 1
+            self._generators[name] = Random(f"{self._seed}/{name}/{self._start_counts[name]}")
             self.counts[name] = Counter()
         self.faults.update(faults)
 
     def heal(self, names: Collection[str]) -> None:
         """End faults, and deliver the packets that they still hold back."""
-        ended = {name for name in names if self.faults.pop(name, None) is not None}
-        if "reorder" in ended:
-            self._let_follow(overtaken=False)
-        if ended & {"delay", "rate_bytes_s"}:
+        ended_faults = set()
+        for name in names:
+            if self.faults.pop(name, None) is not None:
+                ended_faults.add(name)
+
+        if "reorder" in ended_faults:
+            self._release_reordered(overtaken=False)
+        if ended_faults & {"delay", "rate_bytes_s"}:
             self._busy_until_s = 0.0
             self._arrive(everything=True)
-        if "lose-reply" in ended:
+        if "lose-reply" in ended_faults:
             self._answered.clear()
-        if "cut" in ended:
-            kept = self._kept
-            self._kept = {}
-            for packet in kept.values():
+        if "cut" in ended_faults:
+            withheld = self._withheld
+            self._withheld = {}
+            for packet in withheld.values():
                 self.take(packet)
 
     def take(self, packet: Packet) -> None:
+        """Pass a packet from the kernel's queue through the link's faults."""
         if not self.faults:
             self._send(packet, None, self._delay_s)
             return
@@ -97,13 +109,15 @@ class Link:
             self._loop.call_later(self.delay_s, packet.accept)
         elif self._is_cut(headers):
             self._withhold(packet, headers)
-        elif self._draw("loss", headers):
-            self.counts["loss"]["dropped"] += headers.says_something
-            packet.drop()
-        elif (wait_s := self._wait_for_rate(packet, headers)) is None:
+        elif self._is_hit_by("loss", headers):
+            self.counts["loss"]["dropped"] += 1 if headers.says_something else 0
             packet.drop()
         else:
-            self._send(packet, headers, wait_s + self._draw_delay(headers))
+            wait_s = self._wait_for_rate(packet, headers)
+            if wait_s is None:
+                packet.drop()
+            else:
+                self._send(packet, headers, wait_s + self._draw_delay(headers))
 
     def _is_cut(self, headers: Headers) -> bool:
         kind = self.faults.get("cut")
@@ -127,23 +141,27 @@ class Link:
         elif not headers.flow:
             packet.drop()
         else:
-            key = headers.flow, headers.says_something
-            if key in self._kept or len(self._kept) >= MOST_KEPT:
-                self._kept.pop(key if key in self._kept else next(iter(self._kept))).drop()
-            self._kept[key] = packet
+            key = (headers.flow, headers.says_something)
+            if key in self._withheld:
+                self._withheld.pop(key).drop()
+            elif len(self._withheld) >= MOST_KEPT:
+                oldest_key = next(iter(self._withheld))
+                self._withheld.pop(oldest_key).drop()
+            self._withheld[key] = packet
 
-    def _draw(self, fault: str, headers: Headers) -> bool:
+    def _is_hit_by(self, fault: str, headers: Headers) -> bool:
         """Return whether a fault hits this packet."""
         if fault not in self.faults:
             return False
-        self.counts[fault]["packets"] += headers.says_something
-        return bool(self._draws[fault].random() < self.faults[fault])
+        self.counts[fault]["packets"] += 1 if headers.says_something else 0
+        return bool(self._generators[fault].random() < self.faults[fault])
 
     def _draw_delay(self, headers: Headers) -> float:
         if "delay" not in self.faults:
             return self._delay_s
         self.counts["delay"]["delayed_bytes"] += headers.payload
-        return self.delay_s + self._draws["delay"].uniform(-1, 1) * float(self.faults["delay"][1]) / 1e3
+        _, jitter_ms = self.faults["delay"]
+        return self.delay_s + self._generators["delay"].uniform(-1, 1) * float(jitter_ms) / 1e3
 
     def _wait_for_rate(self, packet: Packet, headers: Headers) -> float | None:
         """Return how many seconds the rate limit delays a packet, or None if the backlog is full."""
@@ -151,50 +169,59 @@ class Link:
             return 0.0
         counts = self.counts["rate_bytes_s"]
         now_s = self._loop.time()
-        counts["packets"] += headers.says_something
+        evidence = (
+            1 if headers.says_something else 0
+        )  # Only the packets that a program has caused are counted.
+        counts["packets"] += evidence
         if self._busy_until_s > now_s + BACKLOG_S:
-            counts["dropped"] += headers.says_something
+            counts["dropped"] += evidence
             return None
         self._busy_until_s = max(self._busy_until_s, now_s) + packet.size / self.faults["rate_bytes_s"]
-        counts["queued"] += headers.says_something and self._busy_until_s - now_s >= NOTICED_S
-        return self._busy_until_s - now_s
+        wait_s = self._busy_until_s - now_s
+        counts["queued"] += evidence if wait_s >= NOTICED_S else 0
+        return wait_s
 
     def _send(self, packet: Packet, headers: Headers | None, delay_s: float) -> None:
         """Deliver a packet after a delay, and after all earlier ones."""
         self._in_flight.append((self._loop.time() + delay_s, packet, headers))
-        if len(self._in_flight) == 1:
+        if len(self._in_flight) == 1:  # Otherwise the timer of an earlier packet is already running.
             self._arrive()
 
     def _arrive(self, everything: bool = False) -> None:
-        if self._arrival:
-            self._arrival.cancel()
-        while self._in_flight and (everything or self._in_flight[0][0] <= self._loop.time()):
-            _, packet, headers = self._in_flight.popleft()
+        """Deliver the packets that are due, or all of them, and apply the faults that act on arrival."""
+        if self._arrival_timer:
+            self._arrival_timer.cancel()
+        while self._in_flight:
+            due_s, packet, headers = self._in_flight[0]
+            if not everything and due_s > self._loop.time():
+                self._arrival_timer = self._loop.call_at(due_s, self._arrive)
+                return
+            self._in_flight.popleft()
             if headers is None or not headers.says_something:
                 packet.accept()
-            elif self._begins_reply(headers) and self._draw("lose-reply", headers):
+            elif self._begins_reply(headers) and self._is_hit_by("lose-reply", headers):
                 self.counts["lose-reply"]["lost_replies"] += 1
                 packet.reset(headers)
-            elif late_s := self._draw_request_delay(headers):
-                self._loop.call_later(late_s, self._deliver, packet, headers)
-            elif self._draw("reorder", headers):
-                self._aside.append((packet, headers))
-                self._patience = self._patience or self._loop.call_later(
-                    OVERTAKEN_WITHIN_S, self._let_follow, False
-                )
+            elif request_delay_s := self._draw_request_delay(headers):
+                self._loop.call_later(request_delay_s, self._deliver, packet, headers)
+            elif self._is_hit_by("reorder", headers):
+                # The packet waits until another one overtakes it, or until the timer gives up.
+                self._awaiting_overtake.append((packet, headers))
+                if self._overtake_timer is None:
+                    self._overtake_timer = self._loop.call_later(
+                        OVERTAKEN_WITHIN_S, self._release_reordered, False
+                    )
             else:
                 self._deliver(packet, headers)
-                self._let_follow(overtaken=True)
-        if self._in_flight:
-            self._arrival = self._loop.call_at(self._in_flight[0][0], self._arrive)
+                self._release_reordered(overtaken=True)
 
     def _begins_reply(self, headers: Headers) -> bool:
         """Return whether `lose-reply` is active and this packet has the server's first data after a request."""
         if "lose-reply" not in self.faults or not (headers.flow and headers.payload):
             return False
-        before = self._answered.get(headers.flow)
+        previous_acknowledgement = self._answered.get(headers.flow)
         self._answered[headers.flow] = headers.acknowledged
-        return before != headers.acknowledged and self._listens(headers.source_port)
+        return previous_acknowledgement != headers.acknowledged and self._listens(headers.source_port)
 
     def _draw_request_delay(self, headers: Headers) -> float:
         """Return the delay that the fault `delay-request` adds to a packet; 0 unless the packet has a caller's data.
@@ -203,24 +230,24 @@ class Link:
         """
         if "delay-request" not in self.faults or not (headers.flow and headers.payload):
             return 0.0
-        (share, max_ms) = self.faults["delay-request"]
-        draws = self._draws["delay-request"]
-        if self._listens(headers.source_port) or draws.random() >= share:
+        share, max_ms = self.faults["delay-request"]
+        generator = self._generators["delay-request"]
+        if self._listens(headers.source_port) or generator.random() >= share:
             return 0.0
         self.counts["delay-request"]["delayed_requests"] += 1
-        return draws.uniform(max_ms / 2, max_ms) / 1e3
+        return generator.uniform(max_ms / 2, max_ms) / 1e3
 
-    def _let_follow(self, overtaken: bool) -> None:
+    def _release_reordered(self, overtaken: bool) -> None:
         """Deliver the packets that `reorder` held back, newest first. Count only those that another packet passed."""
-        if self._patience:
-            self._patience.cancel()
-            self._patience = None
-        while self._aside:
-            self._deliver(*self._aside.pop())
-            self.counts["reorder"]["reordered"] += overtaken
-            overtaken = True
+        if self._overtake_timer:
+            self._overtake_timer.cancel()
+            self._overtake_timer = None
+        while self._awaiting_overtake:
+            self._deliver(*self._awaiting_overtake.pop())
+            self.counts["reorder"]["reordered"] += 1 if overtaken else 0
+            overtaken = True  # The packet that was just delivered has overtaken all the older ones.
 
     def _deliver(self, packet: Packet, headers: Headers) -> None:
         packet.accept()
-        if self._draw("duplicate", headers):
-            self.counts["duplicate"]["duplicated"] += packet.repeat(headers)
+        if self._is_hit_by("duplicate", headers):
+            self.counts["duplicate"]["duplicated"] += 1 if packet.repeat(headers) else 0

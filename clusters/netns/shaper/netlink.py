@@ -48,6 +48,6 @@ def _received(channel: socket.socket) -> Iterator[tuple[Any, bytes]]:
                 status.decode()
                 length = status["header"]["length"]
                 yield status, data[:length]
-                data = data[(length + 3) & ~3 :]
+                data = data[(length + 3) & ~3 :]  # Messages are aligned to 4 bytes.
     except BlockingIOError:
         return

@@ -27,21 +27,24 @@ async def round_trip_ms(source: Namespace, address: str, within_s: float) -> flo
             return await asyncio.wait_for(_ping(source, address), within_s)
         return None
 
-    trips = await asyncio.gather(*(ping(number * APART_S) for number in range(PINGS)))
-    return min((trip for trip in trips if trip is not None), default=None)
+    round_trips_ms = await asyncio.gather(*(ping(number * APART_S) for number in range(PINGS)))
+    return min((trip_ms for trip_ms in round_trips_ms if trip_ms is not None), default=None)
 
 
 async def _ping(source: Namespace, address: str) -> float:
-    ipv6 = ":" in address
-    protocol = socket.IPPROTO_ICMPV6 if ipv6 else socket.IPPROTO_ICMP
-    request, reply = ECHO[protocol]
+    """Send one ping, wait for its reply, and return the round-trip time in ms."""
+    is_ipv6 = ":" in address
+    protocol = socket.IPPROTO_ICMPV6 if is_ipv6 else socket.IPPROTO_ICMP
+    request_type, reply_type = ECHO[protocol]
+    # An ICMP message has a type, a code, a checksum, and then the body. Our body starts with a unique identifier.
+    type_and_code = bytes([request_type, 0])
     body = struct.pack("!H2x", next(_NUMBERS)) + PROBE
-    kind = bytes([request, 0])
-    with source.raw_socket(socket.AF_INET6 if ipv6 else socket.AF_INET, protocol) as channel:
+    with source.raw_socket(socket.AF_INET6 if is_ipv6 else socket.AF_INET, protocol) as channel:
         channel.connect((address, 0))
         sent_s = time.monotonic()
-        channel.send(kind + checksum(kind + body) + body)
+        channel.send(type_and_code + checksum(type_and_code + body) + body)
         while True:
+            # The socket receives other ICMP messages too. The type is found 4 bytes before the body.
             answer = await asyncio.get_running_loop().sock_recv(channel, 256)
-            if answer.endswith(body) and answer[-len(body) - 4] == reply:
+            if answer.endswith(body) and answer[-len(body) - 4] == reply_type:
                 return round(1e3 * (time.monotonic() - sent_s), 3)

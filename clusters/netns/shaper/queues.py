@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import errno
 import os
 import socket
 import struct
@@ -18,14 +19,17 @@ from crosswind.clusters.netns.shaper.headers import Headers
 from crosswind.clusters.netns.shaper.namespace import Namespace
 from crosswind.clusters.netns.shaper.rules import REFUSED_MARK
 
+# The types of messages.
 PACKET = 0x300
 VERDICT = 0x301
 CONFIG = 0x302
+# The attributes of PACKET and VERDICT.
 ID = 1
 VERDICT_HEADER = 2
 MARK = 3
 PAYLOAD = 10
 FULL_LENGTH = 13
+# The attributes of CONFIG, and their values.
 COMMAND = 1
 PARAMETERS = 2
 MAX_LENGTH = 3
@@ -34,13 +38,24 @@ FLAGS = 5
 BIND = 1
 COPY_PACKET = 2
 UNSEGMENTED = 4
+# The verdicts.
 DROP = 0
 ACCEPT = 1
+
 SO_RCVBUFFORCE = 33
 BUFFER_BYTES = 2**24
 HEADER_BYTES = 128
 MOST_PACKETS = 2**15  # in one queue
 BURST = 128  # packets that are read before other ends and timers have their turn
+
+# A message begins with its length, its type, flags, unused fields, and the queue's number. Attributes follow.
+_MESSAGE_HEADER = struct.Struct("IHH10x2s")
+_QUEUE_NUMBER = slice(18, 20)
+# The type of a message, and the negative errno that it holds if it is an error message.
+_TYPE_AND_ERROR = struct.Struct("4xH10xi")
+# Room for the largest IP packet, with the message's header and other attributes.
+_MAX_MESSAGE_BYTES = 2**16 + 2**10
+# An attribute begins with its length and its type. Its value follows.
 _ATTRIBUTE = struct.Struct("HH")
 
 
@@ -53,41 +68,43 @@ class Packet:
     __slots__ = ("_id", "_queue", "_queues", "data", "size")
 
     def __init__(self, queues: Queues, message: bytes) -> None:
-        found = {}
-        offset = 20
+        attributes = {}
+        offset = _MESSAGE_HEADER.size
         while offset < len(message):
             length, kind = _ATTRIBUTE.unpack_from(message, offset)
-            found[kind] = message[offset + 4 : offset + length]
-            offset += (length + 3) & ~3
+            attributes[kind] = message[offset + _ATTRIBUTE.size : offset + length]
+            offset += (length + 3) & ~3  # Attributes are aligned to 4 bytes.
         self._queues = queues
-        self._queue = message[18:20]
-        self._id = found[ID][:4]
-        self.data = found[PAYLOAD]
-        self.size = int.from_bytes(found.get(FULL_LENGTH, b""), "big") or len(self.data)
+        self._queue = message[_QUEUE_NUMBER]
+        self._id = attributes[ID][:4]
+        self.data = attributes[PAYLOAD]
+        # The kernel sends FULL_LENGTH only if PAYLOAD is cut short.
+        self.size = int.from_bytes(attributes.get(FULL_LENGTH, b""), "big") or len(self.data)
 
     def accept(self) -> None:
-        self._decide(ACCEPT)
+        self._send_verdict(ACCEPT)
 
     def drop(self) -> None:
-        self._decide(DROP)
+        self._send_verdict(DROP)
 
     def refuse(self) -> None:
-        self._decide(ACCEPT, _attribute(MARK, "!I", REFUSED_MARK))
+        self._send_verdict(ACCEPT, _attribute(MARK, "!I", REFUSED_MARK))
 
     def repeat(self, headers: Headers) -> bool:
         """Deliver a duplicate of this packet, and return whether that was possible."""
         is_unicast = headers.destination in self._queues.addresses  # a broadcast would reach other links too
-        return (
-            is_unicast and self.size == len(self.data) and self._queues.inject(self.data, headers.destination)
-        )
+        is_whole = self.size == len(self.data)
+        return is_unicast and is_whole and self._queues.inject(self.data, headers.destination)
 
     def reset(self, headers: Headers) -> None:
         """Discard the packet, and send a reset to both ends of its TCP connection."""
         self._queues.inject(headers.as_reset(), headers.destination)
         self.refuse()
 
-    def _decide(self, verdict: int, more: bytes = b"") -> None:
-        self._queues.send(VERDICT, self._queue, _attribute(VERDICT_HEADER, "!I4s", verdict, self._id) + more)
+    def _send_verdict(self, verdict: int, extra_attributes: bytes = b"") -> None:
+        self._queues.send(
+            VERDICT, self._queue, _attribute(VERDICT_HEADER, "!I4s", verdict, self._id) + extra_attributes
+        )
 
 
 class Queues:
@@ -96,15 +113,19 @@ class Queues:
     def __init__(self, namespace: Namespace, addresses: list[str]) -> None:
         self._channel = namespace.raw_socket(socket.AF_NETLINK, NETLINK_NETFILTER)
         self._channel.setsockopt(SOL_NETLINK, NETLINK_NO_ENOBUFS, 1)  # a full buffer drops, like a switch's
-        for option in (socket.SO_RCVBUF, SO_RCVBUFFORCE):
+        for option in (
+            socket.SO_RCVBUF,
+            SO_RCVBUFFORCE,
+        ):  # The second may exceed the system's limit, if permitted.
             with contextlib.suppress(PermissionError):
                 self._channel.setsockopt(socket.SOL_SOCKET, option, BUFFER_BYTES)
         self.addresses = addresses
+        # {whether it is for IPv6: the raw socket that injects packets}
         self._senders = {
             ipv6: namespace.raw_socket(socket.AF_INET6 if ipv6 else socket.AF_INET, socket.IPPROTO_RAW)
             for ipv6 in {":" in address for address in addresses}
         }
-        self._takers: dict[bytes, Callable[[Packet], None]] = {}
+        self._callbacks: dict[bytes, Callable[[Packet], None]] = {}
         asyncio.get_running_loop().add_reader(self._channel, self.read)
 
     def listen(self, number: int, take: Callable[[Packet], None], *, exact: bool) -> None:
@@ -115,13 +136,13 @@ class Queues:
         """
         queue = struct.pack("!H", number)
         settings = [
-            b"" if queue in self._takers else _attribute(COMMAND, "B3x", BIND),
+            b"" if queue in self._callbacks else _attribute(COMMAND, "B3x", BIND),
             _attribute(PARAMETERS, "!IB3x", 0xFFFF if exact else HEADER_BYTES, COPY_PACKET),
             _attribute(MAX_LENGTH, "!I", MOST_PACKETS),
             _attribute(MASK, "!I", UNSEGMENTED),
             _attribute(FLAGS, "!I", 0 if exact else UNSEGMENTED),
         ]
-        self._takers[queue] = take
+        self._callbacks[queue] = take
         self.send(CONFIG, queue, b"".join(settings))
 
     def read(self) -> None:
@@ -131,19 +152,21 @@ class Queues:
         """
         for _ in range(BURST):
             try:
-                message = self._channel.recv(2**16 + 2**10)
+                message = self._channel.recv(_MAX_MESSAGE_BYTES)
             except BlockingIOError:
                 return
-            kind, error = struct.unpack_from("4xH10xi", message)
+            kind, negative_errno = _TYPE_AND_ERROR.unpack_from(message)
             if kind == PACKET:
-                self._takers[message[18:20]](Packet(self, message))
-            else:
-                with contextlib.suppress(FileNotFoundError):  # the packet went with its device
-                    raise OSError(-error, os.strerror(-error))
+                callback = self._callbacks[message[_QUEUE_NUMBER]]
+                callback(Packet(self, message))
+            elif (
+                -negative_errno != errno.ENOENT
+            ):  # ENOENT means that the packet has vanished with its device.
+                raise OSError(-negative_errno, os.strerror(-negative_errno))
 
     def send(self, kind: int, queue: bytes, attributes: bytes) -> None:
-        if self._takers:
-            header = struct.pack("IHH10x2s", 20 + len(attributes), kind, NLM_F_REQUEST, queue)
+        if self._callbacks:  # There are none after `close`.
+            header = _MESSAGE_HEADER.pack(_MESSAGE_HEADER.size + len(attributes), kind, NLM_F_REQUEST, queue)
             self._channel.send(header + attributes)
 
     def inject(self, data: bytes, destination: str) -> bool:
@@ -156,11 +179,11 @@ class Queues:
     def close(self) -> None:
         """Drop the packets that wait. Later verdicts on them are ignored."""
         asyncio.get_running_loop().remove_reader(self._channel)
-        self._takers.clear()
-        for each in (self._channel, *self._senders.values()):
-            each.close()
+        self._callbacks.clear()
+        for sock in (self._channel, *self._senders.values()):
+            sock.close()
 
 
 def _attribute(kind: int, layout: str, *values: object) -> bytes:
     value = struct.pack(layout, *values)
-    return _ATTRIBUTE.pack(4 + len(value), kind) + value
+    return _ATTRIBUTE.pack(_ATTRIBUTE.size + len(value), kind) + value

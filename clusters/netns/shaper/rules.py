@@ -36,6 +36,10 @@ REJECT_RESET = 1
 REJECT_ICMP = 2
 PORT_UNREACHABLE = 1
 LOOPBACK = struct.pack("I", 1)
+# The offsets of the source in the headers of IPv4, IPv6 and the transport protocols. The destination follows it.
+_IPV4_SOURCE_OFFSET = 12
+_IPV6_SOURCE_OFFSET = 8
+_SOURCE_PORT_OFFSET = 0
 
 Expressions = list[Any]
 
@@ -70,24 +74,30 @@ def rules_for(
     incoming, outgoing: {queue number: the other end of the queue's link}
     containers: the addresses of all containers. Their own ports may have the same numbers as published ports
     """
-    ways = [
-        (chain, queue, end)
-        for chain, ends in (("input", incoming), ("output", outgoing))
-        for queue, end in ends.items()
-    ]
-    direct = [
-        Rule("input", at, queue) for queue, end in incoming.items() if end.namespace for at in end.addresses
-    ]
-    published = [
-        Rule(chain, (protocol, port, ipv6), queue)
-        for chain, queue, end in ways
-        for protocol, port, ipv6 in end.published
-    ]
-    passing = [Rule(chain, address, None) for address in sorted(containers) for chain in HOOKS if published]
-    outside = [
-        Rule(chain, at, queue) for chain, queue, end in ways if not end.namespace for at in end.addresses
-    ]
-    return direct + passing + published + outside
+    links = [("input", queue, end) for queue, end in incoming.items()]
+    links += [("output", queue, end) for queue, end in outgoing.items()]
+
+    # The first rule that matches decides, so the order of these four groups matters.
+    # 1. Packets from peers that have a namespace are recognised by their address.
+    rules = []
+    for queue, end in incoming.items():
+        if end.namespace:
+            rules += [Rule("input", address, queue) for address in end.addresses]
+
+    # 2. Other packets of containers pass, so that the next group cannot match them by their port.
+    if any(end.published for _, _, end in links):
+        for address in sorted(containers):
+            rules += [Rule(chain, address, None) for chain in HOOKS]
+
+    # 3. Packets to and from published ports.
+    for chain, queue, end in links:
+        rules += [Rule(chain, (protocol, port, ipv6), queue) for protocol, port, ipv6 in end.published]
+
+    # 4. Packets to and from peers without a namespace, whose links are shaped here in both directions.
+    for chain, queue, end in links:
+        if not end.namespace:
+            rules += [Rule(chain, address, queue) for address in end.addresses]
+    return rules
 
 
 class Table:
@@ -99,22 +109,22 @@ class Table:
     def __init__(self, namespace: Namespace) -> None:
         self._channel = namespace.raw_socket(socket.AF_NETLINK, NETLINK_NETFILTER)
         self._channel.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 2**22)
-        commit(self._channel, _table())
-        # Kernels have nft_queue, or iptables' NFQUEUE, or both.
-        for self._native in (True, False):
-            try:
-                commit(self._channel, _encoded(Rule("input", "0.0.0.0", 0), self._native) + _emptied())
-                break
-            except FileNotFoundError:
-                if not self._native:
-                    raise
+        commit(self._channel, _create_table())
+        # Kernels have the native nft_queue, or iptables' NFQUEUE, or both. A test rule shows which of them works.
+        test_rule = Rule("input", "0.0.0.0", 0)
+        self._native = True
+        try:
+            commit(self._channel, _encode_rule(test_rule, self._native) + _remove_link_rules())
+        except FileNotFoundError:
+            self._native = False
+            commit(self._channel, _encode_rule(test_rule, self._native) + _remove_link_rules())
         self._rules: Sequence[Rule] = []
 
     def replace(self, rules: Sequence[Rule], spared: Collection[Spared] = ()) -> None:
         """Replace all rules in one step."""
         if rules != self._rules:
-            encoded = [*map(_sparing, spared), *(_encoded(rule, self._native) for rule in rules)]
-            commit(self._channel, _emptied() + b"".join(encoded))
+            encoded = [*map(_encode_exemption, spared), *(_encode_rule(rule, self._native) for rule in rules)]
+            commit(self._channel, _remove_link_rules() + b"".join(encoded))
             self._rules = rules
 
     def close(self) -> None:
@@ -123,32 +133,35 @@ class Table:
 
 def commit(channel: socket.socket, changes: bytes) -> None:
     """Make all changes, or none. Raises OSError."""
-    begin, end = (encode(nfgen_msg(), kind, res_id=NFNL_SUBSYS_NFTABLES) for kind in (BATCH_BEGIN, BATCH_END))
+    begin = encode(nfgen_msg(), BATCH_BEGIN, res_id=NFNL_SUBSYS_NFTABLES)
+    end = encode(nfgen_msg(), BATCH_END, res_id=NFNL_SUBSYS_NFTABLES)
     request(channel, begin + changes + end)
 
 
 @cache
-def _table() -> bytes:
+def _create_table() -> bytes:
     """Return the netlink messages that create the table and its chains.
 
     A packet that leaves a queue continues in the next chain, so the rules that refuse packets are in that chain.
     """
-    made = change(nft.nft_table_msg, nft.NFT_MSG_NEWTABLE, NLM_F_EXCL, name=TABLE, flags=TABLE_OWNER)
+    messages = change(nft.nft_table_msg, nft.NFT_MSG_NEWTABLE, NLM_F_EXCL, name=TABLE, flags=TABLE_OWNER)
     marked = meta("MARK", struct.pack("I", REFUSED_MARK))
     reset = [*meta("L4PROTO", bytes([socket.IPPROTO_TCP])), genex("reject", {"type": REJECT_RESET})]
     unreachable = [genex("reject", {"type": REJECT_ICMP, "icmp_code": PORT_UNREACHABLE})]
-    for chain, number in HOOKS.items():
+    for chain, hook_number in HOOKS.items():
         for name, priority in ((chain, PRIORITY), (f"refuse-{chain}", PRIORITY + 1)):
-            hook = {"attrs": [("NFTA_HOOK_HOOKNUM", number), ("NFTA_HOOK_PRIORITY", priority)]}
-            made += change(
+            hook = {"attrs": [("NFTA_HOOK_HOOKNUM", hook_number), ("NFTA_HOOK_PRIORITY", priority)]}
+            messages += change(
                 nft.nft_chain_msg, nft.NFT_MSG_NEWCHAIN, 0, table=TABLE, name=name, hook=hook, type="filter"
             )
-        made += _append(f"refuse-{chain}", marked + reset) + _append(f"refuse-{chain}", marked + unreachable)
-    return made
+        messages += _append(f"refuse-{chain}", marked + reset) + _append(
+            f"refuse-{chain}", marked + unreachable
+        )
+    return messages
 
 
 @cache
-def _emptied() -> bytes:
+def _remove_link_rules() -> bytes:
     """Return the netlink messages that remove the rules of all links.
 
     A rule that accepts loopback traffic always remains, because duplicated packets arrive over loopback.
@@ -161,51 +174,63 @@ def _emptied() -> bytes:
 
 
 @cache
-def _sparing(ports: Spared) -> bytes:
-    match = meta("L4PROTO", bytes([socket.IPPROTO_TCP])) + field(
-        TRANSPORT_HEADER, 0, struct.pack("!HH", *ports)
-    )
+def _encode_exemption(ports: Spared) -> bytes:
+    match = meta("L4PROTO", bytes([socket.IPPROTO_TCP]))
+    match += field(TRANSPORT_HEADER, _SOURCE_PORT_OFFSET, struct.pack("!HH", ports.source, ports.destination))
     return b"".join(_append(chain, match + verdict(NF_ACCEPT)) for chain in HOOKS)
 
 
 @cache
-def _encoded(rule: Rule, native: bool) -> bytes:
-    outgoing = rule.chain == "output"  # in all headers, the destination follows the source
+def _encode_rule(rule: Rule, native: bool) -> bytes:
+    """Return the netlink message that appends a rule. `native` says whether the kernel has nft_queue."""
+    # The peer is the source of an incoming packet, and the destination of an outgoing one.
     if isinstance(rule.peer, str):
-        address = ip_address(rule.peer).packed
         ipv6 = ":" in rule.peer
-        match = field(NETWORK_HEADER, (8 if ipv6 else 12) + outgoing * len(address), address)
+        match = []
+        header = NETWORK_HEADER
+        offset = _IPV6_SOURCE_OFFSET if ipv6 else _IPV4_SOURCE_OFFSET
+        value = ip_address(rule.peer).packed
     else:
         protocol, port, ipv6 = rule.peer
         match = meta("L4PROTO", bytes([PROTOCOLS[protocol]]))
-        match += field(TRANSPORT_HEADER, 2 * outgoing, struct.pack("!H", port))
+        header = TRANSPORT_HEADER
+        offset = _SOURCE_PORT_OFFSET
+        value = struct.pack("!H", port)
+    if rule.chain == "output":
+        offset += len(value)
+    match += field(header, offset, value)
+
     if rule.queue is None:
         action = verdict(NF_ACCEPT)
     elif native:
         action = [genex("queue", {"num": rule.queue})]
     else:
-        action = [genex("target", {"name": "NFQUEUE", "rev": 1, "info": struct.pack("HH4x", rule.queue, 1)})]
+        target_info = struct.pack("HH4x", rule.queue, 1)  # the first queue, and the number of queues
+        action = [genex("target", {"name": "NFQUEUE", "rev": 1, "info": target_info})]
     family = meta("NFPROTO", bytes([socket.AF_INET6 if ipv6 else socket.AF_INET]))
     return _append(rule.chain, family + match + action)
 
 
 def change(of: Any, kind: int, how: int, **values: Any) -> bytes:
+    """Encode one nftables message. `of` is its class in pyroute2, `kind` its type, and `how` its netlink flags."""
     attributes = [(of.name2nla(name), value) for name, value in values.items()]
     return encode(of(), NFNL_SUBSYS_NFTABLES << 8 | kind, how, nfgen_family=NFPROTO_INET, attrs=attributes)
 
 
 def _append(chain: str, expressions: Expressions) -> bytes:
-    how = NLM_F_CREATE | NLM_F_APPEND
+    flags = NLM_F_CREATE | NLM_F_APPEND
     return change(
-        nft.nft_rule_msg, nft.NFT_MSG_NEWRULE, how, table=TABLE, chain=chain, expressions=expressions
+        nft.nft_rule_msg, nft.NFT_MSG_NEWRULE, flags, table=TABLE, chain=chain, expressions=expressions
     )
 
 
 def meta(key: str, value: bytes) -> Expressions:
+    """Return the expressions that match packets whose metadata, such as their protocol, has this value."""
     return [genex("meta", {"dreg": 1, "key": nft.Meta[f"NFT_META_{key}"]}), _equals(value)]
 
 
 def field(header: int, offset: int, value: bytes) -> Expressions:
+    """Return the expressions that match packets with these bytes at this offset of a header."""
     return [
         genex("payload", {"dreg": 1, "base": header, "offset": offset, "len": len(value)}),
         _equals(value),

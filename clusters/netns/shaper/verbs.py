@@ -16,7 +16,7 @@ from crosswind.clusters.netns.shaper.queues import Packet, Queues
 from crosswind.clusters.netns.shaper.rules import Spared, Table, rules_for
 
 FIRST_QUEUE = 25000
-# The kernel tells the age of data in ticks of up to this length.
+# The kernel reports the age of data in ticks of up to this length.
 TICK_MS = 10
 PING_MARGIN_S = 2.0
 NEEDS = (
@@ -28,7 +28,7 @@ NEEDS = (
 Pairs = list[list[str]]
 
 
-class _Entered:
+class _ShapedEnd:
     """A link endpoint, with the rules and queues that the shaper has installed in its network namespace."""
 
     def __init__(self, name: str, end: End, namespace: Namespace) -> None:
@@ -58,10 +58,12 @@ class Shaper:
     def __init__(self) -> None:
         self._seed = 0
         self._delay_s = 0.0
-        self._places: dict[str, End] = {}
-        self._ends: dict[str, _Entered] = {}  # those with a namespace
+        self._ends: dict[str, End] = {}
+        self._shaped_ends: dict[str, _ShapedEnd] = {}  # the ends that have a namespace
         self._links: dict[tuple[str, str], Link] = {}
-        self._queues: dict[str, int] = {}  # {end: the queue for packets from it}; the next is for those to it
+        self._queue_numbers: dict[
+            str, int
+        ] = {}  # {end: the queue for packets from it}; the next is for those to it
         self._addresses: set[str] = set()
         self._spared: list[Spared] = []
 
@@ -71,40 +73,58 @@ class Shaper:
 
     async def callers(self, node: str, port: int) -> list[int]:
         """Return the source ports of the connections to a node's port."""
-        return self._ends[node].connections.to_port(port)
+        return self._shaped_ends[node].connections.to_port(port)
 
     async def spare(self, ports: list[list[int]]) -> None:
         """Exempt the TCP connections between these pairs of ports from later faults."""
-        self._spared = [way for a, b in ports for way in (Spared(a, b), Spared(b, a))]
+        self._spared = []
+        for port, other_port in ports:
+            self._spared += [Spared(port, other_port), Spared(other_port, port)]
 
     async def move(self, ends: dict[str, dict[str, Any]], others: list[str]) -> None:
-        self._places = now = {name: End(**end) for name, end in ends.items()}
-        for name in [name for name, entered in self._ends.items() if entered.end != now.get(name)]:
-            self._ends.pop(name).close()
-        for name in [name for name in now if name not in self._ends]:
-            self._queues.setdefault(name, FIRST_QUEUE + 2 * len(self._queues))
+        """Take over the ends' current namespaces and addresses, and install the active faults there.
+
+        others: the addresses of the containers that are not ends of any link
+        """
+        self._ends = {name: End(**fields) for name, fields in ends.items()}
+        for name, shaped_end in list(self._shaped_ends.items()):
+            if shaped_end.end != self._ends.get(name):  # It has moved, or it is gone.
+                self._shaped_ends.pop(name).close()
+
+        for name, end in self._ends.items():
+            if name in self._shaped_ends:
+                continue
+            self._queue_numbers.setdefault(name, FIRST_QUEUE + 2 * len(self._queue_numbers))
             try:
-                self._enter(name, now[name])
+                self._enter(name, end)
             except OSError as error:
                 raise ClusterError(f"cannot shape the packets of {name}: {error}; {NEEDS}") from None
-        self._addresses = {*others, *(at for end in now.values() if end.namespace for at in end.addresses)}
-        self._apply(self._ends)
+
+        self._addresses = set(others)
+        for end in self._ends.values():
+            if end.namespace:
+                self._addresses.update(end.addresses)
+        self._update_rules(self._shaped_ends)
 
     async def harm(self, links: Pairs, faults: dict[str, Any]) -> None:
-        for a, b in links:
-            self._link(a, b).harm(faults)
-        self._apply(end for link in links for end in link)
+        for sender, receiver in links:
+            self._link(sender, receiver).harm(faults)
+        self._update_rules(end for link in links for end in link)
 
     async def heal(self, links: Pairs, faults: list[str]) -> None:
-        for a, b in links:
-            self._link(a, b).heal(faults)
-        self._apply(end for link in links for end in link)
+        for sender, receiver in links:
+            self._link(sender, receiver).heal(faults)
+        self._update_rules(end for link in links for end in link)
 
     async def counts(self, links: Pairs, fault: str) -> list[dict[str, int]]:
-        return [self._link(a, b).counts.get(fault, {}) for a, b in links]
+        return [self._link(sender, receiver).counts.get(fault, {}) for sender, receiver in links]
 
     async def harmed(self) -> dict[str, list[str]]:
-        return {f"{a}->{b}": list(link.faults) for (a, b), link in self._links.items() if link.faults}
+        return {
+            f"{sender}->{receiver}": list(link.faults)
+            for (sender, receiver), link in self._links.items()
+            if link.faults
+        }
 
     async def reset(self, node: str, peers: list[str], unpolled_s: float) -> dict[str, int]:
         """Reset a node's connections to these peers, and return {peer: number of reset connections}.
@@ -113,29 +133,36 @@ class Shaper:
             it was used within that time, because the other connections may belong to the harness
         """
         counts = dict.fromkeys(peers, 0)
-        names = {at: peer for peer in peers if peer in self._places for at in self._places[peer].addresses}
+        if node not in self._shaped_ends:
+            return counts
+        peer_by_address = {}
+        for peer in peers:
+            if peer in self._ends:
+                peer_by_address.update(dict.fromkeys(self._ends[peer].addresses, peer))
+
         unpolled_ms = 1e3 * unpolled_s - TICK_MS
-        for address, idle_ms in (
-            self._ends[node].connections.reset(names, self._spared) if node in self._ends else ()
-        ):
-            counts[names[address]] += names[address] != CLIENTS or idle_ms < unpolled_ms
+        for address, idle_ms in self._shaped_ends[node].connections.reset(peer_by_address, self._spared):
+            peer = peer_by_address[address]
+            if peer != CLIENTS or idle_ms < unpolled_ms:
+                counts[peer] += 1
         return counts
 
     async def round_trips_ms(self, links: Pairs) -> list[float | None]:
+        """Return the round-trip time of each link. The two directions between two ends share one measurement."""
         pairs = list({frozenset(link) for link in links})
-        trips = await asyncio.gather(*(self._round_trip_ms(*sorted(pair)) for pair in pairs))
-        return [trips[pairs.index(frozenset(link))] for link in links]
+        trips_ms = await asyncio.gather(*(self._round_trip_ms(*sorted(pair)) for pair in pairs))
+        return [trips_ms[pairs.index(frozenset(link))] for link in links]
 
     async def ping(self, node: str, peer: str, within_s: float) -> float | None:
         """Return the round-trip time in ms from a node to a peer's first address. Another shaper manages the peer."""
-        return await round_trip_ms(self._ends[node].namespace, self._places[peer].addresses[0], within_s)
+        return await round_trip_ms(self._shaped_ends[node].namespace, self._ends[peer].addresses[0], within_s)
 
     async def _round_trip_ms(self, a: str, b: str) -> float | None:
-        if a not in self._ends or b not in self._ends:
+        if a not in self._shaped_ends or b not in self._shaped_ends:
             return None
         within_s = self._link(a, b).delay_s + self._link(b, a).delay_s + PING_MARGIN_S
-        source = self._ends[a].namespace
-        addresses = self._ends[b].end.addresses
+        source = self._shaped_ends[a].namespace
+        addresses = self._shaped_ends[b].end.addresses
         # Containers may have addresses in networks that they do not share.
         for trip in asyncio.as_completed([round_trip_ms(source, address, within_s) for address in addresses]):
             trip_ms = await trip
@@ -149,34 +176,39 @@ class Shaper:
         try:
             namespace = Namespace(end)
         except (FileNotFoundError, ProcessLookupError):
-            if not end.container:
+            if not end.container:  # A container may stop at any time. Any other namespace must exist.
                 raise
         else:
-            self._ends[name] = _Entered(name, end, namespace)
+            self._shaped_ends[name] = _ShapedEnd(name, end, namespace)
 
-    def _link(self, a: str, b: str) -> Link:
-        if (a, b) not in self._links:
-            polled = CLIENTS in (a, b)
-            self._links[a, b] = Link(
-                f"{self._seed}/{a}->{b}",
+    def _link(self, sender: str, receiver: str) -> Link:
+        if (sender, receiver) not in self._links:
+            polled = CLIENTS in (sender, receiver)
+            self._links[sender, receiver] = Link(
+                f"{self._seed}/{sender}->{receiver}",
                 0 if polled else self._delay_s,
-                lambda port: a in self._ends and self._ends[a].connections.listens(port),
+                lambda port: (
+                    sender in self._shaped_ends and self._shaped_ends[sender].connections.listens(port)
+                ),
                 polled=polled,
             )
-        return self._links[a, b]
+        return self._links[sender, receiver]
 
-    def _apply(self, names: Iterable[str]) -> None:
+    def _update_rules(self, names: Iterable[str]) -> None:
         """Update the queues and rules of the named endpoints to match the current faults and delays."""
-        for name in self._ends.keys() & set(names):
-            here = self._ends[name]
+        for name in self._shaped_ends.keys() & set(names):
+            shaped_end = self._shaped_ends[name]
             incoming: dict[int, End] = {}
             outgoing: dict[int, End] = {}
-            for peer, there in self._places.items():
-                ways = [(self._link(peer, name), self._queues[peer], incoming)]
-                if there.published or not there.namespace:
-                    ways.append((self._link(name, peer), self._queues[peer] + 1, outgoing))
-                for link, queue, queued in ways:
+            for peer, peer_end in self._ends.items():
+                # A link is usually shaped at its receiver. It is shaped here, at the sender, if the receiver has no
+                # namespace or is reached through a published port.
+                directions = [(self._link(peer, name), self._queue_numbers[peer], incoming)]
+                if peer_end.published or not peer_end.namespace:
+                    directions.append((self._link(name, peer), self._queue_numbers[peer] + 1, outgoing))
+                for link, queue, ends_by_queue in directions:
                     if link.is_queued and peer != name:
-                        here.queues.listen(queue, link.take, exact=not EXACT.isdisjoint(link.faults))
-                        queued[queue] = there
-            here.table.replace(rules_for(incoming, outgoing, self._addresses), self._spared)
+                        needs_exact_packets = not EXACT.isdisjoint(link.faults)
+                        shaped_end.queues.listen(queue, link.take, exact=needs_exact_packets)
+                        ends_by_queue[queue] = peer_end
+            shaped_end.table.replace(rules_for(incoming, outgoing, self._addresses), self._spared)
