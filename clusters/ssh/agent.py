@@ -37,7 +37,7 @@ from crosswind.clusters.process.processes import Processes
 from crosswind.clusters.process.verbs import ProcessVerbs
 from crosswind.clusters.ssh import interfaces
 
-# Of files, in one message. Beats wait behind it.
+# The maximum number of a file's bytes in one message. Heartbeats have to wait behind such a message.
 CHUNK_BYTES = 2**18
 DIALED_WITHIN_S = 5.0
 NO_ROOT = "its user is not root, and has no sudo without a password"
@@ -55,11 +55,15 @@ class Agent(ProcessVerbs):
         self._token = token
         self._work = scratch.link_of(token)
         self._no_host = no_host
-        self._ssh = connection.split() if len(connection.split()) == 4 else ["", "0", "", "0"]
+        # SSH_CONNECTION has the client's address and port, and then the server's address and port.
+        ssh_fields = connection.split()
+        if len(ssh_fields) != 4:
+            ssh_fields = ["", "0", "", "0"]
+        self._ssh_client_address, _, self._ssh_server_address, self._ssh_server_port = ssh_fields
         self._path = _with_servers(path)
         self._processes = Processes(self._note_exit, [])
         self._exits: list[Facts] = []
-        self._followed = {host.LAG: 0}  # {a file: how much of it was sent}
+        self._sent_bytes = {host.LAG: 0}  # {a file: how much of it was sent}
         self._disk: Disk | None = None
         self._was_filled = False
         self._shaper: object = None
@@ -71,37 +75,46 @@ class Agent(ProcessVerbs):
             "python": sys.executable,
             "version": platform.python_version(),
             "is_root": os.geteuid() == 0,
-            "address": interfaces.usual(self._ssh[2]),
-            "ssh_from": self._ssh[0],
-            "ssh_port": int(self._ssh[3]),
+            "address": interfaces.usual(self._ssh_server_address),
+            "ssh_from": self._ssh_client_address,
+            "ssh_port": int(self._ssh_server_port),
         }
 
     async def beat(self, lease_s: float) -> Facts:
         """Renew the lease, and return new output and exits. An exit is reported only after all earlier output."""
         signal.setitimer(signal.ITIMER_REAL, lease_s)
         now_ns = time.monotonic_ns()
+
         files = {}
         has_more = False
-        for name, at in self._followed.items():
+        for name, offset in self._sent_bytes.items():
             with contextlib.suppress(FileNotFoundError):
-                if data := _read(self._work / name, at):
-                    self._followed[name], files[name] = at + len(data), base64.b64encode(data).decode()
-                    has_more |= len(data) == CHUNK_BYTES
-        exits, self._exits = ([], self._exits) if has_more else (self._exits, [])
+                if data := _read(self._work / name, offset):
+                    self._sent_bytes[name] = offset + len(data)
+                    files[name] = base64.b64encode(data).decode()
+                    if len(data) == CHUNK_BYTES:
+                        has_more = True
+
+        exits = []
+        if not has_more:
+            exits = self._exits
+            self._exits = []
         return {
             "now_ns": now_ns,
             "files": files,
             "has_more": has_more,
             "exits": exits,
             "addresses": interfaces.addresses(),
-            "disk_code": self._disk and self._disk.exit_code(),
+            "disk_code": self._disk.exit_code() if self._disk else None,
         }
 
-    def _note_exit(self, facts: Facts) -> None:
-        if facts["node"] != "ticker":
-            trouble = host.trouble(self._work / facts["node"], facts["code"], was_filled=self._was_filled)
-            self._exits.append(facts | {"trouble": trouble})
-            self._tell({"exit": facts["node"]})
+    def _note_exit(self, exit_event: Facts) -> None:
+        if exit_event["node"] != "ticker":
+            trouble = host.trouble(
+                self._work / exit_event["node"], exit_event["code"], was_filled=self._was_filled
+            )
+            self._exits.append(exit_event | {"trouble": trouble})
+            self._tell({"exit": exit_event["node"]})
 
     # What the machine has.
 
@@ -126,13 +139,16 @@ class Agent(ProcessVerbs):
         A program may be in a different folder here than on the harness' machine.
         """
 
-        def look(name: str) -> str | None:
+        def locate(name: str) -> str | None:
             if "/" in name and Path(name).exists():
                 return name
-            program = shutil.which(Path(name).name, path=self._path)
-            return program or (name if name.isidentifier() and find_spec(name) else None)
+            if program := shutil.which(Path(name).name, path=self._path):
+                return program
+            is_package = name.isidentifier() and find_spec(name) is not None
+            return name if is_package else None
 
-        return {name: found for name in names if (found := look(name))}
+        locations = {name: locate(name) for name in names}
+        return {name: location for name, location in locations.items() if location}
 
     # Addresses.
 
@@ -155,7 +171,9 @@ class Agent(ProcessVerbs):
                 self._greeters.append(await asyncio.start_server(greet, address, port))
             except OSError as error:
                 remedy = "; stop the server that runs there" if error.errno == errno.EADDRINUSE else ""
-                raise ClusterError(f"cannot listen at {address}:{port}: {_why(error)}{remedy}") from None
+                raise ClusterError(
+                    f"cannot listen at {address}:{port}: {_describe_error(error)}{remedy}"
+                ) from None
         return [greeter.sockets[0].getsockname()[1] for greeter in self._greeters]
 
     async def call(self, caller: str, address: str, ports: list[int]) -> str:
@@ -178,7 +196,8 @@ class Agent(ProcessVerbs):
         """Return whether these ports of this machine accept connections."""
         try:
             for port in ports:
-                (await asyncio.open_connection(address, port))[1].close()
+                _, writer = await asyncio.open_connection(address, port)
+                writer.close()
         except OSError:
             return False
         return True
@@ -206,18 +225,27 @@ class Agent(ProcessVerbs):
         copies: {file: the fingerprint of the harness' copy, computed by `mark`}
         """
         if self._disk:
-            paths = {file: Path(at) for file, (at, _) in (await self._disk.wait_for("files")).items()}
+            disk_files = await self._disk.wait_for("files")
+            paths = {file: Path(host_path) for file, (host_path, _) in disk_files.items()}
         else:
-            walked = (Path(top, file) for top, _, files in os.walk(directory) for file in files)
-            paths = {str(path.relative_to(directory)): path for path in walked}
-        found = {}
+            paths = {}
+            for folder, _, names in os.walk(directory):
+                for name in names:
+                    path = Path(folder, name)
+                    paths[str(path.relative_to(directory))] = path
+
+        logs = {}
         for file, path in paths.items():
-            if log_of(file, wanted) and path.is_file():
-                with contextlib.suppress(FileNotFoundError):
-                    copied = copies.get(file, [0, None])
-                    at = copied[0] if mark(path, copied[0]) == copied else 0
-                    found[file] = [str(path), None if at and at == path.stat().st_size else at]
-        return found
+            if not (log_of(file, wanted) and path.is_file()):
+                continue
+            with contextlib.suppress(FileNotFoundError):
+                fingerprint = copies.get(file, [0, None])
+                copied_bytes, _ = fingerprint
+                # If the file no longer begins like the copy, all of it must be sent again.
+                offset = copied_bytes if mark(path, copied_bytes) == fingerprint else 0
+                is_complete = offset > 0 and offset == path.stat().st_size
+                logs[file] = [str(path), None if is_complete else offset]
+        return logs
 
     async def remove(self, path: str) -> None:
         shutil.rmtree(path)
@@ -227,16 +255,21 @@ class Agent(ProcessVerbs):
     async def spawn(
         self, name: str, argv: list[str], env: dict[str, str], directory: str, **how: Any
     ) -> Facts:
+        """Start the node, in its own namespaces if the machine allows that, and follow its output from now on."""
         for log in strays.LOGS:
-            self._followed.setdefault(f"{name}/{log}", 0)
+            self._sent_bytes.setdefault(f"{name}/{log}", 0)
+        argv_on_disk = await self._on_disk(argv)  # This also moves the received files onto the disk.
         if self._no_host:
-            return await super().spawn(
-                name, await self._on_disk(argv), self._environment(env), directory, **how
-            )
-        await self._on_disk(argv)
+            return await super().spawn(name, argv_on_disk, self._environment(env), directory, **how)
+
+        # A host joins the disk's mount namespace by itself, so its command needs no wrapper.
         joins = [f"/proc/{self._disk.pid}/ns/mnt"] if self._disk else []
-        place = Host(name, joins, f"{directory}/disk" if self._disk else directory, tmp=f"{directory}.tmp")
-        return await super().spawn(name, argv, self._environment(env), directory, **how, host=asdict(place))
+        node_host = Host(
+            name, joins, f"{directory}/disk" if self._disk else directory, tmp=f"{directory}.tmp"
+        )
+        return await super().spawn(
+            name, argv, self._environment(env), directory, **how, host=asdict(node_host)
+        )
 
     async def run(
         self, argv: list[str], env: dict[str, str], directory: str, within_s: float, host: Facts | None = None
@@ -250,7 +283,8 @@ class Agent(ProcessVerbs):
     async def disk(self, do: str, arguments: Facts) -> Any:
         """Pass a command on to the disk (disks/daemon.py)."""
         assert self._disk is not None
-        self._was_filled |= do == "harm" and arguments["how"] == "full"
+        if do == "harm" and arguments["how"] == "full":
+            self._was_filled = True
         return await self._disk.wait_for(do, **arguments)
 
     async def links(self, do: str, arguments: Facts) -> Any:
@@ -267,7 +301,9 @@ class Agent(ProcessVerbs):
             raise ClusterError(NO_ROOT)
         from crosswind.clusters.netns.shaper.verbs import Shaper
 
-        self._shaper = shaper = Shaper()
+        shaper = Shaper()
+        self._shaper = shaper
+        # Install a table in this machine's namespace and remove it again, to test that the kernel allows it.
         await shaper.move({"it": {"namespace": "/proc/self/ns/net", "addresses": []}}, [])
         await shaper.move({}, [])
 
@@ -278,11 +314,15 @@ class Agent(ProcessVerbs):
         await self._disk.wait_for("take")
         return self._disk.command(argv)
 
-    def _environment(self, given: dict[str, str]) -> dict[str, str]:
+    def _environment(self, added: dict[str, str]) -> dict[str, str]:
         """Return a node's environment: that of the login on this machine, plus what the system's class adds."""
-        ours = ("PYTHONPATH", "SSH_", "SUDO_")
-        env = {name: value for name, value in inherited_environment().items() if not name.startswith(ours)}
-        return env | given | {"PATH": ":".join(filter(None, (given.get("PATH"), self._path)))}
+        dropped_prefixes = ("PYTHONPATH", "SSH_", "SUDO_")
+        env = {
+            name: value
+            for name, value in inherited_environment().items()
+            if not name.startswith(dropped_prefixes)
+        }
+        return env | added | {"PATH": ":".join(filter(None, (added.get("PATH"), self._path)))}
 
 
 async def call(token: str, caller: str, address: str, ports: list[int]) -> str:
@@ -294,25 +334,25 @@ async def call(token: str, caller: str, address: str, ports: list[int]) -> str:
             writer.write(f"{token} {caller}\n".encode())
             return await reader.read(64) == f"{token}\n".encode()
 
-    why = ""
+    failures = []
     for port in ports:
         try:
             if await asyncio.wait_for(greet(port), DIALED_WITHIN_S):
                 return ""
-            why = why or f"{address}:{port}: another server answers"
+            failures.append(f"{address}:{port}: another server answers")
         except (OSError, asyncio.TimeoutError) as error:
-            why = why or f"{address}:{port}: {_why(error)}"
-    return why
+            failures.append(f"{address}:{port}: {_describe_error(error)}")
+    return failures[0] if failures else ""
 
 
 def mark(path: Path, size: int) -> list[int]:
     """Return a fingerprint of a file's first `size` bytes: [size, checksum of the first and last 4 KiB of them]."""
     with path.open("rb") as file:
-        ends = [os.pread(file.fileno(), min(size, 4096), at) for at in (0, max(0, size - 4096))]
+        ends = [os.pread(file.fileno(), min(size, 4096), offset) for offset in (0, max(0, size - 4096))]
     return [size, zlib.crc32(b"".join(ends))]
 
 
-def _why(error: Exception) -> str:
+def _describe_error(error: Exception) -> str:
     return os.strerror(error.errno) if isinstance(error, OSError) and error.errno else "no answer"
 
 
@@ -322,9 +362,9 @@ def _append(path: Path, data: bytes) -> None:
         file.write(data)
 
 
-def _read(path: Path, at: int) -> bytes:
+def _read(path: Path, offset: int) -> bytes:
     with path.open("rb") as file:
-        file.seek(at)
+        file.seek(offset)
         return file.read(CHUNK_BYTES)
 
 
@@ -335,12 +375,11 @@ def _with_servers(path: str) -> str:
     """
     postgres = [*Path("/usr").glob("lib/postgresql/*/bin"), *Path("/usr").glob("pgsql-*/bin")]
     folders = ["/usr/lib/rabbitmq/bin", *path.split(":"), "/usr/local/sbin", "/usr/sbin", "/sbin"]
-    return ":".join(
-        filter(os.path.isdir, dict.fromkeys([*folders, *map(str, sorted(postgres, reverse=True))]))
-    )
+    folders += [str(folder) for folder in sorted(postgres, reverse=True)]
+    return ":".join(filter(os.path.isdir, dict.fromkeys(folders)))
 
 
-def _own_mounts() -> None:
+def _enter_mount_namespace() -> None:
     if os.geteuid() != 0:  # root would lose its other rights in a user namespace
         namespaces.become_admin()
     namespaces.unshare(namespaces.MOUNTS)
@@ -352,10 +391,12 @@ def _fails(step: Callable[[], object]) -> bool:
     The child is needed because a process cannot leave the namespaces that the step enters.
     """
     if child := os.fork():
-        return os.waitpid(child, 0)[1] != 0
+        _, status = os.waitpid(child, 0)
+        return status != 0
     code = 1
     try:
-        code = int(bool(step()))
+        if not step():
+            code = 0
     finally:
         os._exit(code)
 
@@ -364,13 +405,13 @@ def _prepare_host(work: Path) -> str:
     """Return why the node cannot have its own namespaces. If it can, enter a new mount namespace and return ""."""
 
     def try_host() -> bool:
-        _own_mounts()
+        _enter_mount_namespace()
         Host("probe", [], str(work), str(work / "probe.tmp")).enter()
         return _fails(Host.finish)
 
     if _fails(try_host):
         return "it has no capability SYS_ADMIN" if os.geteuid() == 0 else f"{NO_ROOT}, nor user namespaces"
-    _own_mounts()
+    _enter_mount_namespace()
     return ""
 
 

@@ -18,15 +18,16 @@ SOURCES = {
     **SHAPER_SOURCES,
     "crosswind.clusters": (
         *SHAPER_SOURCES["crosswind.clusters"],
-        *(
-            "facts.py",
-            "disks/**/*.py",
-            "machine/*.py",
-            "process/*.py",
-            "netns/hosts/boot.py",
-            "netns/hosts/client_host.py",
-        ),
-        *("logs/files.py", "ssh/agent.py", "ssh/guard.py", "ssh/interfaces.py"),
+        "facts.py",
+        "disks/**/*.py",
+        "machine/*.py",
+        "process/*.py",
+        "netns/hosts/boot.py",
+        "netns/hosts/client_host.py",
+        "logs/files.py",
+        "ssh/agent.py",
+        "ssh/guard.py",
+        "ssh/interfaces.py",
     ),
 }
 _BOOT = """\

@@ -34,7 +34,7 @@ CONNECTED_WITHIN_S = 60.0
 BEAT_S = 0.1
 # Well below the lease, so that no run goes on with a fault that has healed itself.
 LOST_AFTER_S = 10.0
-# A beat that takes this much longer than the quickest shows a stall of the machine, or of the way there.
+# A heartbeat that takes this much longer than the quickest one shows a stall of the machine, or of the network to it.
 STALL_NS = 100_000_000
 CLEAN_WITHIN_S = 30.0
 
@@ -45,14 +45,18 @@ def command(name: str) -> list[str]:
     The remote command is a single word, so it needs no quoting, with `ssh` or with any replacement for it.
     """
     try:
-        words = shlex.split(os.environ.get(COMMAND_VARIABLE, "")) or ["ssh"]
+        argv = shlex.split(os.environ.get(COMMAND_VARIABLE, "")) or ["ssh"]
     except ValueError as error:
         raise ClusterError(f"{COMMAND_VARIABLE} is not a valid command: {error}") from None
-    if not any("{}" in word for word in words):
-        words += [*(SSH_OPTIONS if Path(words[0]).name == "ssh" else ()), "{}"]
-    if Path(words[0]).name == "ssh":
-        words.insert(1, NO_MASTER)
-    return [*(word.replace("{}", name) for word in words), "sh"]
+
+    # `{}` stands for the machine's name. If the user's command does not say where it goes, it goes last.
+    if not any("{}" in argument for argument in argv):
+        if Path(argv[0]).name == "ssh":
+            argv += SSH_OPTIONS
+        argv.append("{}")
+    if Path(argv[0]).name == "ssh":
+        argv.insert(1, NO_MASTER)
+    return [argument.replace("{}", name) for argument in argv] + ["sh"]
 
 
 class Connection:
@@ -81,31 +85,40 @@ class Connection:
         self.worst_lag_ns = 0
         self._directory = scratch.link_of(token)
         self._pipe: Pipe | None = None
-        self._beating: asyncio.Task[None] | None = None
-        self._one_beat = asyncio.Lock()
+        self._heartbeat_task: asyncio.Task[None] | None = None
+        self._beat_lock = asyncio.Lock()
         self._is_listening = asyncio.Event()
-        self._untold_exits = 0
-        self._trips: deque[tuple[int, int]] = deque(maxlen=50)  # (round trip, how far its clock is ahead)
-        self._lags = b""  # an incomplete line
+        self._unreported_exits = 0
+        # (round trip, how far the machine's clock is ahead of ours) of the latest heartbeats, in ns
+        self._clock_samples: deque[tuple[int, int]] = deque(maxlen=50)
+        self._partial_lag_line = b""
 
     async def open(self) -> None:
-        self._errors = TemporaryFile()  # noqa: SIM115
-        words = command(self.name)
+        """Start `ssh`, send Crosswind's code to the machine, and begin the heartbeats."""
+        self._stderr = TemporaryFile()  # noqa: SIM115
+        argv = command(self.name)
         try:
             process = await asyncio.create_subprocess_exec(
-                *words,
+                *argv,
                 stdin=asyncio.subprocess.PIPE,
                 stdout=asyncio.subprocess.PIPE,
-                stderr=self._errors,
+                stderr=self._stderr,
                 limit=LINE_BYTES,
                 start_new_session=True,
             )
         except OSError as error:
-            self._errors.close()
+            self._stderr.close()
             raise ClusterError(
-                f"{words[0]}: {error.strerror}; install it, or set {COMMAND_VARIABLE}"
+                f"{argv[0]}: {error.strerror}; install it, or set {COMMAND_VARIABLE}"
             ) from None
-        self._pipe = Pipe(process, self.name, news=self._hear, ended=lambda _: self._lose(self._last_words()))
+        self._pipe = Pipe(
+            process,
+            self.name,
+            news=self._on_notification,
+            ended=lambda _: self._lose(self._last_error_line()),
+        )
+
+        # The script starts Python on the machine. Python announces that it is listening, and only then gets the code.
         assert process.stdin is not None
         process.stdin.write(bundle.script(self._token))
         try:
@@ -113,39 +126,43 @@ class Connection:
         except asyncio.TimeoutError:
             self._lose(f"no shell has answered within {CONNECTED_WITHIN_S:g} s")
         if self.lost:
-            raise ClusterError(f"{self.name}: {self.lost} (`{shlex.join(words)}` must work without a prompt)")
+            raise ClusterError(f"{self.name}: {self.lost} (`{shlex.join(argv)}` must work without a prompt)")
         process.stdin.write(bundle.code())
+
         self.facts = await self.ask("hello", timeout_s=CONNECTED_WITHIN_S)
         await self.catch_up()
-        self._beating = asyncio.create_task(self._keep_beating())
+        self._heartbeat_task = asyncio.create_task(self._keep_beating())
 
     async def close(self) -> None:
         """Wait until the machine has cleaned up. Idempotent."""
         pipe = self._pipe
         self._pipe = None
-        if self._beating:
-            self._beating.cancel()
+        if self._heartbeat_task:
+            self._heartbeat_task.cancel()
         if pipe:
             await pipe.close(CLEAN_WITHIN_S if self.facts else 1.0)
-            self._errors.close()
+            self._stderr.close()
 
     async def ask(self, verb: str, *, timeout_s: float = 15.0, **arguments: Any) -> Any:
         """Send a request, and return the answer. Earlier exits are reported first, as with a local supervisor."""
         answer = await self._ask(verb, timeout_s, **arguments)
-        if self._untold_exits > 0:
+        if self._unreported_exits > 0:
             await self.catch_up()
         return answer
 
     async def catch_up(self) -> None:
         """Fetch all logs and exits that the machine has not reported yet."""
-        async with self._one_beat:
+        async with self._beat_lock:
             while await self._beat():
                 pass
 
     async def put(self, path: Path, data: bytes) -> None:
         """Make a new file on the machine."""
-        for at in range(0, len(data) or 1, CHUNK_BYTES):
-            await self.ask("put", path=str(path), data=base64.b64encode(data[at : at + CHUNK_BYTES]).decode())
+        # An empty file still needs one request, which creates it.
+        for offset in range(0, max(len(data), 1), CHUNK_BYTES):
+            await self.ask(
+                "put", path=str(path), data=base64.b64encode(data[offset : offset + CHUNK_BYTES]).decode()
+            )
 
     async def fetch(self, path: Path, copy: Path, at: int = 0) -> None:
         """Copy a file from the machine, starting at offset `at`, since the copy already has the bytes before it."""
@@ -162,13 +179,17 @@ class Connection:
         if not wanted:
             return []
         copies = {
-            str(it.relative_to(into)): mark(it, it.stat().st_size) for it in into.rglob("*") if it.is_file()
+            str(copy.relative_to(into)): mark(copy, copy.stat().st_size)
+            for copy in into.rglob("*")
+            if copy.is_file()
         }
-        found = await self.ask("log_files", directory=str(directory), wanted=list(wanted), copies=copies)
-        for name, (path, at) in found.items():
-            if at is not None:
-                await self.fetch(Path(path), _below(into, name), at)
-        return list(found)
+        remote_logs = await self.ask(
+            "log_files", directory=str(directory), wanted=list(wanted), copies=copies
+        )
+        for name, (path, offset) in remote_logs.items():
+            if offset is not None:
+                await self.fetch(Path(path), _below(into, name), offset)
+        return list(remote_logs)
 
     async def _ask(self, verb: str, timeout_s: float, **arguments: Any) -> Any:
         try:
@@ -197,35 +218,46 @@ class Connection:
 
         What it reports is kept even if the caller is cancelled.
         """
-        asked = asyncio.ensure_future(self._take_news())
-        asked.add_done_callback(lambda done: done.cancelled() or done.exception())
-        return await asyncio.shield(asked)
+        beat = asyncio.ensure_future(self._exchange_heartbeat())
+        # Fetch the exception, so that asyncio does not warn about it if the caller is cancelled.
+        beat.add_done_callback(lambda task: task.cancelled() or task.exception())
+        return await asyncio.shield(beat)
 
-    async def _take_news(self) -> bool:
+    async def _exchange_heartbeat(self) -> bool:
+        """Renew the lease, and process the machine's report. Return whether the machine has more to report."""
         sent_ns = time.monotonic_ns()
         news = await self._ask("beat", LOST_AFTER_S, lease_s=bundle.LEASE_S)
         now_ns = time.monotonic_ns()
-        self._trips.append((now_ns - sent_ns, news["now_ns"] - (sent_ns + now_ns) // 2))
-        quickest_ns, ahead_ns = min(self._trips)
-        late_ns = now_ns - sent_ns - quickest_ns
+
+        # The quickest of the recent round trips gives the best estimate of the offset between the two clocks.
+        round_trip_ns = now_ns - sent_ns
+        midpoint_ns = (sent_ns + now_ns) // 2
+        self._clock_samples.append((round_trip_ns, news["now_ns"] - midpoint_ns))
+        quickest_ns, clock_offset_ns = min(self._clock_samples)
+        late_ns = round_trip_ns - quickest_ns
         if late_ns > STALL_NS:
             self._note_lag(now_ns, late_ns)
-        for name, text in news["files"].items():
+
+        # Append new output to the local copies. The times in the machine's log of stalls are converted to our clock.
+        for name, encoded_data in news["files"].items():
             if name == host.LAG:
-                *lines, self._lags = (self._lags + base64.b64decode(text)).split(b"\n")
+                *lines, self._partial_lag_line = (
+                    self._partial_lag_line + base64.b64decode(encoded_data)
+                ).split(b"\n")
                 for time_ns, lag_ns in map(json.loads, lines):
-                    self._note_lag(time_ns - ahead_ns, lag_ns)
+                    self._note_lag(time_ns - clock_offset_ns, lag_ns)
             else:
                 with _below(self._directory, name).open("ab") as file:
-                    file.write(base64.b64decode(text))
+                    file.write(base64.b64decode(encoded_data))
+
         self.disk_code = news["disk_code"]
         if self.addresses != news["addresses"]:
             self.addresses = news["addresses"]
             self.on_moved()
-        for facts in news["exits"]:
-            self._untold_exits -= 1
-            self.trouble = facts.pop("trouble")
-            self.on_exit(facts | {"time_ns": facts["time_ns"] - ahead_ns})
+        for exit_event in news["exits"]:
+            self._unreported_exits -= 1
+            self.trouble = exit_event.pop("trouble")
+            self.on_exit(exit_event | {"time_ns": exit_event["time_ns"] - clock_offset_ns})
         return bool(news["has_more"])
 
     def _note_lag(self, time_ns: int, lag_ns: int) -> None:
@@ -233,25 +265,25 @@ class Connection:
         with contextlib.suppress(FileNotFoundError), (self._directory / host.LAG).open("a") as file:
             file.write(f"[{time_ns}, {lag_ns}]\n")
 
-    def _hear(self, message: Message) -> None:
+    def _on_notification(self, message: Message) -> None:
         if message == bundle.LISTENING:
             self._is_listening.set()
-        elif self._is_listening.is_set():
-            self._untold_exits += 1
+        elif self._is_listening.is_set():  # The agent's only notification announces an exit.
+            self._unreported_exits += 1
 
-    def _last_words(self) -> str:
-        said = os.pread(self._errors.fileno(), 2**20, 0).decode(errors="replace").strip().splitlines()
-        return said[-1].strip()[:300] if said else "the connection has ended"
+    def _last_error_line(self) -> str:
+        lines = os.pread(self._stderr.fileno(), 2**20, 0).decode(errors="replace").strip().splitlines()
+        return lines[-1].strip()[:300] if lines else "the connection has ended"
 
-    def _lose(self, why: str) -> None:
+    def _lose(self, reason: str) -> None:
         """Mark the machine as lost, and end the pipe. If the machine notices that, it cleans up at once."""
         if self._pipe is None or self.lost:
             return
-        self.lost = why
-        self._is_listening.set()
+        self.lost = reason
+        self._is_listening.set()  # `open` may be waiting for this.
         with contextlib.suppress(ProcessLookupError):
             os.killpg(self._pipe.pid, signal.SIGKILL)
-        self.on_lost(ClusterError(f"the machine {self.name} is lost: {why}"))
+        self.on_lost(ClusterError(f"the machine {self.name} is lost: {reason}"))
 
 
 def _below(directory: Path, name: str) -> Path:

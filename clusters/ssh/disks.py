@@ -40,7 +40,7 @@ class MachineDisks(Disks):
 
     async def mount(self, directories: Mapping[str, Path]) -> None:
         await self._fleet.each(
-            lambda node, it: it.ask("mount", timeout_s=60, directory=str(directories[node]))
+            lambda node, connection: connection.ask("mount", timeout_s=60, directory=str(directories[node]))
         )
         self._disks = {node: _MachineDisk(path, self._fleet.of[node]) for node, path in directories.items()}
 

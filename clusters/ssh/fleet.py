@@ -43,23 +43,26 @@ class Fleet:
 
     async def open(self) -> None:
         await asyncio.to_thread(bundle.code)
-        await every(it.open() for it in self.of.values())
+        await every(connection.open() for connection in self.of.values())
 
     async def close(self) -> None:
-        await every(it.close() for it in self.of.values())
+        await every(connection.close() for connection in self.of.values())
 
     async def each(self, ask: Callable[[str, Connection], Awaitable[T]]) -> dict[str, T]:
         """Call `ask(node, connection)` for all nodes concurrently, and return {node: result}."""
-        return dict(zip(self.of, await every(ask(node, it) for node, it in self.of.items())))
+        return dict(zip(self.of, await every(ask(node, connection) for node, connection in self.of.items())))
 
     async def lacks(self, abilities: Collection[str]) -> dict[str, dict[str, str]]:
         """Return the abilities that each machine lacks, as {machine name: {ability: reason}}."""
 
         async def ask(_: str, machine: Connection) -> dict[str, str]:
-            whys = await every(machine.ask("lacks", timeout_s=60, ability=it) for it in abilities)
-            return {ability: why for ability, why in zip(abilities, whys) if why}
+            reasons = await every(
+                machine.ask("lacks", timeout_s=60, ability=ability) for ability in abilities
+            )
+            return {ability: reason for ability, reason in zip(abilities, reasons) if reason}
 
-        return {self.of[node].name: of for node, of in (await self.each(ask)).items()}
+        lacks_by_node = await self.each(ask)
+        return {self.of[node].name: reasons for node, reasons in lacks_by_node.items()}
 
     async def meet(self, ports: Mapping[str, Collection[int]]) -> None:
         """Check that the harness and all machines can reach every node, and record their source addresses.
@@ -67,76 +70,90 @@ class Fleet:
         The test connections use the nodes' ports, which must be free. The addresses of the SSH connections cannot be
         used instead, because behind a jump host or NAT they belong to other machines.
         """
-        self.dialled = await self.each(_dialled)
-        for node, it in self.of.items():
-            self.listen[node] = (
-                self.dialled[node] if self.dialled[node] in it.addresses else it.facts["address"]
+        await self._choose_addresses()
+        bound_ports = await self.each(
+            lambda node, connection: connection.ask(
+                "listen", address=self.listen[node], ports=list(ports[node])
             )
-            if twin := next(
-                (at for at in self.listen if at != node and self.dialled[at] == self.dialled[node]), ""
-            ):
-                raise ClusterError(
-                    f"{self.of[twin].name} and {it.name} have the same address {self.dialled[node]}{_name_it(it)}"
-                )
-        bound = await self.each(
-            lambda node, it: it.ask("listen", address=self.listen[node], ports=list(ports[node]))
         )
 
         async def call(caller: str, node: str) -> None:
             address = self.dialled[node]
-            it = self.of[node]
+            target = self.of[node]
             if caller == CLIENTS:
-                who = "the harness"
-                why = await agent.call(self.token, caller, address, bound[node])
+                caller_name = "the harness"
+                failure = await agent.call(self.token, caller, address, bound_ports[node])
             else:
-                who = self.of[caller].name
-                why = await self.of[caller].ask(
-                    "call", timeout_s=120, caller=caller, address=address, ports=bound[node]
+                caller_name = self.of[caller].name
+                failure = await self.of[caller].ask(
+                    "call", timeout_s=120, caller=caller, address=address, ports=bound_ports[node]
                 )
-            if why:
+            if failure:
                 raise ClusterError(
-                    f"{who} cannot reach {it.name} ({why}); open that port{_name_it(it, 'or')}"
+                    f"{caller_name} cannot reach {target.name} ({failure});"
+                    f" open that port{_address_advice(target, 'or')}"
                 )
 
         await every(
             call(caller, node) for caller in (CLIENTS, *self.of) for node in self.of if caller != node
         )
-        self._callers = await self.each(lambda _, it: it.ask("callers"))
-        for node, it in self.of.items():
-            if self._callers[node].get(CLIENTS) in it.addresses:
+
+        self._callers = await self.each(lambda _, connection: connection.ask("callers"))
+        for node, connection in self.of.items():
+            if self._callers[node].get(CLIENTS) in connection.addresses:
                 raise ClusterError(
-                    f"{it.name} is the machine that runs the harness, so it cannot be a node;"
+                    f"{connection.name} is the machine that runs the harness, so it cannot be a node;"
                     " run the test from another machine"
                 )
+
+    async def _choose_addresses(self) -> None:
+        """Fill in `dialled` and `listen`. Raises ClusterError if two machines have the same address."""
+        self.dialled = await self.each(_resolve_address)
+        for node, connection in self.of.items():
+            address = self.dialled[node]
+            # A machine behind NAT cannot bind the address that the others dial.
+            self.listen[node] = address if address in connection.addresses else connection.facts["address"]
+            for other_node in self.listen:
+                if other_node != node and self.dialled[other_node] == address:
+                    raise ClusterError(
+                        f"{self.of[other_node].name} and {connection.name} have the same address {address}"
+                        f"{_address_advice(connection)}"
+                    )
 
     def addresses(self, node: str) -> dict[str, list[str]]:
         """Return {sender: the source addresses that `node` may see on its packets}. A sender is a node or CLIENTS.
 
         Interface addresses that several machines have, such as the address of Docker's bridge, are left out.
         """
-        owners = Counter(address for it in self.of.values() for address in it.addresses)
-        seen = {CLIENTS: self.of[node].facts["ssh_from"], **self._callers[node]}
-        known = {
-            peer: [self.dialled[peer], seen.get(peer), *(at for at in it.addresses if owners[at] == 1)]
-            for peer, it in self.of.items()
-            if peer != node
-        }
-        if CLIENTS in self._callers[node] or seen[CLIENTS] not in owners:
-            known[CLIENTS] = [seen[CLIENTS]]
-        return {CLIENTS: []} | {
-            peer: list(dict.fromkeys(filter(None, found))) for peer, found in known.items()
-        }
+        owner_counts = Counter(address for connection in self.of.values() for address in connection.addresses)
+        # The source addresses of the test calls in `meet`. Without a call from the harness, that of SSH is used.
+        observed = {CLIENTS: self.of[node].facts["ssh_from"], **self._callers[node]}
+
+        # If SSH arrives from one of the machines, that is a jump host, and the harness' address is unknown.
+        sources: dict[str, list[str]] = {CLIENTS: []}
+        is_harness_known = CLIENTS in self._callers[node] or observed[CLIENTS] not in owner_counts
+        if is_harness_known and observed[CLIENTS]:
+            sources[CLIENTS] = [observed[CLIENTS]]
+
+        for peer, connection in self.of.items():
+            if peer != node:
+                unique_addresses = [address for address in connection.addresses if owner_counts[address] == 1]
+                candidates = [self.dialled[peer], observed.get(peer), *unique_addresses]
+                sources[peer] = list(dict.fromkeys(address for address in candidates if address))
+        return sources
 
     def confusion(self) -> str:
         """Return an error message if some machine sees two senders at the same source address, or else ""."""
-        names = {CLIENTS: "the harness"} | {node: it.name for node, it in self.of.items()}
+        names = {CLIENTS: "the harness"} | {node: connection.name for node, connection in self.of.items()}
         for node in self.of:
             senders: dict[str, str] = {}
             for peer, addresses in self.addresses(node).items():
                 for address in addresses:
-                    other = senders.setdefault(address, peer)
-                    if other != peer:
-                        both = f"both {names[other]} and {names[peer]} reach {names[node]} from {address}"
+                    first_sender = senders.setdefault(address, peer)
+                    if first_sender != peer:
+                        both = (
+                            f"both {names[first_sender]} and {names[peer]} reach {names[node]} from {address}"
+                        )
                         return f"network faults need an address for each machine, but {both}"
         return ""
 
@@ -146,11 +163,11 @@ async def every(steps: Iterable[Awaitable[T]]) -> list[T]:
 
     The first error is raised only after all steps have ended, so that none keeps running unnoticed.
     """
-    done = await asyncio.gather(*steps, return_exceptions=True)
-    for error in done:
+    results = await asyncio.gather(*steps, return_exceptions=True)
+    for error in results:
         if isinstance(error, BaseException):
             raise error
-    return [it for it in done if not isinstance(it, BaseException)]
+    return [result for result in results if not isinstance(result, BaseException)]
 
 
 def refusal(lacks: Mapping[str, Mapping[str, str]], needed: Sequence[str]) -> str:
@@ -158,26 +175,33 @@ def refusal(lacks: Mapping[str, Mapping[str, str]], needed: Sequence[str]) -> st
 
     lacks: {machine: {ability: why the machine lacks it}}
     """
-    said = (
-        f"{name} does not allow {ABILITIES[it]}: {of[it]}"
-        for it in needed
-        for name, of in lacks.items()
-        if it in of
-    )
-    return next(said, "")
+    for ability in needed:
+        for name, reasons in lacks.items():
+            if ability in reasons:
+                return f"{name} does not allow {ABILITIES[ability]}: {reasons[ability]}"
+    return ""
 
 
-async def _dialled(_: str, it: Connection) -> str:
-    if not it.facts["address"]:
-        raise ClusterError(f"{it.name} has no IPv4 address; give it one")
+async def _resolve_address(_: str, connection: Connection) -> str:
+    """Return the IPv4 address at which the clients and the other machines reach a machine."""
+    if not connection.facts["address"]:
+        raise ClusterError(f"{connection.name} has no IPv4 address; give it one")
     try:
-        address = await asyncio.to_thread(socket.gethostbyname, it.machine.address or it.facts["address"])
+        address = await asyncio.to_thread(
+            socket.gethostbyname, connection.machine.address or connection.facts["address"]
+        )
     except (OSError, UnicodeError):
-        raise ClusterError(f"{it.name}: {it.machine.address} has no IPv4 address{_name_it(it)}") from None
+        raise ClusterError(
+            f"{connection.name}: {connection.machine.address} has no IPv4 address{_address_advice(connection)}"
+        ) from None
     if ip_address(address).is_loopback:
-        raise ClusterError(f"{it.name}: other machines cannot reach {address}{_name_it(it)}")
+        raise ClusterError(
+            f"{connection.name}: other machines cannot reach {address}{_address_advice(connection)}"
+        )
     return address
 
 
-def _name_it(it: Connection, word: str = "") -> str:
-    return f"{', ' + word if word else ';'} give an address that all machines can reach, as in {it.name}=10.0.0.1"
+def _address_advice(connection: Connection, conjunction: str = "") -> str:
+    """Return the end of an error message, which tells the user how to give a machine's address."""
+    separator = f", {conjunction}" if conjunction else ";"
+    return f"{separator} give an address that all machines can reach, as in {connection.name}=10.0.0.1"

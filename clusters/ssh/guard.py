@@ -43,30 +43,39 @@ def hold(name: str, within_s: float, otherwise: str) -> socket.socket:
 
 def unpack(into: Path) -> str:
     """Unpack the archive that contains this code, since some modules run as scripts. Return the PYTHONPATH to use."""
-    packed = Path(shutil.copyfile(sys.path[0], into / "code.zip"))
-    with zipfile.ZipFile(packed) as files:
-        files.extractall(into / "code", [it for it in files.namelist() if it.startswith("crosswind/")])
-    return f"{into / 'code'}:{packed}"
+    archive_path = Path(shutil.copyfile(sys.path[0], into / "code.zip"))
+    with zipfile.ZipFile(archive_path) as archive:
+        archive.extractall(
+            into / "code", [name for name in archive.namelist() if name.startswith("crosswind/")]
+        )
+    return f"{into / 'code'}:{archive_path}"
 
 
 def main(token: str, folder: str, path: str, connection: str) -> None:
+    """Lock the machine, run the agent until it ends, and clean up. Raises ClusterError."""
     if not os.access(folder, os.W_OK | os.X_OK):
         raise ClusterError(
             f"the machine cannot write to {folder}; set CROSSWIND_SSH_DIR to a folder on its disk"
         )
     tempfile.tempdir = os.path.realpath(folder)
-    for number in (signal.SIGTERM, signal.SIGHUP, signal.SIGINT, signal.SIGALRM):
-        signal.signal(number, lambda *_: sys.exit("a signal told Crosswind's process on the machine to end"))
+    for signal_number in (signal.SIGTERM, signal.SIGHUP, signal.SIGINT, signal.SIGALRM):
+        signal.signal(
+            signal_number, lambda *_: sys.exit("a signal told Crosswind's process on the machine to end")
+        )
+
     with contextlib.ExitStack() as stack:
+        # If the lock of this cluster's token is taken, another of its nodes has arrived on this machine.
         stack.enter_context(hold(token, 0, "it is the same machine as another in the list; name each once"))
-        busy = "another run holds it; wait for that run, or for 20 s if its harness is gone"
-        stack.enter_context(hold("machine", FREE_WITHIN_S, busy))
+        busy_message = "another run holds it; wait for that run, or for 20 s if its harness is gone"
+        stack.enter_context(hold("machine", FREE_WITHIN_S, busy_message))
+
         stack.callback(_remove_if_empty, scratch.own_directory())
         work = Path(stack.enter_context(scratch.temporary()))
-        stack.callback(_empty, work)
+        stack.callback(_clean_up, work)
         stack.callback(scratch.link(token, work).unlink, missing_ok=True)
         env = os.environ | {"PYTHONPATH": unpack(work)}
-        signal.alarm(0)
+        signal.alarm(0)  # The startup script (bundle.py) has set this alarm. The agent sets its own.
+
         command = [sys.executable, "-m", "crosswind.clusters.ssh.agent", token, path, connection]
         agent = stack.enter_context(subprocess.Popen(command, env=env, cwd=work / "code"))
         stack.callback(agent.kill)
@@ -79,7 +88,7 @@ def main(token: str, folder: str, path: str, connection: str) -> None:
             raise ClusterError(f"signal {-code} has ended its agent")
 
 
-def _empty(work: Path) -> None:
+def _clean_up(work: Path) -> None:
     """Kill the node's remaining processes, and remove its files. A disk's files vanish when the disk's process ends."""
     deadline_s = time.monotonic() + FREE_WITHIN_S
     while work.exists() and time.monotonic() < deadline_s:

@@ -8,11 +8,11 @@ import socket
 from ipaddress import ip_address
 
 # {family: where its address is in a sockaddr}
-_PLACES: dict[int, slice] = {socket.AF_INET: slice(4, 8), socket.AF_INET6: slice(8, 24)}
+_ADDRESS_SLICES: dict[int, slice] = {socket.AF_INET: slice(4, 8), socket.AF_INET6: slice(8, 24)}
 _LIBC = ctypes.CDLL(None, use_errno=True)
 
 
-class _Entry(ctypes.Structure):
+class _InterfaceAddress(ctypes.Structure):
     """The beginning of a `struct ifaddrs`."""
 
     _fields_ = (
@@ -25,18 +25,23 @@ class _Entry(ctypes.Structure):
 
 def addresses() -> list[str]:
     """Return the addresses of all interfaces, except loopback addresses. Raises OSError."""
-    first = ctypes.c_void_p()
-    found = set()
-    if _LIBC.getifaddrs(ctypes.byref(first)):
+    first_entry = ctypes.c_void_p()
+    if _LIBC.getifaddrs(ctypes.byref(first_entry)):
         raise OSError(ctypes.get_errno(), "cannot list the machine's addresses")
-    at = first.value
-    while at:
-        entry = _Entry.from_address(at)
-        if entry.address and (place := _PLACES.get(ctypes.c_ushort.from_address(entry.address).value)):
-            found.add(ip_address(ctypes.string_at(entry.address, place.stop)[place]))
-        at = entry.next
-    _LIBC.freeifaddrs(first)
-    return sorted(str(address) for address in found if not address.is_loopback)
+
+    # The entries form a linked list. Each may point to a sockaddr, which begins with its family.
+    all_addresses = set()
+    pointer = first_entry.value
+    while pointer:
+        entry = _InterfaceAddress.from_address(pointer)
+        if entry.address:
+            family = ctypes.c_ushort.from_address(entry.address).value
+            if address_slice := _ADDRESS_SLICES.get(family):
+                sockaddr = ctypes.string_at(entry.address, address_slice.stop)
+                all_addresses.add(ip_address(sockaddr[address_slice]))
+        pointer = entry.next
+    _LIBC.freeifaddrs(first_entry)
+    return sorted(str(address) for address in all_addresses if not address.is_loopback)
 
 
 def usual(reached_at: str) -> str:
@@ -44,9 +49,12 @@ def usual(reached_at: str) -> str:
 
     The first choice is the address at which SSH arrived, then the address of the default route, and then any other.
     """
-    own = [address for address in addresses() if ":" not in address]
-    routed = ""
+    ipv4_addresses = [address for address in addresses() if ":" not in address]
+    routed_address = ""
     with contextlib.suppress(OSError), socket.socket(type=socket.SOCK_DGRAM) as probe:
         probe.connect(("192.0.2.1", 9))  # only looks the route up
-        routed = probe.getsockname()[0]
-    return next((address for address in (reached_at, routed, *own) if address in own), "")
+        routed_address = probe.getsockname()[0]
+    return next(
+        (address for address in (reached_at, routed_address, *ipv4_addresses) if address in ipv4_addresses),
+        "",
+    )

@@ -21,14 +21,15 @@ class Machine(NamedTuple):
 
 def machines(text: str) -> list[Machine]:
     """Read a list such as "n1,root@n2,n3=10.0.0.3". Raises ClusterError."""
-    found: list[Machine] = []
-    for word in map(str.strip, text.split(",")):
-        parts = re.fullmatch(r"(\w[\w.@:/%+\[\]-]*)(?:=(\w[\w.-]*))?", word, re.ASCII)
-        if not parts:
+    parsed: list[Machine] = []
+    for item in map(str.strip, text.split(",")):
+        match = re.fullmatch(r"(\w[\w.@:/%+\[\]-]*)(?:=(\w[\w.-]*))?", item, re.ASCII)
+        if not match:
             raise ClusterError(
-                f"{word!r} is not a valid machine; expected NAME or NAME=ADDRESS, with commas between them"
+                f"{item!r} is not a valid machine; expected NAME or NAME=ADDRESS, with commas between them"
             )
-        if any(parts[1] == other.name for other in found):
-            raise ClusterError(f"{parts[1]} is named twice; each node needs a machine of its own")
-        found.append(Machine(parts[1], parts[2] or ""))
-    return found
+        name, address = match.groups(default="")
+        if any(name == machine.name for machine in parsed):
+            raise ClusterError(f"{name} is named twice; each node needs a machine of its own")
+        parsed.append(Machine(name, address))
+    return parsed

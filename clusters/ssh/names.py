@@ -29,8 +29,8 @@ def resolving(addresses: Mapping[str, str], file: Path | None) -> Iterator[None]
     file: a new file to mount over /etc/hosts, so that drivers in C resolve the names too. Call `own_mounts` first
     """
 
-    def knowing(resolve: Callable[..., Any]) -> Callable[..., Any]:
-        return lambda host, *more, **how: resolve(addresses.get(host, host), *more, **how)
+    def with_node_names(resolve: Callable[..., Any]) -> Callable[..., Any]:
+        return lambda host, *args, **kwargs: resolve(addresses.get(host, host), *args, **kwargs)
 
     with contextlib.ExitStack() as stack:
         if file and HOSTS.exists():
@@ -40,5 +40,5 @@ def resolving(addresses: Mapping[str, str], file: Path | None) -> Iterator[None]
             stack.callback(namespaces.unmount, HOSTS)
         for name in ("getaddrinfo", "gethostbyname", "gethostbyname_ex"):
             stack.callback(setattr, socket, name, vars(socket)[name])
-            setattr(socket, name, knowing(vars(socket)[name]))
+            setattr(socket, name, with_node_names(vars(socket)[name]))
         yield
