@@ -10,7 +10,7 @@ from crosswind.clusters.errors import ClusterError
 from crosswind.system.description import Description
 
 ARGUMENTS = ("node", "leader", "nodes", "rng", "restart")
-# A parameter `restart` with a default is the method's own.
+# These parameters are passed even if they have a default. A `restart` with a default means something else to the user.
 _EVEN_WITH_DEFAULT = ARGUMENTS[:-1]
 EXAMPLE = 'maintenance = ("compact",)'
 
@@ -29,22 +29,25 @@ def actions_of(system: Any) -> dict[str, tuple[Callable[..., Any], list[str]]]:
     names = system.maintenance
     if isinstance(names, (set, frozenset)):
         names = sorted(names, key=str)
+    elif not isinstance(names, (tuple, list)):
+        names = [names]
+
     actions = {}
-    for name in names if isinstance(names, (tuple, list)) else [names]:
+    for name in names:
         method = system.method(name)
         if method is None:
             raise ClusterError(
                 f"maintenance has {name!r:.60}; expected the name of a method of the class, as in {EXAMPLE}"
             )
-        takes = [
-            one.name
-            for one in inspect.signature(method).parameters.values()
-            if one.name in _EVEN_WITH_DEFAULT or (one.default is one.empty and one.name != "self")
-        ]
-        if others := [one for one in takes if one not in ARGUMENTS]:
+        argument_names = []
+        for parameter in inspect.signature(method).parameters.values():
+            is_required = parameter.default is parameter.empty and parameter.name != "self"
+            if is_required or parameter.name in _EVEN_WITH_DEFAULT:
+                argument_names.append(parameter.name)
+        if unknown_names := [argument for argument in argument_names if argument not in ARGUMENTS]:
             raise ClusterError(
-                f"`{name}` takes `{others[0]}`, which is not a known argument;"
+                f"`{name}` takes `{unknown_names[0]}`, which is not a known argument;"
                 f" it may take any of {', '.join(ARGUMENTS)}"
             )
-        actions[name] = method, takes
+        actions[name] = (method, argument_names)
     return actions

@@ -34,19 +34,19 @@ from crosswind.system.description import Description, Hook
 from crosswind.system.interface import Fail, Node
 
 START_TIMEOUT_S = 60.0
-# SQL that a database has called wrong for so long will not become right.
+# If a database has rejected the same SQL as wrong for this long, the start fails without further retries.
 WRONG_SQL_S = 10.0
 POLL_S = 0.05
 # Just after their start, two nodes may both claim to lead. Only leaders of shards do so for longer.
 SETTLES_WITHIN_S = 2.0
-# What a method raises because it is wrong, not because the system does not answer yet.
+# A method raises these because it has a bug, and not because the system does not answer yet.
 MISTAKES = (NameError, TypeError, AttributeError, ImportError, SyntaxError)
 
 
 class Described(ABC):
     """A base class for clusters. It calls the methods of the user's system class (system/interface.py).
 
-    A subclass fills `_direct` when it starts.
+    A subclass fills `_direct_nodes` when it starts.
     system: a system class (which the cluster instantiates once), an instance of it, or a Description of either
     starts: {node: how many times it was started}
     exits:  a dict with "node", "time_ns", "code" and "why" for each process that exited unexpectedly
@@ -56,11 +56,11 @@ class Described(ABC):
     name: str
     zones: Mapping[str, str] = {}
     clock = HostClock
-    # Nodes may have nothing to say to each other, as followers of a primary.
+    # Whether links may carry no traffic. For example, the followers of a primary do not talk to each other.
     may_be_quiet = True
-    # Nemeses that it does not support, though it has the capabilities that they need.
+    # The nemeses that the cluster does not support, although it has the capabilities that they need.
     unfit: tuple[str, ...] = ("cloud",)
-    # What it supports for every system.
+    # The capabilities that the cluster has for every system.
     capabilities: frozenset[str]
     # Whether faults of links take "client" as a site.
     has_client_links = False
@@ -71,7 +71,8 @@ class Described(ABC):
         self.description = Description.of(system).instantiated()
         self.layout = self.layout_of(self.description, nodes)
         self.roles = self.layout.roles
-        self._of_node = {name: self.description.for_role(role) for name, role in self.roles.items()}
+        # {node: the description of its role}
+        self._descriptions = {name: self.description.for_role(role) for name, role in self.roles.items()}
         self.options = Options.of(self.description)
         self._log_settings = {
             name: LogSettings.of(self.description, role) for name, role in self.roles.items()
@@ -80,30 +81,38 @@ class Described(ABC):
         self.capabilities = self.offers(self.description)
         self.starts: dict[str, int] = {}
         self.exits: list[Facts] = []
+
         self.has_leader = self.description.has_leaders
         self._sharded = False  # whether several nodes lead while nothing is broken
         self._first_leaders: set[str] = set()
         # How long faults that are aimed at the leader wait for one.
         self.leader_deadline_s = 2 * max(1.0, self.options.failover_s or 0.0)
         self._ask_timeout_s = max(0.5, self.options.timeout_s / 4)  # of `leads` and `members`
-        self._draws = Random(f"{seed}/any-node")
+        self._random = Random(f"{seed}/any-node")
         self._calls = Calls()
         # Gets the settings that a node is about to start with, since they may hold secrets.
         self.on_start: Callable[[Mapping[str, object]], None] = lambda settings: None
-        self._direct: dict[str, Node] = {}  # as the harness and its clients see them
-        self._routes = ClientRoutes(self._direct)
-        # {node: number of its leadership}, of those that lead by their last answer.
+        self._direct_nodes: dict[str, Node] = {}  # as the harness and its clients see them
+        self._routes = ClientRoutes(self._direct_nodes)
+
+        # {node: its made-up term}, for the nodes that claimed to lead in their last answer (see `statuses`).
         self._terms: dict[str, int] = {}
-        self._led = 0
-        self._leader: str | None = None  # of the nodes that answered last
-        self._trouble = ""  # why a node last did not tell whether it leads
+        self._last_term = 0
+        self._leader: str | None = None  # the newest leader among the nodes that answered last
+        self._last_leads_error = (
+            ""  # why a node last failed to tell whether it leads, as the end of a message
+        )
 
     @classmethod
     def offers(cls, system: Any) -> frozenset[str]:
         """Return the capabilities (CAPABILITIES in nemesis/nemesis.py) that the cluster has for this system."""
-        said = Description.of(system)
-        has = {"user-code": True, "elections": said.has_leaders, "maintenance": said.has_actions}
-        return cls.capabilities | {capability for capability in has if has[capability]}
+        description = Description.of(system)
+        capabilities = {"user-code"}
+        if description.has_leaders:
+            capabilities.add("elections")
+        if description.has_actions:
+            capabilities.add("maintenance")
+        return cls.capabilities | capabilities
 
     @classmethod
     def layout_of(cls, system: Any, nodes: Sequence[str]) -> Layout:
@@ -144,11 +153,11 @@ class Described(ABC):
 
     def node(self, name: str) -> Node:
         """Return a node with its direct addresses, which bypass all links."""
-        return self._direct[name]
+        return self._direct_nodes[name]
 
     def for_clients(self, name: str) -> Node:
         """Return a node with the addresses that clients dial."""
-        return self._dialled()[name]
+        return self._client_nodes()[name]
 
     async def run_on(
         self, name: str, argv: Sequence[str], stdin: bytes = b"", timeout_s: float = 60.0
@@ -180,12 +189,19 @@ class Described(ABC):
         return actions_of(self.description)
 
     def is_refusal(self, error: Exception) -> bool:
-        listed: tuple[type[BaseException], ...]
-        listed = (Fail, subprocess.SubprocessError, *UNCERTAIN, *self.options.uncertain, *self.options.failed)
-        return isinstance(error, listed) and not isinstance(error, MISTAKES)
+        """Return whether an error is the system's refusal or silence, and not a bug in the user's code."""
+        expected: tuple[type[BaseException], ...]
+        expected = (
+            Fail,
+            subprocess.SubprocessError,
+            *UNCERTAIN,
+            *self.options.uncertain,
+            *self.options.failed,
+        )
+        return isinstance(error, expected) and not isinstance(error, MISTAKES)
 
     def can_lead(self, name: str) -> bool:
-        return self._of_node[name].leads is not None
+        return self._descriptions[name].leads is not None
 
     async def recover(self, down: Callable[[], Collection[str]]) -> None:
         """Call the system's `recover`, if it has one, until it succeeds.
@@ -199,7 +215,7 @@ class Described(ABC):
             return True
 
         if self.description.recover:
-            await self._until(
+            await self._wait_until(
                 partial(recovered, self.description.recover),
                 lambda: "`recover` does not succeed",
                 what="`recover` to succeed",
@@ -208,56 +224,65 @@ class Described(ABC):
     async def _end_user_code(self, *, has_run: bool = True) -> None:
         """Call the system's `close` method, if it exists and the system has run. No user code is called after this."""
         await self.logs.stop()
-        parts = (self.description, *self.description.parts.values()) if has_run else ()
-        for close in filter(None, (part.close for part in parts)):
-            with contextlib.suppress(Exception):
-                await self._calls.call(close)
+        if has_run:
+            for part in (self.description, *self.description.parts.values()):
+                if part.close:
+                    with contextlib.suppress(Exception):
+                        await self._calls.call(part.close)
         self._calls.close()
         self._routes.close()
 
     async def _until_usable(self) -> None:
         """Wait until one of the nodes leads (if the system has leaders) and `prepare` has succeeded."""
         self.logs.start()
-        prepared = self.description.prepare is None
-        unled_s = time.monotonic() + self.leader_deadline_s
-        refused = ""
+        is_prepared = self.description.prepare is None
+        prepare_without_leader_s = time.monotonic() + self.leader_deadline_s
+        prepare_error = ""
 
-        async def is_led() -> bool:
+        async def has_a_leader() -> bool:
             """Return whether a node leads. If none does for a while, call `prepare`, which may form the cluster."""
-            nonlocal prepared, refused
+            nonlocal is_prepared, prepare_error
             if await self.leader():
                 return True
-            if not prepared and time.monotonic() >= unled_s:
+            if not is_prepared and time.monotonic() >= prepare_without_leader_s:
                 try:
-                    prepared = await self._prepare()
-                    refused = ""
+                    is_prepared = await self._prepare()
+                    prepare_error = ""
                 except Exception as error:  # it may rely on a leader, and fail in any way without one
-                    refused = f"; `prepare`: {describe(error)}"
+                    prepare_error = f"; `prepare`: {describe(error)}"
             return False
 
         async def has_one_leader() -> bool:
-            await self.statuses()
+            await self.statuses()  # This updates `_terms`, which has an entry for each leader.
             return len(self._terms) <= 1
 
         if self.has_leader:
-            await self._until(is_led, lambda: f"no node leads{refused or self._trouble}", what="a leader")
-        if not prepared:
-            await self._until(
+            await self._wait_until(
+                has_a_leader,
+                lambda: f"no node leads{prepare_error or self._last_leads_error}",
+                what="a leader",
+            )
+        if not is_prepared:
+            await self._wait_until(
                 self._prepare, lambda: "`prepare` does not succeed", what="`prepare` to succeed"
             )
+
+        # A system that keeps several leaders while nothing is broken counts as sharded.
         if self.has_leader:
-            is_alone: bool = await until(has_one_leader, SETTLES_WITHIN_S, POLL_S, what="a single leader")
-            self._sharded = not is_alone
+            has_settled: bool = await until(has_one_leader, SETTLES_WITHIN_S, POLL_S, what="a single leader")
+            self._sharded = not has_settled
         self._first_leaders = set(self._terms)
-        self._routes = ClientRoutes(self._dialled())
+
+        self._routes = ClientRoutes(self._client_nodes())
         self._routes.watch()
 
-    def _dialled(self) -> Mapping[str, Node]:
-        return self._direct
+    def _client_nodes(self) -> Mapping[str, Node]:
+        """Return the nodes with the addresses that clients dial."""
+        return self._direct_nodes
 
     def _as_peers(self) -> list[Node]:
         """Return the nodes with the addresses by which they reach each other."""
-        return list(self._direct.values())
+        return list(self._direct_nodes.values())
 
     async def traffic(self) -> Facts:
         """Return facts for the checkers: whether clients stay with their nodes, and whether the system is sharded."""
@@ -267,7 +292,7 @@ class Described(ABC):
         """Return why a node is not ready; "" if it is."""
         try:
             async with asyncio.timeout(self.options.catch_up_s):
-                return "" if await self._ready(self._direct[name]) else "`ready` returns False"
+                return "" if await self._ready(self._direct_nodes[name]) else "`ready` returns False"
         except MISTAKES:
             raise
         except Exception as error:
@@ -282,44 +307,46 @@ class Described(ABC):
         if settled is None:
             return ""
         within_s = 4 * self.options.catch_up_s
-        last = ""
+        last_error = ""
         with waiting_for("`settled` to be true"), contextlib.suppress(TimeoutError):
             async with asyncio.timeout(within_s):
                 while True:
                     try:
-                        if await self._calls.call(settled, list(self._direct.values())):
+                        if await self._calls.call(settled, list(self._direct_nodes.values())):
                             return ""
                     except MISTAKES:
                         raise
                     except Exception as error:
-                        last = f" (last: {describe(error)})"
+                        last_error = f" (last: {describe(error)})"
                     await asyncio.sleep(POLL_S)
-        return (
-            f"`settled` was not true within {within_s:g} s{last}; raise catch_up_s if the work takes longer"
-        )
+        return f"`settled` was not true within {within_s:g} s{last_error}; raise catch_up_s if the work takes longer"
 
     def addresses(self, site: str) -> dict[str, str]:
         return {
-            name: next(iter(node.address.values())) for name, node in self._direct.items() if node.address
+            name: next(iter(node.address.values()))
+            for name, node in self._direct_nodes.items()
+            if node.address
         }
 
     def client(self, site: str, *, client_id: str, pinned: str | None = None, **_: Any) -> UserClient:
         """Return a logical client. If it is not pinned, it begins with the leader."""
         return UserClient(
             self.description.Client,
-            self._dialled(),
+            self._client_nodes(),
             self._calls,
-            first=pinned or self._serving_leader() or self._draws.choice(self.layout.served),
-            turn=(lambda refused: refused) if pinned else self._turn,
+            first=pinned or self._serving_leader() or self._random.choice(self.layout.served),
+            turn=(lambda refused: refused) if pinned else self._next_node,
             options=self.options,
             routes=self._routes,
         )
 
-    def _turn(self, refused: str) -> str:
+    def _next_node(self, refused: str) -> str:
         """Return the node to try after node `refused` has refused a request: the leader, or else the next node."""
         served = self.layout.served
         leader = self._serving_leader()
-        return leader if leader and leader != refused else served[(served.index(refused) + 1) % len(served)]
+        if leader and leader != refused:
+            return leader
+        return served[(served.index(refused) + 1) % len(served)]
 
     def _serving_leader(self) -> str | None:
         return self._leader if self._leader in self.layout.served and not self._sharded else None
@@ -329,37 +356,46 @@ class Described(ABC):
 
         The terms in the statuses are not the system's own. The harness makes them up by counting new leaders.
         """
-        answers = await asyncio.gather(*map(self._look, self.nodes))
-        said = {}
+        answers = await asyncio.gather(*map(self._ask_if_leader, self.nodes))
+        statuses = {}
         for name, leads in zip(self.nodes, answers, strict=True):
             if leads is None:
                 continue
             if leads and name not in self._terms:
-                self._led += 1
-                self._terms[name] = self._led
+                self._last_term += 1
+                self._terms[name] = self._last_term
             elif not leads:
                 self._terms.pop(name, None)
-            said[name] = {
+
+            if leads:
+                role = "leader"
+            elif self.can_lead(name):
+                role = "follower"
+            else:
+                role = "up"
+            statuses[name] = {
                 "node": name,
                 "boot": self.starts.get(name, 0),
-                "term": self._terms.get(name, self._led) if self.can_lead(name) else 0,
-                "role": "leader" if leads else "follower" if self.can_lead(name) else "up",
+                "term": self._terms.get(name, self._last_term) if self.can_lead(name) else 0,
+                "role": role,
                 "leader": name if leads else None,
             }
-        leaders = [name for name in said if name in self._terms]
-        self._leader = max(leaders, key=self._terms.__getitem__, default=None)
-        return said
 
-    async def _look(self, name: str) -> bool | None:
+        leaders = [name for name in statuses if name in self._terms]
+        self._leader = max(leaders, key=lambda name: self._terms[name], default=None)
+        return statuses
+
+    async def _ask_if_leader(self, name: str) -> bool | None:
         """Return whether a node is a leader, or None if the node does not answer."""
-        ask = self._of_node[name].leads or accepts
+        # A node without a `leads` method is never a leader. It only has to accept connections.
+        probe = self._descriptions[name].leads or accepts
         try:
             async with asyncio.timeout(self._ask_timeout_s):
-                return bool(await self._calls.call(ask, self._direct[name])) and self.can_lead(name)
+                return bool(await self._calls.call(probe, self._direct_nodes[name])) and self.can_lead(name)
         except MISTAKES:
             raise
         except Exception as error:
-            self._trouble = f"; {name}: {describe(error)}"
+            self._last_leads_error = f"; {name}: {describe(error)}"
             return None
 
     async def leader(self) -> str | None:
@@ -376,27 +412,29 @@ class Described(ABC):
         The choice is limited to `nodes` if one of them leads now, or led at the start.
         """
         if not self.has_leader:
-            return self._draws.choice(self.nodes)
-        leaders = [name for name, said in (await self.statuses()).items() if said["role"] == "leader"]
+            return self._random.choice(self.nodes)
+        leaders = [name for name, status in (await self.statuses()).items() if status["role"] == "leader"]
         if not self._sharded:
             return self._leader
         if not {*leaders, *self._first_leaders}.isdisjoint(nodes):
             leaders = [name for name in leaders if name in nodes]
-        return self._draws.choice(leaders) if leaders else None
+        return self._random.choice(leaders) if leaders else None
 
     async def elected(self, after_term: int, within_s: float) -> tuple[str, int] | None:
         """Wait until a node leads in a term after `after_term`, and return (leader, term); None after the timeout.
 
         Unless `within_s` is 0, the timeout is at least as long as a failover takes.
         """
-        patience_s = max(within_s, self.leader_deadline_s) if within_s else 0.0
-        return await elections.elected(self.statuses, after_term, patience_s)
+        timeout_s = max(within_s, self.leader_deadline_s) if within_s else 0.0
+        return await elections.elected(self.statuses, after_term, timeout_s)
 
     async def worker_states(self) -> None:
         return None
 
     async def _ready(self, node: Node) -> bool:
-        ready: Any = self._of_node[node.name].ready  # only local nodes may have a text
+        ready: Any = self._descriptions[
+            node.name
+        ].ready  # `ready` may be a text only for local nodes (see roles.py).
         return bool(await self._calls.call(ready or accepts, node))
 
     async def _prepare(self) -> bool:
@@ -404,41 +442,45 @@ class Described(ABC):
             await self._calls.call(self.description.prepare, self._as_peers())
         return True
 
-    async def _until(
-        self, ask: Callable[[], Awaitable[Any]], otherwise: Callable[[], str], *, what: str
+    async def _wait_until(
+        self, condition: Callable[[], Awaitable[Any]], describe_failure: Callable[[], str], *, what: str
     ) -> None:
-        """Call `ask` until it returns a true value, as `_retry` does. what: what is waited for, for the log"""
+        """Call `condition` until it returns a true value, as `_retry` does. `what` names the wait in the log."""
         with waiting_for(what):
-            await self._retry(ask, otherwise)
+            await self._retry(condition, describe_failure)
 
-    async def _retry(self, ask: Callable[[], Awaitable[Any]], otherwise: Callable[[], str]) -> None:
-        """Call `ask` until it returns a true value.
+    async def _retry(
+        self, condition: Callable[[], Awaitable[Any]], describe_failure: Callable[[], str]
+    ) -> None:
+        """Call `condition` until it returns a true value.
 
         Most exceptions are retried, since a starting system may fail in any way. After `start_s` seconds, this
-        method raises ClusterError. The message contains the text that `otherwise()` returns, and the last exception.
+        method raises ClusterError. The message contains the text from `describe_failure()`, and the last exception.
         """
-        began_s = since_s = time.monotonic()
-        deadline_s = began_s + (self.options.start_s or START_TIMEOUT_S)
-        last = ""
+        started_s = time.monotonic()
+        deadline_s = started_s + (self.options.start_s or START_TIMEOUT_S)
+        last_error = ""
+        same_error_since_s = started_s
         while time.monotonic() < deadline_s:
             try:
                 async with asyncio.timeout(deadline_s - time.monotonic()):
-                    if await ask():
+                    if await condition():
                         return
-                last = ""
+                last_error = ""
             except (ClusterError, *MISTAKES):
                 raise
             except Exception as error:
-                said = f"; last: {describe(error)}"
-                if said != last and (time.monotonic() < deadline_s or not last):
-                    last = said
-                    since_s = time.monotonic()
+                error_text = f"; last: {describe(error)}"
+                # Our own timeout at the deadline must not replace an earlier error, which says more.
+                if error_text != last_error and (time.monotonic() < deadline_s or not last_error):
+                    last_error = error_text
+                    same_error_since_s = time.monotonic()
                 # Every SQL driver has a class of this name (PEP 249).
                 is_wrong_sql = any(kind.__name__ == "ProgrammingError" for kind in type(error).__mro__)
-                if is_wrong_sql and time.monotonic() - since_s > WRONG_SQL_S:
-                    raise ClusterError(f"{otherwise()}{last}") from None
+                if is_wrong_sql and time.monotonic() - same_error_since_s > WRONG_SQL_S:
+                    raise ClusterError(f"{describe_failure()}{last_error}") from None
             await asyncio.sleep(POLL_S)
-        raise ClusterError(f"after {deadline_s - began_s:g} s (start_s) {otherwise()}{last}")
+        raise ClusterError(f"after {deadline_s - started_s:g} s (start_s) {describe_failure()}{last_error}")
 
 
 async def accepts(node: Node) -> bool:

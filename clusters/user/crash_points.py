@@ -34,23 +34,24 @@ class HasPoints(Described, HasDisks):
         await asyncio.gather(*map(self._start_node, nodes))
 
     async def refusals(self, nodes: Sequence[str]) -> dict[str, str]:
+        """Wait until the nodes are ready or one of them has ended. Return {node: why it did not come up}."""
         ended: dict[str, str] = {}
 
         async def wait(name: str) -> str:
             async def is_decided() -> bool:
-                restarts = self._of_node[name].restart is True and not self.disks.excuses(name)
+                restarts = self._descriptions[name].restart is True and not self.disks.excuses(name)
                 if not restarts and not await self._runs(name):
                     ended[name] = f"{name} has ended by itself"
                 # The others may be unable to get ready without a node that has ended.
-                return bool(ended) or await self._ready(self._direct[name])
+                return bool(ended) or await self._ready(self._direct_nodes[name])
 
             try:
-                await self._until(
+                await self._wait_until(
                     is_decided, lambda: f"{name} is not ready", what=f"{name} to be ready, or to exit"
                 )
             except ClusterError as error:
                 return str(error)
             return ended.get(name, "")
 
-        whys = await asyncio.gather(*map(wait, nodes))
-        return {name: why for name, why in zip(nodes, whys, strict=True) if why}
+        reasons = await asyncio.gather(*map(wait, nodes))
+        return {name: reason for name, reason in zip(nodes, reasons, strict=True) if reason}

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import hashlib
+import itertools
 import os
 import re
 import socket
@@ -22,9 +23,9 @@ from crosswind.clusters.proxies.link_names import expect_roles
 from crosswind.clusters.proxies.listeners import CLIENT
 from crosswind.system.interface import Node
 
-# This one adds to a program's roots. The others replace them.
+# This variable adds to a program's root certificates. The others replace them.
 _EXTRA = "NODE_EXTRA_CA_CERTS"
-# {a variable that names a file of roots: those that its readers use if it is not set}
+# {a variable that names a file of root certificates: the variables that its readers fall back to if it is not set}
 VARIABLES: dict[str, tuple[str, ...]] = {
     "SSL_CERT_FILE": (),
     "CURL_CA_BUNDLE": ("SSL_CERT_FILE",),
@@ -54,16 +55,17 @@ class Decryption:
         directory: Path,
         ask: Callable[..., Awaitable[Facts]],
     ) -> None:
-        ends = {CLIENT: CLIENT, **roles}
+        ends = {CLIENT: CLIENT, **roles}  # {node: its role}
         try:
             expect_roles("decrypt", named, dict.fromkeys([*ends.values(), *ends]))
         except ValueError as error:
             raise ClusterError(str(error)) from None
-        # {a link between nodes: the user's name for it}
+        # {a link between nodes: the user's name for it}. The user may name each end by its node or by its role.
         self.links: dict[Pair, str] = {}
         for caller, server in named:
-            callers, servers = ([it for it in ends if end in (it, ends[it])] for end in (caller, server))
-            pairs = [(a, b) for a in callers for b in servers if b not in (a, CLIENT)]
+            callers = [node for node, role in ends.items() if caller in (node, role)]
+            servers = [node for node, role in ends.items() if server in (node, role) and node != CLIENT]
+            pairs = [(a, b) for a, b in itertools.product(callers, servers) if a != b]
             if not pairs:
                 raise ClusterError(
                     f'decrypt has "{caller} -> {server}", which is not a link; name the caller,'
@@ -94,14 +96,17 @@ class Decryption:
                 raise ClusterError(
                     f"decrypt names {name} as a server, but it has no port; name the caller first"
                 )
+
         dialled = {name: next(iter(nodes[name].address.values())).host for name in servers}
         remote = {name: host for name, host in external.items() if name in servers and not _is_local(host)}
         self._certificate = (await self._ask("open_authority", dialled=dialled, remote=remote))["certificate"]
-        await self._ask("decrypt", links=[link for link in self.links if link[0] != CLIENT])
+        await self._ask(
+            "decrypt", links=[(caller, server) for caller, server in self.links if caller != CLIENT]
+        )
         try:
             yield
         except ClusterError:
-            await self.check()
+            await self.check()  # If decryption has made the start fail, this raises a better error.
             raise
         await self._ask("decrypt", links=list(self.links))
 
@@ -111,13 +116,13 @@ class Decryption:
         Raises NotDecrypted if a link cannot be decrypted. If another exception is being handled, NotDecrypted
         replaces it, because the failed decryption is its cause.
         """
-        said: Facts = {}
+        report: Facts = {}
         with contextlib.suppress(ClusterError):  # the cluster reports the end of its supervisor
-            said = await self._ask("undecrypted") if self.links else {}
-        if said.get("problem"):
-            (caller, server), why = said["problem"]
-            raise NotDecrypted(f"{self.links[caller, server]} cannot be decrypted: {why}") from None
-        return list(said.get("doubts", ()))
+            report = await self._ask("undecrypted") if self.links else {}
+        if report.get("problem"):
+            (caller, server), reason = report["problem"]
+            raise NotDecrypted(f"{self.links[caller, server]} cannot be decrypted: {reason}") from None
+        return list(report.get("doubts", ()))
 
     @cached_property
     def file_for_client(self) -> str:
@@ -128,15 +133,20 @@ class Decryption:
         """Return the environment variables that make a node trust the cluster's CA in addition to its usual CAs."""
         if all(caller != node for caller, _ in self.links):
             return {}
-        before = {**inherited_environment(), **given}
+        variables = {**inherited_environment(), **given}
         directory = self._directory / node
         # A file that the node has yet to make cannot be copied, so its variable stays.
-        unmade = {name for name in VARIABLES if name in given and not (directory / given[name]).exists()}
-        return {name: self._bundle(_roots(name, before, directory)) for name in VARIABLES.keys() - unmade}
+        not_yet_created = {
+            name for name in VARIABLES if name in given and not (directory / given[name]).exists()
+        }
+        return {
+            name: self._bundle(_roots(name, variables, directory))
+            for name in VARIABLES.keys() - not_yet_created
+        }
 
     def _bundle(self, roots: Iterable[Path]) -> str:
-        found = [it for path in roots for it in _certificates(path)]
-        text = "\n".join(dict.fromkeys([self._certificate.strip(), *found])) + "\n"
+        certificates = [certificate for path in roots for certificate in _certificates(path)]
+        text = "\n".join(dict.fromkeys([self._certificate.strip(), *certificates])) + "\n"
         path = self._directory / f"roots.{hashlib.sha256(text.encode()).hexdigest()[:12]}.pem"
         if not path.exists():
             path.write_text(text)
@@ -149,20 +159,22 @@ def _roots(variable: str, environment: Mapping[str, str], directory: Path) -> li
         return [directory / environment[variable]]
     if variable == _EXTRA:
         return []
-    others = [directory / environment[it] for it in VARIABLES[variable] if environment.get(it)]
-    system = [ssl.get_default_verify_paths().openssl_cafile, "/etc/ssl/certs/ca-certificates.crt"]
+    fallback_files = [
+        directory / environment[fallback] for fallback in VARIABLES[variable] if environment.get(fallback)
+    ]
+    system_files = [ssl.get_default_verify_paths().openssl_cafile, "/etc/ssl/certs/ca-certificates.crt"]
     certifi = find_spec("certifi")
-    bundled = [Path(certifi.origin).with_name("cacert.pem")] if certifi and certifi.origin else []
-    return [*others, *map(Path, system), *bundled]
+    certifi_files = [Path(certifi.origin).with_name("cacert.pem")] if certifi and certifi.origin else []
+    return [*fallback_files, *map(Path, system_files), *certifi_files]
 
 
 def _certificates(path: Path) -> list[str]:
     """Return the certificates in a file or folder, without the keys that may be among them."""
-    found: list[str] = []
+    certificates: list[str] = []
     for file in sorted(path.iterdir()) if path.is_dir() else [path]:
         with contextlib.suppress(OSError):
-            found += _CERTIFICATE.findall(file.read_text("ascii", "ignore"))
-    return found
+            certificates += _CERTIFICATE.findall(file.read_text("ascii", "ignore"))
+    return certificates
 
 
 def _is_local(host: str) -> bool:

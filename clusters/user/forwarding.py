@@ -19,24 +19,24 @@ def bind_published(service: str, port: int) -> list[socket.socket]:
 
     Raises ClusterError if the port is in use. It does not connect to the program that uses the port.
     """
-    with contextlib.ExitStack() as undo:
+    with contextlib.ExitStack() as on_failure:
         listeners = []
         for family, host in {socket.AF_INET: "127.0.0.1", socket.AF_INET6: "::1"}.items():
             try:
-                listeners.append(undo.enter_context(socket.create_server((host, port), family=family)))
+                listeners.append(on_failure.enter_context(socket.create_server((host, port), family=family)))
             except OSError as error:
                 if error.errno == errno.EACCES:
-                    why = "needs root; publish one above 1023 in a second Compose file"
+                    problem = "needs root; publish one above 1023 in a second Compose file"
                 elif error.errno == errno.EADDRINUSE:
-                    why = (
+                    problem = (
                         "is in use; stop what listens there, such as your own stack, or give --no-keep-ports"
                     )
                 elif family == socket.AF_INET6:
                     continue  # this machine has no IPv6
                 else:
                     raise
-                raise ClusterError(f"port {port}, which {service} publishes, {why}") from None
-        undo.pop_all()
+                raise ClusterError(f"port {port}, which {service} publishes, {problem}") from None
+        on_failure.pop_all()
     return listeners
 
 
@@ -86,7 +86,8 @@ class Forwarding:
 
     async def _serve(self, listener: socket.socket, node: str, port: int, *, direct: bool) -> asyncio.Server:
         def dial() -> asyncio.Protocol:
-            end = self._tunnel.open(number := next(self._numbers))
+            number = next(self._numbers)
+            end = self._tunnel.open(number)
             if self.notify:
                 self.notify("dial", number=number, node=node, port=port, direct=direct)
             else:

@@ -16,7 +16,7 @@ from crosswind.system.servers import External
 NODE = "node"
 MOST_OF_A_ROLE = 9
 MOST_NODES = 32
-# Placeholders of commands, and the test's own end of a link.
+# No role may have these names. They are the placeholders of commands, and the test's own end of a link.
 RESERVED = ("client", "listen", "address", "name", "directory", "python", "here")
 
 
@@ -42,18 +42,20 @@ class Layout:
         if not system.parts:
             raise ClusterError(f"roles is {system.roles!r}; expected {{name: crosswind.Program(…), …}}")
         expect_arguments(system)
+
         roles = {}
         ports = {}
         for role, part in system.parts.items():
-            for node in _names(role, part):
+            for node in _node_names(role, part):
                 if node in roles or (node != role and node in system.roles):
                     raise ClusterError(
                         f"the name {node} is used by two roles or their nodes; give one of the roles another name"
                     )
-                roles[node], ports[node] = role, _ports(part.ports or {}, f"ports of role {role}")
+                roles[node] = role
+                ports[node] = _checked_ports(part.ports or {}, f"ports of role {role}")
         if len(roles) > MOST_NODES:
             raise ClusterError(f"the roles have {len(roles)} nodes; at most {MOST_NODES} are supported")
-        return cls(roles, ports, _served(system, roles, ports), equal=len(system.roles) == 1)
+        return cls(roles, ports, _served_nodes(system, roles, ports), equal=len(system.roles) == 1)
 
     @classmethod
     def of_nodes(cls, system: Any, nodes: Sequence[str], services: Mapping[str, str] | None = None) -> Layout:
@@ -71,18 +73,31 @@ class Layout:
                     f"roles[{role!r}] is {members!r}; expected a tuple of node names, chosen from {', '.join(nodes)}"
                 )
             roles |= dict.fromkeys(members, role)
-        given = system.ports
-        places = system.nodes
-        if isinstance(places, dict) and places and all(isinstance(at, dict) for at in places.values()):
-            ports = {node: dict.fromkeys(places[node], 0) for node in nodes}  # each node has its own numbers
-        elif isinstance(given, dict) and given and all(isinstance(of, dict) for of in given.values()):
-            _expect_roles("ports", list(given), roles)
-            ports = {node: _ports(given.get(role, {}), f"ports[{role!r}]") for node, role in roles.items()}
+
+        if _is_dict_of_dicts(system.nodes):
+            # `nodes` has each node's addresses. The port numbers are in those, so only the ports' names count here.
+            ports = {node: dict.fromkeys(system.nodes[node], 0) for node in nodes}
+        elif _is_dict_of_dicts(system.ports):
+            # `ports` differs by role.
+            ports_by_role = system.ports
+            _expect_roles("ports", list(ports_by_role), roles)
+            ports = {
+                node: _checked_ports(ports_by_role.get(role, {}), f"ports[{role!r}]")
+                for node, role in roles.items()
+            }
         else:
-            ports = dict.fromkeys(nodes, _ports(given or None, "ports"))
-        names_clients = len(set(roles.values())) > 1 and system.clients is not None
-        equal = not groups and not names_clients and all(of == ports[nodes[0]] for of in ports.values())
-        return cls(roles, ports, tuple(nodes) if equal else _served(system, roles, ports), equal)
+            ports = dict.fromkeys(nodes, _checked_ports(system.ports or None, "ports"))
+
+        # The nodes are replicas of each other unless the class tells them apart by groups, `clients` or ports.
+        serves_some_roles = len(set(roles.values())) > 1 and system.clients is not None
+        has_same_ports = all(node_ports == ports[nodes[0]] for node_ports in ports.values())
+        equal = not groups and not serves_some_roles and has_same_ports
+        served = tuple(nodes) if equal else _served_nodes(system, roles, ports)
+        return cls(roles, ports, served, equal)
+
+
+def _is_dict_of_dicts(value: object) -> bool:
+    return isinstance(value, dict) and bool(value) and all(isinstance(item, dict) for item in value.values())
 
 
 def expect_arguments(system: Description) -> None:
@@ -97,7 +112,8 @@ def expect_arguments(system: Description) -> None:
             raise ClusterError(f"role {role} is a class: {error}; write {part.source.__name__}(…)") from None
 
 
-def _names(role: object, part: Description) -> list[str]:
+def _node_names(role: object, part: Description) -> list[str]:
+    """Check a role's definition, and return the names of its nodes."""
     if (
         not isinstance(role, str)
         or not re.fullmatch(r"[A-Za-z][\w-]{0,40}", role, re.ASCII)
@@ -117,7 +133,7 @@ def _names(role: object, part: Description) -> list[str]:
     return [role] if count == 1 else [f"{role}-{number}" for number in range(1, count + 1)]
 
 
-def _ports(ports: object, what: str) -> dict[str, int]:
+def _checked_ports(ports: object, what: str) -> dict[str, int]:
     if not isinstance(ports, dict) or not all(
         isinstance(port, int) and 0 < port < 2**16 for port in ports.values()
     ):
@@ -125,13 +141,18 @@ def _ports(ports: object, what: str) -> dict[str, int]:
     return ports
 
 
-def _served(
+def _served_nodes(
     system: Description, roles: Mapping[str, str], ports: Mapping[str, Mapping[str, int]]
 ) -> tuple[str, ...]:
     """Return the nodes of the roles in `clients`; by default those of the last role that has a port."""
-    last = ([role for node, role in roles.items() if ports[node]] or list(roles.values()))[-1]
-    named = last if system.clients is None else system.clients
-    names = list(named) if isinstance(named, (tuple, list)) and named else [named]
+    roles_with_ports = [role for node, role in roles.items() if ports[node]]
+    names: Sequence[object]
+    if system.clients is None:
+        names = [(roles_with_ports or list(roles.values()))[-1]]
+    elif isinstance(system.clients, (tuple, list)) and system.clients:
+        names = list(system.clients)
+    else:
+        names = [system.clients]
     _expect_roles("clients", names, roles)
     return tuple(node for node, role in roles.items() if role in names)
 

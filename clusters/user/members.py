@@ -33,9 +33,9 @@ class Members(Roles):
 
     def __init__(self, system: Any, seed: int, nodes: Sequence[str], data_dir: Path) -> None:
         super().__init__(system, seed, nodes, data_dir)
-        self._removed: set[str] = set()  # those that are no members now
-        self._wiped: set[str] = set()  # members that have lost their files
-        self._listing: set[str] = set()  # those that have listed the members before a change
+        self._removed: set[str] = set()  # the nodes that are not members now
+        self._wiped: set[str] = set()  # the members that have lost their files
+        self._listed_before_change: set[str] = set()  # the nodes that answered `members` before a change
 
     @classmethod
     def offers(cls, system: Any) -> frozenset[str]:
@@ -53,11 +53,11 @@ class Members(Roles):
         return super().damaged_nodes() | self._wiped
 
     async def wipe(self, name: str) -> Facts:
-        listed = await self.run_on(name, ["sh", "-c", FILES])
-        found = {it.removeprefix("./") for it in listed.stdout.decode(errors="replace").splitlines()}
-        files = [
-            it for it in found - set(self._given[name]) if not log_of(it, self._log_settings[name].files)
-        ]
+        """Delete the files of a node that is down. Return how many held data, apart from settings and logs."""
+        listing = await self.run_on(name, ["sh", "-c", FILES])
+        paths = {line.removeprefix("./") for line in listing.stdout.decode(errors="replace").splitlines()}
+        log_patterns = self._log_settings[name].files
+        files = [path for path in paths - set(self._initial_files[name]) if not log_of(path, log_patterns)]
         self._wiped.add(name)
         await self._start_over(name, joins=False)
         return {"files": len(files)}
@@ -66,145 +66,158 @@ class Members(Roles):
         await self._start_node(name)
         if await self._answers(name, STAYS_S):
             return {"runs": True, "said": ""}
-        said = self._last_line(name) if not await self._runs(name) else ""
+        last_line = self._last_line(name) if not await self._runs(name) else ""
         await self.kill([name], lose_unsynced=False)
-        return {"runs": False, "said": said or "it does not answer"}
+        return {"runs": False, "said": last_line or "it does not answer"}
 
     async def ask_to_remove(self, name: str, asked: Sequence[str]) -> str:
+        """Ask some of the nodes in `asked` to remove a node. Return "" if one accepts, or else the first refusal."""
         self._removed.add(name)
-        said = await self.statuses()
-        refused = ""
-        leaders = [node for node in asked if said.get(node, {}).get("role") == "leader"]
-        others = [node for node in asked if node != name]
+        statuses = await self.statuses()
+        leaders = [node for node in asked if statuses.get(node, {}).get("role") == "leader"]
+        other_leaders = [node for node in leaders if node != name]
+        random_other = self._random.choice([node for node in asked if node != name])
+
         # In some systems any member takes the request, and in others only the leader, even for its own removal.
-        for other in dict.fromkeys(
-            [*(it for it in leaders if it != name), self._draws.choice(others), *leaders]
-        ):
+        first_refusal = ""
+        for recipient in dict.fromkeys([*other_leaders, random_other, *leaders]):
             try:
-                await self._call(self.description.remove, name, other)
+                await self._call(self.description.remove, name, recipient)
             except MISTAKES:
                 raise
             except Exception as error:
-                refused = refused or describe(error)
+                first_refusal = first_refusal or describe(error)
             else:
                 return ""
-        return refused
+        return first_refusal
 
     async def remove_node(self, name: str, disturbed: Callable[[], bool] = bool) -> Facts:
         """Remove a node from the membership, wait for the other nodes to agree, and kill it.
 
         The system may refuse to remove a running node, because other nodes have only just recovered. In that case the
         node is killed first.
+        disturbed: returns whether another fault is active
         """
-        before = await self._members()
-        self._listing |= before.keys()
-        if refused := await self.ask_to_remove(name, self.nodes):
+        lists_before = await self._member_lists()
+        self._listed_before_change |= lists_before.keys()
+        refusal = await self.ask_to_remove(name, self.nodes)
+        if refusal:
             await self._ask("kill", names=[name])
         agreement = _Agreement(self.options.catch_up_s, disturbed)
 
-        async def is_out() -> bool:
-            if not agreement.has_begun:
+        async def has_left() -> bool:
+            if not agreement.has_begun:  # No list shows the removal yet, so ask for it again.
                 await self._ask_another(self.description.remove, name)
-            lists = {it: listed for it, listed in (await self._members()).items() if it not in self._removed}
-            lacking = [name not in listed for listed in lists.values()]
-            return agreement.is_over(lists, has_begun=any(lacking), is_complete=all(lacking))
+            lists = await self._lists_of_members()
+            is_missing = [name not in members for members in lists.values()]
+            return agreement.is_over(lists, has_begun=any(is_missing), is_complete=all(is_missing))
 
-        await self._until(is_out, lambda: f"{name} is still a member", what=f"{name} to leave the cluster")
-        gone = await self._ask("kill", names=[name])
-        return {name: gone[name] | {"refused": refused, "before": before} | agreement.facts(name, "removed")}
+        await self._wait_until(
+            has_left, lambda: f"{name} is still a member", what=f"{name} to leave the cluster"
+        )
+        killed = await self._ask("kill", names=[name])
+        return {
+            name: killed[name]
+            | {"refused": refusal, "before": lists_before}
+            | agreement.result(name, "removed")
+        }
 
     async def add_node(self, name: str, disturbed: Callable[[], bool] = bool) -> Facts:
         """Add a removed node again, with an empty disk, and wait for all nodes to agree.
 
         A new member may exit if it cannot find another member. It is then started again.
         """
-        removed = (await self.remove_node(name, disturbed))[name]  # nothing happens if it has left already
+        removal = (await self.remove_node(name, disturbed))[name]  # nothing happens if it has left already
         await self._start_over(name, joins=True)
-        facts: Facts = {"before": removed["members"]}
+        result: Facts = {"before": removal["members"]}
         agreement = _Agreement(self.options.catch_up_s, disturbed)
 
-        async def is_in() -> bool:
+        async def has_joined() -> bool:
+            # `add` and `promote` are repeated until the new node lists itself as a member.
             if not agreement.has_begun:
                 await self._ask_another(self.description.add, name)
-            facts["pid"] = (await self._start_node(name))["pid"]
+            result["pid"] = (await self._start_node(name))["pid"]
             agreement.note_accepted()
             if not agreement.has_begun:
                 await self._ask_another(self.description.promote, name)
-            lists = {
-                it: listed
-                for it, listed in (await self._members()).items()
-                if it not in self._removed - {name}
-            }
-            wanted = set(self.nodes) - self._removed | {name}
-            is_complete = all(wanted <= set(listed) for listed in lists.values())
+            lists = await self._lists_of_members(joining=name)
+            expected_members = (set(self.nodes) - self._removed) | {name}
+            is_complete = all(expected_members <= set(members) for members in lists.values())
             return agreement.is_over(lists, has_begun=name in lists.get(name, ()), is_complete=is_complete)
 
         try:
-            await self._until(
-                is_in,
-                lambda: f"{name} does not become a member{self._log(name)}",
+            await self._wait_until(
+                has_joined,
+                lambda: f"{name} does not become a member{self._log_tail(name)}",
                 what=f"{name} to become a member",
             )
         except ClusterError:
-            lists = {
-                it: listed
-                for it, listed in (await self._members()).items()
-                if it not in self._removed - {name}
-            }
-            if not agreement.has_left_behind(name, lists):
+            # If the system has accepted the node but still disagrees about it, that goes into the result.
+            if not agreement.has_left_behind(name, await self._lists_of_members(joining=name)):
                 raise
+
         self._removed.remove(name)
         self._wiped.discard(name)
-        facts |= agreement.facts(name, "added")
-        facts["disagreements"][:0] = removed["disagreements"]
-        return {name: facts}
+        result |= agreement.result(name, "added")
+        result["disagreements"] = removal["disagreements"] + result["disagreements"]
+        return {name: result}
 
     async def last_members(self) -> Facts:
         """Wait until all nodes list the same members, and return their final lists.
 
         This last check is needed because a node may forget a change long after agreeing to it, such as at a restart.
         """
-        if not self._listing or self._removed:
+        if not self._listed_before_change or self._removed:
             return {}
-        asked = sorted(self._listing - self.damaged_nodes())
+        nodes = sorted(self._listed_before_change - self.damaged_nodes())
         within_s = self.options.catch_up_s
 
         def agree(lists: Mapping[str, list[str]]) -> bool:
-            return all(it in lists and lists[it] == lists[asked[0]] for it in asked)
+            return all(node in lists and lists[node] == lists[nodes[0]] for node in nodes)
 
-        said = await until(self._members, within_s, POLL_S, agree, what="the nodes to agree on their members")
-        lists = {it: said.get(it) for it in asked}
+        answers = await until(
+            self._member_lists, within_s, POLL_S, agree, what="the nodes to agree on their members"
+        )
+        lists = {node: answers.get(node) for node in nodes}
         return {"members": lists, "for_s": within_s, "time_ns": HostClock().now_ns()}
 
     async def _start_over(self, name: str, *, joins: bool) -> None:
         """Delete the files of a node that is down, so that its next start is a first one."""
         await self.logs.read([name], ended=True)
         await self._wipe(name)
-        self._empty.add(name)
-        self._places[name] = replace(self._places[name], joins=joins)
+        self._without_files.add(name)
+        self._peer_nodes[name] = replace(self._peer_nodes[name], joins=joins)
 
     async def _wipe(self, name: str) -> None:
         if (await self.run_on(name, ["sh", "-c", EMPTY], timeout_s=600)).returncode:
             raise ClusterError(f"the files of {name} cannot be deleted")
 
     async def _ask_another(self, method: Hook | None, name: str) -> None:
+        """Call a method that changes the membership of `name`, on another node that is chosen at random."""
         others = [node for node in self.nodes if node != name]
         staying = [node for node in others if node not in self._removed]
-        await self._call(method, name, self._draws.choice(staying or others))
+        await self._call(method, name, self._random.choice(staying or others))
 
     async def _call(self, method: Hook | None, name: str, other: str) -> None:
         """Call a method of the system that changes whether a node is a member, if it has that method."""
         if method is not None:
             async with asyncio.timeout(self.leader_deadline_s):
-                await self._calls.call(method, self._places[name], self._direct[other])
+                await self._calls.call(method, self._peer_nodes[name], self._direct_nodes[other])
 
-    async def _members(self) -> dict[str, list[str]]:
+    async def _lists_of_members(self, *, joining: str | None = None) -> dict[str, list[str]]:
+        """Return the member lists, without those of removed nodes. The node `joining` does not count as removed."""
+        lists = await self._member_lists()
+        return {
+            node: members for node, members in lists.items() if node == joining or node not in self._removed
+        }
+
+    async def _member_lists(self) -> dict[str, list[str]]:
         """Return {node: the members that it lists} for each node that answers."""
 
         async def ask(name: str) -> list[str]:
             assert self.description.members is not None
             async with asyncio.timeout(self._ask_timeout_s):
-                return sorted(await self._calls.call(self.description.members, self._direct[name]))
+                return sorted(await self._calls.call(self.description.members, self._direct_nodes[name]))
 
         answers = await asyncio.gather(*map(ask, self.nodes), return_exceptions=True)
         for answer in answers:
@@ -241,7 +254,7 @@ class _Agreement:
         """
         self._lists = lists
         is_late = self._accepted_s is not None and time.monotonic() - self._accepted_s > self._within_s
-        return is_late and not self._disturbed() and node in lists and self._differ()
+        return is_late and not self._disturbed() and node in lists and self._lists_differ()
 
     def is_over(self, lists: Mapping[str, list[str]], *, has_begun: bool, is_complete: bool) -> bool:
         """Record the nodes' latest member lists, and return whether they agree or the time is up.
@@ -249,17 +262,25 @@ class _Agreement:
         has_begun:   whether at least one list shows the membership change
         is_complete: whether all lists show the membership change
         """
+        # The timeout runs only from the first look that shows the change, and restarts while another fault is active.
         if self._disturbed() or not (has_begun and self.has_begun):
             self._since_s = time.monotonic()
         self._lists = lists
         self.has_begun = has_begun
-        is_agreed = has_begun and is_complete and not self._differ()
+        is_agreed = has_begun and is_complete and not self._lists_differ()
         return is_agreed or time.monotonic() - self._since_s > self._within_s
 
-    def facts(self, node: str, change: str) -> Facts:
-        found = {"node": node, "change": change, "for_s": self._within_s, "time_ns": HostClock().now_ns()}
-        members = {"members": dict(self._lists)}
-        return members | {"disagreements": [found | members] if self._differ() else []}
+    def result(self, node: str, change: str) -> Facts:
+        """Return the last member lists, and a record of the disagreement if they differ."""
+        members = dict(self._lists)
+        disagreement = {
+            "node": node,
+            "change": change,
+            "for_s": self._within_s,
+            "time_ns": HostClock().now_ns(),
+            "members": members,
+        }
+        return {"members": members, "disagreements": [disagreement] if self._lists_differ() else []}
 
-    def _differ(self) -> bool:
-        return len({tuple(listed) for listed in self._lists.values()}) > 1
+    def _lists_differ(self) -> bool:
+        return len({tuple(members) for members in self._lists.values()}) > 1

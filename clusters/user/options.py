@@ -35,38 +35,42 @@ class Options:
     @classmethod
     def of(cls, system: Any) -> Options:
         """Read and check the options of a system's class, object or description. Raises ClusterError."""
-        said = Description.of(system)
-        failover_s = _seconds("failover_s", said.failover_s, most=600)
-        parts = said.parts.values()
-        failover_s = failover_s or max(
-            filter(None, (_seconds("failover_s", part.failover_s, 600) for part in parts)), default=None
-        )
-        if failover_s is None and said.has_leaders:
+        description = Description.of(system)
+        failover_s = _seconds("failover_s", description.failover_s, max_s=600)
+        if failover_s is None:  # Take the longest failover of the roles.
+            of_roles = [
+                _seconds("failover_s", part.failover_s, max_s=600) for part in description.parts.values()
+            ]
+            failover_s = max((seconds for seconds in of_roles if seconds is not None), default=None)
+        if failover_s is None and description.has_leaders:
             raise ClusterError(
                 "failover_s is None; a system with `leads` needs the seconds from a leader's failure to the next"
                 " leader, such as failover_s = 2.0"
             )
-        delivery = said.delivery
-        consistency = said.consistency
+
+        delivery = description.delivery
+        consistency = description.consistency
         if delivery not in (None, *DELIVERIES):
             raise ClusterError(f"delivery is {delivery!r}; expected {' or '.join(map(repr, DELIVERIES))}")
-        if not isinstance(said.competing_consumers, bool):
+        if not isinstance(description.competing_consumers, bool):
             raise ClusterError(
-                f"competing_consumers is {said.competing_consumers!r:.60}; expected True or False"
+                f"competing_consumers is {description.competing_consumers!r:.60}; expected True or False"
             )
         if isinstance(consistency, list | tuple):
             consistency = ",".join(map(str, consistency))
+
         return cls(
             failover_s=failover_s,
-            start_s=_seconds("start_s", said.start_s),
-            timeout_s=_seconds("timeout_s", said.timeout_s) or TIMEOUT_S,
-            catch_up_s=_seconds("catch_up_s", said.catch_up_s) or max(CATCH_UP_S, 5 * (failover_s or 0)),
+            start_s=_seconds("start_s", description.start_s),
+            timeout_s=_seconds("timeout_s", description.timeout_s) or TIMEOUT_S,
+            catch_up_s=_seconds("catch_up_s", description.catch_up_s)
+            or max(CATCH_UP_S, 5 * (failover_s or 0)),
             delivery=delivery,
             consistency=None if consistency is None else str(consistency),
-            _uncertain=_exceptions("uncertain", said.uncertain),
-            _failed=_exceptions("failed", said.failed),
-            not_promised=_not_promised(said.not_promised),
-            competing_consumers=said.competing_consumers,
+            _uncertain=_exceptions("uncertain", description.uncertain),
+            _failed=_exceptions("failed", description.failed),
+            not_promised=_not_promised(description.not_promised),
+            competing_consumers=description.competing_consumers,
         )
 
     @property
@@ -92,21 +96,21 @@ class Options:
         return self.timeout_s
 
 
-def _seconds(name: str, value: object, most: float = 3600) -> float | None:
+def _seconds(name: str, value: object, max_s: float = 3600) -> float | None:
     if value is None:
         return None
-    if isinstance(value, bool) or not isinstance(value, (int, float)) or not 0 < value <= most:
-        raise ClusterError(f"{name} is {value!r}; expected seconds, more than 0 and at most {most}")
+    if isinstance(value, bool) or not isinstance(value, (int, float)) or not 0 < value <= max_s:
+        raise ClusterError(f"{name} is {value!r}; expected seconds, more than 0 and at most {max_s}")
     return float(value)
 
 
 def _not_promised(value: Any) -> tuple[str, ...]:
-    words = tuple(value) if isinstance(value, (tuple, list, set, frozenset)) else (value,)
-    if not all(isinstance(word, str) for word in words):
+    names = tuple(value) if isinstance(value, (tuple, list, set, frozenset)) else (value,)
+    if not all(isinstance(name, str) for name in names):
         raise ClusterError(
             f'not_promised is {value!r}; expected faults, workloads or node counts, such as ("kill", "nodes=1")'
         )
-    return words
+    return names
 
 
 def _exceptions(name: str, value: Any) -> tuple[type[Exception] | str, ...]:
@@ -124,16 +128,16 @@ def _imported(name: str, kinds: tuple[type[Exception] | str, ...]) -> tuple[type
 
     Names allow the user's file to load even if the library is not installed.
     """
-    found = []
+    classes = []
     for kind in kinds:
         try:
-            found.append(resolve_name(kind) if isinstance(kind, str) else kind)
+            classes.append(resolve_name(kind) if isinstance(kind, str) else kind)
         except (ImportError, AttributeError, ValueError) as error:
-            why = " ".join(str(error).split())
-            raise ClusterError(f"{name} has {kind!r}: {why}; correct the name, or install it") from None
-        if not _is_exception(found[-1]):
+            reason = " ".join(str(error).split())
+            raise ClusterError(f"{name} has {kind!r}: {reason}; correct the name, or install it") from None
+        if not _is_exception(classes[-1]):
             raise ClusterError(f"{name} has {kind!r}; expected the name of a class of exceptions")
-    return tuple(found)
+    return tuple(classes)
 
 
 def _is_exception(kind: object) -> bool:

@@ -50,11 +50,13 @@ def command_of(how: Start, *, first: bool, is_root: bool | None = None) -> list[
     as the node, and uses the same disk and log files.
     is_root: whether root will run the command. If None, assume that the current user runs it
     """
-    command = [str(word) for word in how.command]
+    command = [str(argument) for argument in how.command]
     if first and how.setup:
         setup = shlex.split(how.setup) if isinstance(how.setup, str) else map(str, how.setup)
         command = ["sh", "-c", f'{shlex.join(setup)} && exec "$@"', "setup", *command]
-    if how.root or not (os.geteuid() == 0 if is_root is None else is_root):
+    if is_root is None:
+        is_root = os.geteuid() == 0
+    if how.root or not is_root:
         return command
     if shutil.which("unshare") is None:
         raise ClusterError(
@@ -72,18 +74,23 @@ class Output:
 
     def begin(self, sizes: Mapping[str, int]) -> None:
         """Skip the old output. `sizes` gives the size of each log file just before the node last started."""
-        self._read = dict(sizes)
-        self._shown = False
+        self._offsets = dict(sizes)
+        self._was_found = False
 
     def sizes(self) -> dict[str, int]:
-        return {log: path.stat().st_size for log in LOGS if (path := self._directory / log).exists()}
+        paths = {log: self._directory / log for log in LOGS}
+        return {log: path.stat().st_size for log, path in paths.items() if path.exists()}
 
     def shows(self, text: str) -> bool:
         """Return whether the node has logged the text since it last started."""
-        wanted = text.encode()
-        for log in () if self._shown else LOGS:
+        if self._was_found:
+            return True
+        encoded_text = text.encode()
+        for log in LOGS:
             with contextlib.suppress(FileNotFoundError), (self._directory / log).open("rb") as file:
-                at = file.seek(self._read.get(log, 0))
-                self._shown |= wanted in file.read()
-                self._read[log] = max(at, file.tell() - len(wanted))
-        return self._shown
+                offset = file.seek(self._offsets.get(log, 0))
+                if encoded_text in file.read():
+                    self._was_found = True
+                # The next call reads the end again, because only a part of the text may have been written so far.
+                self._offsets[log] = max(offset, file.tell() - len(encoded_text))
+        return self._was_found

@@ -34,10 +34,20 @@ class Traps:
         after: int | None = None,
         late_s: float = LATE_S,
     ) -> tuple[int, int]:
-        """Arm a trap, and return its number and the index of the log's next entry."""
-        which = {"at": at, "exact": exact, "nth": nth, "distinct": distinct, "before": before, "after": after}
-        said = await self._ask("set_trap", kind=kind, links=list(links), late_s=late_s, **which)
-        return said["number"], said["since"]
+        """Arm a trap, and return its number and the index of the log's next entry.
+
+        proxies/tapping.py describes the arguments that choose the exchange.
+        """
+        target = {
+            "at": at,
+            "exact": exact,
+            "nth": nth,
+            "distinct": distinct,
+            "before": before,
+            "after": after,
+        }
+        reply = await self._ask("set_trap", kind=kind, links=list(links), late_s=late_s, **target)
+        return reply["number"], reply["since"]
 
     async def hit(self, number: int) -> Facts:
         """Wait until a trap fires, and return {"label", "source", "target", "error"}; {} if it is removed first."""
@@ -83,7 +93,7 @@ class Traps:
 
     async def strangers(self, *, closely: bool) -> list[Pair]:
         """Return (node, address) for each call outside the cluster (see proxies/socket_watch/outside_calls.py)."""
-        return [(node, at) for node, at in (await self._ask("strangers", closely=closely))["calls"]]
+        return [(node, address) for node, address in (await self._ask("strangers", closely=closely))["calls"]]
 
     async def take_stacks(self, *, of_test: bool) -> list[str]:
         """Log the sender's stack with each request from now on. Return the nodes that need a hook for that."""
@@ -91,8 +101,12 @@ class Traps:
 
     async def log(self, since: int) -> list[Facts]:
         """Return the requests and replies that are still in the log, starting at index `since`."""
-        first = await self._ask("exchanges", since=since)
-        entries: list[Facts] = first["page"]
-        while entries and (since := entries[-1]["index"] + 1) < first["logged"]:
-            entries += (await self._ask("exchanges", since=since))["page"]
+        first_reply = await self._ask("exchanges", since=since)
+        entries: list[Facts] = first_reply["page"]
+        # The log arrives in pages. Stop at the length that it had at the first request.
+        while entries:
+            next_index = entries[-1]["index"] + 1
+            if next_index >= first_reply["logged"]:
+                break
+            entries += (await self._ask("exchanges", since=next_index))["page"]
         return entries

@@ -101,7 +101,7 @@ def test_a_cut_closes_every_way_wherever_the_nodes_are(tmp_path: Path) -> None:
 
 
 def homes(cluster: ComposeCluster) -> dict[str, IPv4Address]:
-    return {node: IPv4Address(cluster._direct[node].address["client"].host) for node in ("a", "b")}
+    return {node: IPv4Address(cluster._direct_nodes[node].address["client"].host) for node in ("a", "b")}
 
 
 def end(cluster, node):

@@ -102,7 +102,9 @@ def test_a_role_without_leaders_and_the_simulator_keep_their_draws(tmp_path):
 def test_an_aimed_fault_hits_the_leader_of_its_role(tmp_path):
     plan = Plan("register", ("kill:db",), 1, system=word_of(Roles))
     cluster = plan.subject.cluster(plan, tmp_path)
-    cluster._direct |= {name: SimpleNamespace(name=name, listen={}, address={}) for name in cluster.nodes}
+    cluster._direct_nodes |= {
+        name: SimpleNamespace(name=name, listen={}, address={}) for name in cluster.nodes
+    }
 
     async def choose():
         try:
@@ -126,7 +128,9 @@ def test_only_lasting_claims_of_two_nodes_mean_shards(claims, sharded, tmp_path,
 
     plan = Plan("set", ("kill",), 1, system=word_of(Store))
     cluster = plan.subject.cluster(plan, tmp_path)
-    cluster._direct |= {name: SimpleNamespace(name=name, listen={}, address={}) for name in cluster.nodes}
+    cluster._direct_nodes |= {
+        name: SimpleNamespace(name=name, listen={}, address={}) for name in cluster.nodes
+    }
 
     async def start():
         try:

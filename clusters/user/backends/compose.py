@@ -88,8 +88,8 @@ class ComposeCluster(HasNetwork, Described, HasDisks):
         super().__init__(system, seed, nodes)
         self._seed = seed
         self._data_dir = data_dir.absolute()
-        self._up: _Project | None = None
-        self._finding = asyncio.Lock()
+        self._project: _Project | None = None
+        self._locating = asyncio.Lock()
         self._disks = Disks(private=False) if disks else None
 
     @staticmethod
@@ -97,9 +97,9 @@ class ComposeCluster(HasNetwork, Described, HasDisks):
         """Raise ClusterError if there is no Docker engine, or if the file cannot be used."""
         engine = Engine()
         try:
-            users = compose_copy.read(system)
-            compose_copy.members(Description.of(system).nodes, users)
-            compose_copy.check_data(users)
+            user_file = compose_copy.read(system)
+            compose_copy.members(Description.of(system).nodes, user_file)
+            compose_copy.check_data(user_file)
             image(engine)
         finally:
             engine.close()
@@ -118,26 +118,28 @@ class ComposeCluster(HasNetwork, Described, HasDisks):
         It is usable when every node is ready, one node leads (if the system has leaders), and `prepare` has succeeded.
         Raises ClusterError with the last lines of a node's log.
         """
-        if self._up is not None:
+        if self._project is not None:
             raise ClusterError("the cluster has already been started")
         engine = await asyncio.to_thread(Engine)
         slot = await asyncio.to_thread(free_slot, engine)
         names: dict[str, str] = {}
-        containers = Containers(engine, names.__getitem__, self._started, _ending)
+        containers = Containers(engine, names.__getitem__, self._started, _on_node_end)
         if self._disks:
             containers.disks = self._disks
             self._disks.look = containers.note_crash
-        self._up = up = _Project(engine, slot, containers, names)
+        project = _Project(engine, slot, containers, names)
+        self._project = project
         self.starts = containers.starts
         self.exits = containers.exits
+
         try:
-            up.supervision = await host.watch(self._data_dir, slot=slot, own=True)
-            await self._create(up)
+            project.supervision = await host.watch(self._data_dir, slot=slot, own=True)
+            await self._create(project)
             self.starts |= dict.fromkeys(self.nodes, 1)
             await self.start_nodes(self.nodes)
             await self._until_usable()
             if self._disks:
-                await self._disks.sync()  # what was set up is old when the faults begin
+                await self._disks.sync()  # The set-up is durable before the faults begin.
                 for node in self.nodes:
                     if not any(files for _, _, files in os.walk(self._data_dir / node / "disk")):
                         raise ClusterError(
@@ -148,36 +150,38 @@ class ComposeCluster(HasNetwork, Described, HasDisks):
             await self.stop()
             raise
 
-    async def _create(self, up: _Project) -> None:
+    async def _create(self, project: _Project) -> None:
         """Start all containers of a copy of the file, in the order that the file demands."""
-        users = await asyncio.to_thread(compose_copy.read, self.description)
-        up.members = compose_copy.members(self.nodes, users)
+        user_file = await asyncio.to_thread(compose_copy.read, self.description)
+        project.members = compose_copy.members(self.nodes, user_file)
         copy = compose_copy.make(
-            users,
-            up.members,
+            user_file,
+            project.members,
             sorted({port for ports in self.layout.ports.values() for port in ports.values()}),
             keep_ports=self.description.keep_ports,
-            side=service(await asyncio.to_thread(image, up.engine)),
+            side=service(await asyncio.to_thread(image, project.engine)),
         )
         if self._disks:
             disks = {node: self._data_dir / node / "disk" for node in self.nodes}
             await self._disks.mount(disks)
-            compose_copy.put_on_disks(copy, up.members, disks)
+            compose_copy.put_on_disks(copy, project.members, disks)
+
         file = self._data_dir / "compose.json"
         file.write_text(json.dumps(copy, indent=2))
-        options = ["--env-file", os.devnull, "-p", up.slot.project, "up", "--detach", "--build"]
+        options = ["--env-file", os.devnull, "-p", project.slot.project, "up", "--detach", "--build"]
         # The copy reads no `.env`, but Compose takes the values of secrets from variables only now.
-        variables = await asyncio.to_thread(compose_copy.secret_variables, self.description, users)
+        variables = await asyncio.to_thread(compose_copy.secret_variables, self.description, user_file)
         await compose_command.run([file], options, variables, UP_WITHIN_S)
-        python = exec_command(f"{up.slot.project}-{compose_copy.SIDE}-1")
-        self._network = await start_shaper(python, self._seed, up.failures.put_nowait)
-        await self._find(up)
+
+        python = exec_command(f"{project.slot.project}-{compose_copy.SIDE}-1")
+        self._network = await start_shaper(python, self._seed, project.failures.put_nowait)
+        await self._locate_nodes(project)
 
     async def stop(self) -> None:
         """Remove every container, network and volume of this run. Idempotent."""
-        up = self._up
-        self._up = None
-        if up is None:
+        project = self._project
+        self._project = None
+        if project is None:
             return
         await self._end_user_code()
         try:
@@ -185,20 +189,20 @@ class ComposeCluster(HasNetwork, Described, HasDisks):
             self._network = None
             if network is not None:
                 await network.close()
-            await asyncio.to_thread(up.engine.remove_project, up.slot.project)
+            await asyncio.to_thread(project.engine.remove_project, project.slot.project)
         finally:
             if self._disks:
                 await self._disks.unmount()
-            if up.supervision is not None:
-                await up.supervision.close()
-            up.slot.release()
-            up.engine.close()
+            if project.supervision is not None:
+                await project.supervision.close()
+            project.slot.release()
+            project.engine.close()
 
     async def failure(self) -> ClusterError:
         """Wait until the cluster fails for a reason outside the system and its faults; return the reason."""
-        up = self._running("failure")
-        tasks = [asyncio.create_task(it.failure()) for it in (self._disks, up.containers) if it]
-        tasks.append(asyncio.create_task(up.failures.get()))
+        project = self._running("failure")
+        tasks = [asyncio.create_task(part.failure()) for part in (self._disks, project.containers) if part]
+        tasks.append(asyncio.create_task(project.failures.get()))
         try:
             return await next(asyncio.as_completed(tasks))
         finally:
@@ -208,11 +212,11 @@ class ComposeCluster(HasNetwork, Described, HasDisks):
     async def save_logs(self, into: Path) -> None:
         """Copy the nodes' output to into/<node>/stdout.log and stderr.log, and write into/lag.jsonl and
         into/exits.jsonl."""
-        if self._up is not None:
-            await self._up.containers.note_exits()
-            for node, container in self._up.names.items():
+        if self._project is not None:
+            await self._project.containers.note_exits()
+            for node, container in self._project.names.items():
                 (into / node).mkdir(parents=True, exist_ok=True)
-                stdout, stderr = await self._up.engine.logs(container)
+                stdout, stderr = await self._project.engine.logs(container)
                 (into / node / "stdout.log").write_bytes(stdout)
                 (into / node / "stderr.log").write_bytes(stderr)
             await self.logs.save(into)
@@ -220,11 +224,11 @@ class ComposeCluster(HasNetwork, Described, HasDisks):
 
     async def _log_sources(self, name: str) -> Mapping[str, Source]:
         """Copy a node's output and log files out of its container, which need not run, and return the copies."""
-        up = self._running("logs")
-        said = self._log_settings[name]
+        project = self._running("logs")
+        log_settings = self._log_settings[name]
         mirror = self._data_dir / f"{name}.mirror"
-        files = await copy_logs(up.engine, up.names[name], said.files, mirror)
-        for log, text in zip(OUTPUT, await up.engine.logs(up.names[name]), strict=True):
+        files = await copy_logs(project.engine, project.names[name], log_settings.files, mirror)
+        for log, text in zip(OUTPUT, await project.engine.logs(project.names[name]), strict=True):
             (mirror / log).write_bytes(text)
         return {log: Source(str(mirror / log)) for log in OUTPUT} | files
 
@@ -236,15 +240,15 @@ class ComposeCluster(HasNetwork, Described, HasDisks):
     # Links.
 
     async def still_harmed(self) -> list[str]:
-        up = self._running("still_harmed")
+        project = self._running("still_harmed")
         return [
             *await self._shaper.still_harmed(),
-            *await up.containers.still_frozen(self.nodes),
+            *await project.containers.still_frozen(self.nodes),
             *await self.harmed_disks(),
         ]
 
-    async def _look(self, name: str) -> bool | None:
-        return await self._shaper.poll(name, partial(super()._look, name))
+    async def _ask_if_leader(self, name: str) -> bool | None:
+        return await self._shaper.poll(name, partial(super()._ask_if_leader, name))
 
     async def _ready(self, node: Node) -> bool:
         return bool(await self._shaper.poll(node.name, partial(super()._ready, node)))
@@ -258,95 +262,104 @@ class ComposeCluster(HasNetwork, Described, HasDisks):
         return await self._running("resume").containers.resume(nodes)
 
     async def kill(self, nodes: Sequence[str], *, lose_unsynced: bool) -> Facts:
-        up = self._running("kill")
-        facts = await up.containers.kill(nodes)
-        await self._find(up)
-        return facts
+        project = self._running("kill")
+        results = await project.containers.kill(nodes)
+        await self._locate_nodes(project)
+        return results
 
     async def stop_nodes(self, nodes: Sequence[str]) -> Facts:
-        up = self._running("stop_nodes")
-        facts = await up.containers.stop(nodes)
-        await self._find(up)
-        for of in facts.values():
-            if host.obeyed(of["exit_code"]):
-                of["exit_code"] = 0
-        return facts
+        project = self._running("stop_nodes")
+        results = await project.containers.stop(nodes)
+        await self._locate_nodes(project)
+        for result in results.values():
+            if host.obeyed(result["exit_code"]):
+                result["exit_code"] = 0
+        return results
 
     async def start_nodes(self, nodes: Sequence[str]) -> Facts:
         """Start each given node unless it is already running, and wait until all of them are ready."""
-        up = self._running("start_nodes")
+        project = self._running("start_nodes")
         await self.logs.read(nodes, ended=True)  # a start may overwrite them
-        facts = await up.containers.start(nodes)
-        for follower in [each for node in nodes if not facts[node]["was_pid"] for each in up.followers[node]]:
-            await up.engine.stop(follower, STOPPED_WITHIN_S)  # it is still in the network that the node had
-            await up.engine.start(follower)
-        await asyncio.gather(*(self._until_ready(up, node) for node in nodes))
-        return facts
+        results = await project.containers.start(nodes)
+        # A container that shares a node's network is still in the namespace of the node's last start. Restart it.
+        started_nodes = [node for node in nodes if not results[node]["was_pid"]]
+        followers = [follower for node in started_nodes for follower in project.followers[node]]
+        for follower in followers:
+            await project.engine.stop(follower, STOPPED_WITHIN_S)
+            await project.engine.start(follower)
+        await asyncio.gather(*(self._until_ready(project, node) for node in nodes))
+        return results
 
     async def _runs(self, node: str) -> bool:
-        up = self._running("start_nodes")
-        return (await up.engine.condition(up.names[node])).runs
+        project = self._running("start_nodes")
+        return (await project.engine.condition(project.names[node])).runs
 
     async def _start_node(self, name: str) -> Facts:
         await self.logs.read([name], ended=True)
         return await self._running("start_nodes").containers.start([name])
 
     async def _started(self, node: str, condition: Condition) -> None:
-        await self._find(self._running("start_nodes"))
+        await self._locate_nodes(self._running("start_nodes"))
 
-    async def _until_ready(self, up: _Project, node: str) -> None:
-        if await self._refuses(node):
+    async def _until_ready(self, project: _Project, node: str) -> None:
+        """Wait until a node is ready. Raises ClusterError, with the end of its log, if it ends or takes too long."""
+        if await self._refuses(node):  # A node with damaged files is allowed not to come up.
             return
-        container = up.names[node]
+        container = project.names[node]
 
         async def ready() -> bool:
-            condition = await up.engine.condition(container)
+            condition = await project.engine.condition(container)
             if not condition.runs:
                 raise ClusterError(f"{node} ended with code {condition.exit_code} while starting")
-            return await self._ready(self._direct[node])
+            return await self._ready(self._direct_nodes[node])
 
         try:
-            await self._until(ready, lambda: f"{node} is not ready", what=f"{node} to be ready")
+            await self._wait_until(ready, lambda: f"{node} is not ready", what=f"{node} to be ready")
         except ClusterError as error:
-            raise ClusterError(f"{error}{await up.engine.last_lines(container)}") from None
+            raise ClusterError(f"{error}{await project.engine.last_lines(container)}") from None
 
-    async def _find(self, up: _Project) -> None:
+    async def _locate_nodes(self, project: _Project) -> None:
         """Look up the nodes' current containers and addresses, and pass them to the shaper.
 
         A container may get a new address at each start, even one that another node had before.
         """
-        async with self._finding:
-            found = {}
-            for facts in await up.engine.containers(up.slot.project):
-                labels = facts["Config"]["Labels"]
-                found[labels[SERVICE_LABEL], int(labels[NUMBER_LABEL])] = facts
-            ends = {CLIENTS: machine_of(found.values())}
-            for node, member in up.members.items():
-                facts = found.pop(member)
-                up.names[node] = _name(facts)
-                up.followers[node] = [
-                    _name(other)
-                    for other in found.values()
-                    if other["HostConfig"]["NetworkMode"] == f"container:{facts['Id']}"
+        async with self._locating:
+            containers = {}  # {(service, replica number): the result of `docker inspect`}
+            for container in await project.engine.containers(project.slot.project):
+                labels = container["Config"]["Labels"]
+                containers[labels[SERVICE_LABEL], int(labels[NUMBER_LABEL])] = container
+
+            ends = {CLIENTS: machine_of(containers.values())}
+            for node, member in project.members.items():
+                container = containers.pop(
+                    member
+                )  # In the end, only the containers that are not nodes remain.
+                project.names[node] = _container_name(container)
+                project.followers[node] = [
+                    _container_name(other)
+                    for other in containers.values()
+                    if other["HostConfig"]["NetworkMode"] == f"container:{container['Id']}"
                 ]
-                if facts["State"]["Running"]:
-                    ends[node] = end_of(facts)
-                addresses = {name: _address(facts, port) for name, port in self.layout.ports[node].items()}
-                self._direct[node] = Node(
+                if container["State"]["Running"]:
+                    ends[node] = end_of(container)
+                addresses = {
+                    name: _address(container, port) for name, port in self.layout.ports[node].items()
+                }
+                self._direct_nodes[node] = Node(
                     node,
                     self._data_dir / node,
-                    addresses,
-                    addresses,
+                    listen=addresses,
+                    address=addresses,
                     role=self.roles[node],
                     shell=self._shell(node),
                 )
             assert self._network is not None
-            await self._network.move(ends, addresses_of(found.values()))
+            await self._network.move(ends, others=addresses_of(containers.values()))
 
-    def _running(self, verb: str) -> _Project:
-        if self._up is None:
-            raise ClusterError(f"`{verb}` needs a running cluster")
-        return self._up
+    def _running(self, operation: str) -> _Project:
+        if self._project is None:
+            raise ClusterError(f"`{operation}` needs a running cluster")
+        return self._project
 
 
 async def copy_logs(engine: Engine, container: str, files: Sequence[str], mirror: Path) -> dict[str, Source]:
@@ -358,27 +371,27 @@ async def copy_logs(engine: Engine, container: str, files: Sequence[str], mirror
     return find(mirror, files)
 
 
-async def _ending(node: str) -> None:
+async def _on_node_end(node: str) -> None:
     """Do nothing when a node ends, because its network rules disappear with its container."""
 
 
-def _name(facts: Facts) -> str:
-    return str(facts["Name"]).removeprefix("/")
+def _container_name(container: Facts) -> str:
+    return str(container["Name"]).removeprefix("/")
 
 
-def _address(facts: Facts, port: int) -> Address:
+def _address(container: Facts, port: int) -> Address:
     """Return the address at which clients on this machine can reach a container's port.
 
     This is the container's own address if this machine is in the container's network. Otherwise, as with Docker
     Desktop, it is the address of the published port.
     """
-    settings = facts["NetworkSettings"]
-    if facts["State"]["Running"]:
+    settings = container["NetworkSettings"]
+    if container["State"]["Running"]:
         for network in settings["Networks"].values():
             if network["IPAddress"] and _is_neighbour(network["IPAddress"], network["IPPrefixLen"]):
                 return Address(f"{network['IPAddress']}:{port}")
-        for binding in settings["Ports"].get(f"{port}/tcp") or ():
-            return Address(f"127.0.0.1:{binding['HostPort']}")
+        if bindings := settings["Ports"].get(f"{port}/tcp"):
+            return Address(f"127.0.0.1:{bindings[0]['HostPort']}")
     return Address(NOWHERE)
 
 

@@ -26,10 +26,11 @@ from crosswind.system.interface import Fault, Node
 COMMAND_TIMEOUT_S = 30.0
 EFFECT_TIMEOUT_S = 10.0
 POLL_S = 0.1
-# Their commands are run for each direction of a link, those of others for each node.
+# The commands of these faults run for each direction of a link. The commands of other faults run for each node.
 OF_LINKS = ("partition", "latency")
-# From this exit code on, there is no answer: timeout (124, 125), the shell (126, 127), a signal, ssh (255).
+# From this exit code on, the result is inconclusive: timeout (124, 125), the shell (126, 127), a signal, ssh (255).
 NO_ANSWER = 124
+_OUTPUT_TAIL_BYTES = 1000
 # Runs `undo` if its input ends without a line, as it does when this process is killed.
 _GUARD = """
 read -r dismissed && exit
@@ -48,19 +49,25 @@ class Act:
 
     def __init__(self, fault: str, how: Fault, place: Sequence[Node], *figures: float) -> None:
         self.name = f"{fault} of {' -> '.join(node.name for node in place)}"
-        self.was_shown = self.is_open = self._is_undone = False
+        self.was_shown = False
+        self.is_open = False
+        self._is_undone = False
         self.undo_may_fail = True
         self._guard: asyncio.subprocess.Process | None = None
-        self._last: dict[str, tuple[str, str]] = {}  # {command: (how it ended, its output)}
+        self._last_results: dict[str, tuple[str, str]] = {}  # {command: (how it ended, its output)}
+
+        # Fill in the placeholders of the three commands.
         ends = [
             SimpleNamespace(name=node.name, host=next(iter(node.address.values())).host) for node in place
         ]
-        words = dict(zip(("a", "b"), ends, strict=True)) if fault in OF_LINKS else vars(ends[0])
+        placeholders = dict(zip(("a", "b"), ends, strict=True)) if fault in OF_LINKS else vars(ends[0])
         if fault == "latency":
             extra_ms, jitter_ms = figures or (0, 0)
-            words |= {"extra_ms": extra_ms, "jitter_ms": jitter_ms}
+            placeholders |= {"extra_ms": extra_ms, "jitter_ms": jitter_ms}
         try:
-            self._commands = {which: fill(getattr(how, which), words) for which in ("do", "undo", "proof")}
+            self._commands = {
+                name: fill(getattr(how, name), placeholders) for name in ("do", "undo", "proof")
+            }
         except (LookupError, ValueError, AttributeError, TypeError) as error:
             names = "{a.name}, {a.host}, {b.name} and {b.host}" if fault in OF_LINKS else "{name} and {host}"
             raise ClusterError(
@@ -73,6 +80,7 @@ class Act:
 
         Raises ClusterError if `do` fails, or if `proof` does not succeed in time.
         """
+        # The guard starts first, so that the fault is undone even if this process is killed during `do`.
         self._guard = await asyncio.create_subprocess_exec(
             *("sh", "-c", _GUARD, "sh", self._commands["undo"]),
             stdin=asyncio.subprocess.PIPE,
@@ -83,6 +91,7 @@ class Act:
         self.is_open = True
         if await self._run("do") is not True:
             raise self._error("failed", "do")
+
         deadline_s = time.monotonic() + EFFECT_TIMEOUT_S
         while not await self.shows():
             if time.monotonic() > deadline_s:
@@ -99,18 +108,22 @@ class Act:
         """
         deadline_s = time.monotonic() + EFFECT_TIMEOUT_S
         while self.is_open:
+            # Repeat `undo` until it has succeeded once. None means that its result was inconclusive.
             undone = self._is_undone or await self._run("undo")
             if undone:
                 self._is_undone = True
                 await self.dismiss_guard()
             if undone is None:
                 self.undo_may_fail = True  # it may have worked, and only its answer was lost
-            elif (undone or self.undo_may_fail) and await self.shows() is False:
-                self.is_open = False
-                break
+            elif undone or self.undo_may_fail:
+                is_still_shown = await self.shows()
+                if is_still_shown is False:
+                    self.is_open = False
+                    break
+
             if time.monotonic() > deadline_s:
-                asked = ("undo", "proof") if undone else ("undo",)
-                raise self._error("may still be in force, so run its `undo` by hand", *asked)
+                commands = ("undo", "proof") if undone else ("undo",)
+                raise self._error("may still be in force, so run its `undo` by hand", *commands)
             await asyncio.sleep(POLL_S if undone else EFFECT_TIMEOUT_S / 10)
         await self.dismiss_guard()
 
@@ -130,20 +143,25 @@ class Act:
         if guard is not None:
             await guard.communicate(b"\n")
 
-    async def _run(self, which: str) -> bool | None:
+    async def _run(self, command_name: str) -> bool | None:
         """Run a command, and return whether it succeeded, or None if the result is inconclusive, as after a timeout."""
-        code, output = await _shell(self._commands[which])
-        how = f"took longer than {COMMAND_TIMEOUT_S:g} s" if code is None else f"ended with code {code}"
-        self._last[which] = how, output
-        return code == 0 if code is not None and 0 <= code < NO_ANSWER else None
+        code, output = await _shell(self._commands[command_name])
+        ending = f"took longer than {COMMAND_TIMEOUT_S:g} s" if code is None else f"ended with code {code}"
+        self._last_results[command_name] = ending, output
+        if code is None or not 0 <= code < NO_ANSWER:
+            return None
+        return code == 0
 
-    def _error(self, what: str, *commands: str) -> ClusterError:
+    def _error(self, what: str, *command_names: str) -> ClusterError:
         """Print the commands and their output to stderr, and return a ClusterError that contains neither."""
-        ends = " and ".join(f"`{which}` {self._last[which][0]}" for which in commands)
-        lines = [f"{self.name} {what}: {ends}"]
-        for which in commands:
-            lines.append(f"  {which}: {self._commands[which]}")
-            lines += [f"    {line}" for line in self._last[which][1].splitlines()[-5:]]
+        endings = []
+        details = []
+        for name in command_names:
+            ending, output = self._last_results[name]
+            endings.append(f"`{name}` {ending}")
+            details.append(f"  {name}: {self._commands[name]}")
+            details += [f"    {line}" for line in output.splitlines()[-5:]]
+        lines = [f"{self.name} {what}: {' and '.join(endings)}", *details]
         with contextlib.suppress(OSError):  # the terminal may be gone
             sys.stderr.write("\n".join(lines) + "\n")
         return ClusterError(f"{lines[0]} (commands and their output are on stderr)")
@@ -155,37 +173,48 @@ def fill(template: str, words: Mapping[str, object]) -> str:
     formatter = Formatter()
     for literal, field, spec, conversion in formatter.parse(template):
         command += literal
-        if field is not None:
-            value = formatter.get_field(field, (), words)[0]
-            text = format(value, spec or "")
-            quoted = shlex.quote(text)
+        if field is None:
+            continue
+        value, _ = formatter.get_field(field, (), words)
+        text = format(value, spec or "")
+        quoted_text = shlex.quote(text)
+        if quoted_text != text:
+            # Close the template's own quotation before the quoted value, and open it again afterwards.
             quote = _open_quote(command)
-            if conversion == "r" and quoted == text:
-                command += repr(value)
-            else:
-                command += text if quoted == text else f"{quote}{quoted}{quote}"
+            command += f"{quote}{quoted_text}{quote}"
+        elif conversion == "r":
+            command += repr(value)
+        else:
+            command += text
     return command
 
 
 def _open_quote(command: str) -> str:
     """Return the quotation mark that is open at the end of a command, or ""."""
+    # A stack of the characters that close the open quotations and subshells. Its bottom stands for the command itself.
     closers = [""]
-    escaped = False
+    is_escaped = False
     for token in re.findall(r"\$\(|.", command, re.DOTALL):
-        if escaped:
-            escaped = False
+        if is_escaped:
+            is_escaped = False
         elif token == closers[-1]:
             closers.pop()
-        elif closers[-1] != "'":
-            escaped = token == "\\"
-            if token in ("$(", "`") or (token in "'\"(" and closers[-1] != '"'):
-                closers.append(")" if token.endswith("(") else token)
-    return closers[-1] if closers[-1] in "'\"" else ""
+        elif closers[-1] == "'":
+            continue  # No other character is special within single quotes.
+        elif token == "\\":
+            is_escaped = True
+        elif token == "$(":
+            closers.append(")")
+        elif token == "`":
+            closers.append(token)
+        elif token in ("'", '"', "(") and closers[-1] != '"':
+            closers.append(")" if token == "(" else token)
+    return closers[-1] if closers[-1] in ("'", '"') else ""
 
 
 async def _shell(command: str) -> tuple[int | None, str]:
     """Run a command, and return (exit code, last part of its output). The code is None after COMMAND_TIMEOUT_S."""
-    # Not a pipe, which would stay open as long as a server that the command has started.
+    # The output goes to a file. A pipe would stay open as long as any server that the command has started.
     with TemporaryFile() as output:
         process = await asyncio.create_subprocess_exec(
             *("sh", "-c", command),
@@ -204,4 +233,5 @@ async def _shell(command: str) -> tuple[int | None, str]:
                     os.killpg(process.pid, signal.SIGKILL)
         await process.wait()
         size = os.fstat(output.fileno()).st_size
-        return code, os.pread(output.fileno(), 1000, max(0, size - 1000)).decode(errors="replace")
+        tail = os.pread(output.fileno(), _OUTPUT_TAIL_BYTES, max(0, size - _OUTPUT_TAIL_BYTES))
+        return code, tail.decode(errors="replace")

@@ -40,40 +40,46 @@ class HostsCluster(HasNetwork, SystemCluster):
                 raise ClusterError(
                     'on hosts, decrypt needs a system with `roles`; add roles, or use network="proxies"'
                 )
-        self._past_faults: Facts = {}
+        self._fault_free_addresses: Facts = {}
         self._switch = Switch()
         self._watching: asyncio.Task[None] | None = None
 
     async def _connect(self) -> Facts:
+        """Create the hosts' network and its shaper, and return the nodes' addresses."""
         delay_ms = DELAY_S * 1e3 if self._has_links else 0.0
         shaper = asyncio.create_task(Network.start(self._seed, delay_ms=delay_ms, ended=self._fail))
         try:
-            await asyncio.sleep(0)  # its process starts while we make the network
+            await asyncio.sleep(0)  # This lets the shaper's process start while we create the network.
             self._switch.open(self.nodes)
         finally:
             self._network = await shaper
         await self._network.move(self._switch.ends)
         await self._ask("open_processes")
+
         if self._is_scripted:
             self._network.seen_within_s = 0.0  # a script causes its traffic only after a fault has begun
             ends = {name: asdict(end) for name, end in self._switch.ends.items()}
-            self._past_faults = await self._ask(
+            self._fault_free_addresses = await self._ask(
                 "open_relays",
                 tapped=bool(self.traps),
                 ends=ends,
                 ports=dict(self.layout.ports),
                 seed=self._seed,
             )
-        said = self.description.harmless
-        self._harmless = Harmless([said] if isinstance(said, str) else list(said), self.layout.ports)
-        private = [self._data_dir / name for name in self.nodes]
-        self._sockets = UnixSockets(self._switch.unix_tables, private, self._harmless.unix)
+
+        harmless = self.description.harmless
+        self._harmless = Harmless(
+            [harmless] if isinstance(harmless, str) else list(harmless), self.layout.ports
+        )
+        private_directories = [self._data_dir / name for name in self.nodes]
+        self._sockets = UnixSockets(self._switch.unix_tables, private_directories, self._harmless.unix)
         self._watching = asyncio.create_task(self._sockets.watch())
-        book = {
+
+        addresses = {
             name: {port: f"{self._switch.ends[name].addresses[0]}:{number}" for port, number in ports.items()}
             for name, ports in self.layout.ports.items()
         }
-        return {"real": book, "public": book}
+        return {"real": addresses, "public": addresses}
 
     async def stop(self) -> None:
         if self._watching:
@@ -87,12 +93,12 @@ class HostsCluster(HasNetwork, SystemCluster):
                 await network.close()
             self._switch.close()
 
-    async def _placed(self, name: str, command: Sequence[str]) -> Facts:
-        disk = [await self._disks.namespace(name)] if self._disks else []
+    async def _spawn_arguments(self, name: str, command: Sequence[str]) -> Facts:
+        disk_namespaces = [await self._disks.namespace(name)] if self._disks else []
         host = Host(
             name,
-            joins=[self._switch.ends[name].namespace, *disk],
-            directory=str(self._places[name].directory),
+            joins=[self._switch.ends[name].namespace, *disk_namespaces],
+            directory=str(self._peer_nodes[name].directory),
             tmp=str(self._data_dir / f"{name}.tmp"),
             hidden=[str(self._data_dir / other) for other in self.nodes if other != name],
         )
@@ -101,24 +107,28 @@ class HostsCluster(HasNetwork, SystemCluster):
     def node(self, name: str) -> Node:
         """Return a node. In a scripted test, the node has addresses that no fault affects."""
         node = super().node(name)
-        book = {port: Address(text) for port, text in self._past_faults.get(name, node.address).items()}
-        return replace(node, address=book)
+        addresses = {
+            port: Address(text) for port, text in self._fault_free_addresses.get(name, node.address).items()
+        }
+        return replace(node, address=addresses)
 
-    def _dialled(self) -> Mapping[str, Node]:
-        return self._direct
+    def _client_nodes(self) -> Mapping[str, Node]:
+        return self._direct_nodes
 
-    async def _look(self, name: str) -> bool | None:
-        return await self._shaper.poll(name, partial(super()._look, name))
+    async def _ask_if_leader(self, name: str) -> bool | None:
+        return await self._shaper.poll(name, partial(super()._ask_if_leader, name))
 
     async def _ready(self, node: Node) -> bool:
         """Return whether a node is ready. If a fault separates it from the clients, dial it from its own host."""
         ask = partial(super()._ready, node)
-        if isinstance(self._of_node[node.name].ready, str):
+        if isinstance(self._descriptions[node.name].ready, str):
             return await ask()
         ready = await self._shaper.poll(node.name, ask)
-        if ready is None:
-            await asyncio.to_thread(self._switch.dial, node.name, self.layout.ports[node.name].values())
-        return ready is not False
+        if ready is not None:
+            return ready
+        # This raises OSError if a port is closed.
+        await asyncio.to_thread(self._switch.dial, node.name, self.layout.ports[node.name].values())
+        return True
 
     async def bypasses(self) -> list[str]:
         self._sockets.look()
@@ -129,22 +139,21 @@ class HostsCluster(HasNetwork, SystemCluster):
 
         Packet faults affect the traffic on such a port, but no relay sees its exchanges.
         """
-        from crosswind.clusters.relays import RELAY_PORTS  # with pyroute2
+        from crosswind.clusters.relays import RELAY_PORTS  # It is imported late, because it imports pyroute2.
 
-        said: list[str] = []
+        warnings: list[str] = []
 
-        def look(name: str) -> None:
-            bound = (one.local for one in sockets.tcp(sockets.LISTENING))
-            for port in sorted({port for host, port in bound if not ip_address(host).is_loopback}):
-                if not (
-                    port in RELAY_PORTS or self._harmless.names(name, port) or self._harmless.tcp(name, port)
-                ):
-                    remedy = f'add it to its ports, or declare harmless = ("tcp:{port}",)'
-                    said.append(f"{name} listens at port {port}, which is not watched; {remedy}")
+        def check_host(name: str) -> None:
+            bound_addresses = (listener.local for listener in sockets.tcp(sockets.LISTENING))
+            for port in sorted({port for host, port in bound_addresses if not ip_address(host).is_loopback}):
+                if port in RELAY_PORTS or self._harmless.names(name, port) or self._harmless.tcp(name, port):
+                    continue
+                remedy = f'add it to its ports, or declare harmless = ("tcp:{port}",)'
+                warnings.append(f"{name} listens at port {port}, which is not watched; {remedy}")
 
         for name in self.nodes:
-            await asyncio.to_thread(self._switch.on_host, name, partial(look, name))
-        return said
+            await asyncio.to_thread(self._switch.on_host, name, partial(check_host, name))
+        return warnings
 
     async def still_harmed(self) -> list[str]:
         return [*await super().still_harmed(), *await self._shaper.still_harmed()]

@@ -26,9 +26,9 @@ from crosswind.clusters.user.traps import Traps
 from crosswind.clusters.user.versions import Versions
 from crosswind.system.interface import Address, Node
 
-# One way, between every two nodes.
+# The one-way delay between any two nodes.
 DELAY_S = 0.002
-# Real networks keep a connection that was cut for minutes; systems give it up by their own timeouts.
+# Real networks keep a connection that was cut for minutes. Systems give it up earlier, by their own timeouts.
 STALL_LIMIT_S = 20.0
 
 
@@ -101,16 +101,16 @@ class SystemCluster(Members, Versions, HasPoints):
         That is when every node is ready, one of them leads (if the system has leaders), and `prepare` has succeeded.
         Raises ClusterError, which shows the last lines of a node's log.
         """
-        is_open = self._is_early
+        is_open = self._is_early  # `start_early` has opened the links already.
         self._is_early = False
         try:
             if not is_open:
                 await self._open()
-            async with self.decryption.starting(self._places, self.external):
+            async with self.decryption.starting(self._peer_nodes, self.external):
                 await self._start_roles()
                 await self._until_usable()
             if self._disks:
-                await self._disks.sync()  # what was set up is old when the faults begin
+                await self._disks.sync()  # The set-up is durable before the faults begin.
         except BaseException:
             await self.stop()
             raise
@@ -141,9 +141,12 @@ class SystemCluster(Members, Versions, HasPoints):
         host.save_records(self._data_dir, into, self.exits)
 
     async def _connect(self) -> Facts:
-        """Make the links. Return {"real" and "public": {node: {port's name: "ip:port"}}}."""
+        """Create the links, and return {"real": addresses, "public": addresses}.
+
+        The addresses are {node: {port's name: "ip:port"}}. A node binds its real addresses, and others dial the public.
+        """
         harmless = self.description.harmless
-        of_roles = [f"udp:{name}" for name in self.nodes if self._of_node[name].idle_udp]
+        idle_udp = [f"udp:{name}" for name in self.nodes if self._descriptions[name].idle_udp]
         return await self._ask(
             "open_doors",
             nodes=list(self.nodes),
@@ -151,51 +154,62 @@ class SystemCluster(Members, Versions, HasPoints):
             delay_s=self.delay_s,
             stall_limit_s=STALL_LIMIT_S,
             seed=self._seed,
-            harmless=([harmless] if isinstance(harmless, str) else list(harmless)) + of_roles,
+            harmless=([harmless] if isinstance(harmless, str) else list(harmless)) + idle_udp,
             clients=self.has_client_links,
             scripted=self.traps is not None,
-            external={name: await _resolved(name, at) for name, at in self.external.items()},
+            external={
+                name: await _resolve_host(name, host_name) for name, host_name in self.external.items()
+            },
             # Only peers dial back. Others call from 127.0.0.1, which Redis and PostgreSQL admit by default.
             anonymous=[(a, b) for a in self.nodes for b in self.nodes if self.roles[a] != self.roles[b]],
-            binds_all=[name for name in self.nodes if self._of_node[name].binds_all],
+            binds_all=[name for name in self.nodes if self._descriptions[name].binds_all],
         )
 
     async def _use_parsers(self) -> None:
         """Send the roles' user-defined parsers to the proxies."""
-        named = {name: parser for name in self.nodes if (parser := self._of_node[name].parser)}
-        if named and self.traps:
+        parsers = {
+            name: self._descriptions[name].parser for name in self.nodes if self._descriptions[name].parser
+        }
+        if parsers and self.traps:
             from crosswind.clusters.proxies.exchanges.packing import pack
             from crosswind.clusters.proxies.exchanges.parser import Parser
 
             # Another object, such as an ArgumentParser, is the role's own helper.
-            meant = {name: it for name, it in named.items() if isinstance(it, type | str | Parser)}
-            packed = {name: pack(parser, self.roles[name]) for name, parser in meant.items()}
+            packed = {
+                name: pack(parser, self.roles[name])
+                for name, parser in parsers.items()
+                if isinstance(parser, type | str | Parser)
+            }
             await self._ask("use_parsers", packed=packed)
 
     async def _open(self) -> None:
+        """Start the supervisor, create the links and the disks, and work out each node's addresses."""
         await self._supervise()
-        book = await self._connect()
+        addresses = await self._connect()
         await self._use_parsers()
+
         for name in self.nodes:
-            real, public = (
-                {port: Address(text) for port, text in book[kind][name].items()}
-                for kind in ("real", "public")
-            )
+            real = {port: Address(text) for port, text in addresses["real"][name].items()}
+            public = {port: Address(text) for port, text in addresses["public"][name].items()}
             directory = self._data_dir / name / "disk" if self._disks else self._data_dir / name
-            self._places[name] = Node(
+            self._peer_nodes[name] = Node(
                 name,
                 directory,
-                real,
-                public if self._has_links else real,
+                listen=real,
+                address=public if self._has_links else real,
                 role=self.roles[name],
                 shell=self._shell(name),
             )
-            others = self._of_node[name].direct_ports or {}
-            direct = {port: real[others.get(port, port)] for port in real}
-            self._direct[name] = replace(self._places[name], address=direct)
+            # The harness dials the real addresses. A role may name another port for it to use (`direct_ports`).
+            substitutes = self._descriptions[name].direct_ports or {}
+            direct = {port: real[substitutes.get(port, port)] for port in real}
+            self._direct_nodes[name] = replace(self._peer_nodes[name], address=direct)
+
         if self._disks:
-            await self._disks.mount({name: node.directory for name, node in self._places.items()})
-        if self.traps is None:  # a script judges no time bounds
+            await self._disks.mount({name: node.directory for name, node in self._peer_nodes.items()})
+        if (
+            self.traps is None
+        ):  # Measure the host's stalls. A script needs none of that, since it judges no time bounds.
             await self._ask("measure", path=str(self._data_dir / host.LAG))
 
     async def _spawn(self, name: str, argv: Sequence[str], env: dict[str, str]) -> Facts:
@@ -210,10 +224,10 @@ class SystemCluster(Members, Versions, HasPoints):
 
     async def find_workers(self) -> list[str]:
         """Return the workers, which are the nodes that have no port."""
-        return [name for name in self.nodes if not self._direct[name].address]
+        return [name for name in self.nodes if not self._direct_nodes[name].address]
 
-    def _dialled(self) -> Mapping[str, Node]:
-        return self._places if self.has_client_links else self._direct
+    def _client_nodes(self) -> Mapping[str, Node]:
+        return self._peer_nodes if self.has_client_links else self._direct_nodes
 
     async def reset(self, links: Sequence[Pair]) -> Facts:
         return await self._ask("reset", links=list(links))
@@ -247,7 +261,7 @@ class SystemCluster(Members, Versions, HasPoints):
         return await super().traffic() | {"bypasses": await self.bypasses(), "restarts": self.restarts}
 
 
-async def _resolved(role: str, name: str) -> str:
+async def _resolve_host(role: str, name: str) -> str:
     try:
         return await asyncio.to_thread(socket.gethostbyname, name)
     except (OSError, UnicodeError):

@@ -34,13 +34,13 @@ def abilities(system: Description, needs: Collection[str]) -> list[str]:
 
     needs: the capabilities that the faults need
     """
-    wanted = {
+    is_needed = {
         "hosts": system.network == "hosts",
         "links": not (BETWEEN_NODES | WITH_CLIENTS).isdisjoint(needs),
         "disks": not {"power", "disk", "disk-files"}.isdisjoint(needs),
         "clocks": "clock" in needs,
     }
-    return [ability for ability in wanted if wanted[ability]]
+    return [ability for ability in is_needed if is_needed[ability]]
 
 
 def required(system: Description, role: str) -> dict[str, str]:
@@ -54,9 +54,13 @@ def not_installed(machine: str, requires: Mapping[str, str], found: Collection[s
     Python packages are not checked, because they are needed by the clients, which run at the harness.
     """
     missing = {name: how for name, how in requires.items() if name not in found and not is_package(name)}
+    if not missing:
+        return ""
     remedy = " && ".join(dict.fromkeys(missing.values()))
-    where = f"on {machine}{', nor here' * all(map(lacks, missing))}"
-    return f"not installed {where}: {', '.join(missing)}; to install: {remedy}" if missing else ""
+    where = f"on {machine}"
+    if all(lacks(name) for name in missing):
+        where += ", nor here"
+    return f"not installed {where}: {', '.join(missing)}; to install: {remedy}"
 
 
 class SshCluster(HasNetwork, SystemCluster):
@@ -84,18 +88,19 @@ class SshCluster(HasNetwork, SystemCluster):
     ) -> None:
         super().__init__(system, seed, nodes, **how | {"clients": True})
         self._fleet = Fleet(dict(zip(self.nodes, machines[: len(self.nodes)], strict=True)))
-        self._needed = abilities(self.description, needs)
+        self._needed_abilities = abilities(self.description, needs)
         self._disks = MachineDisks(self._fleet) if self._disks else None
         self._links: MachineLinks | None = None
-        self._no_links = "network faults need a running cluster"
+        self._why_no_links = "network faults need a running cluster"
         self._following: set[asyncio.Task[None]] = set()
-        self._undo = contextlib.ExitStack()
-        self.logs = self.logs  # made now, its copies have a path that outlasts the link
+        self._cleanup = contextlib.ExitStack()
+        # Create the cached property now. `_data_dir` later becomes a link, and the copies must outlast that link.
+        self.logs = self.logs
         self._shipping = {
             node: Shipping(
-                it, scratch.link_of(self._fleet.token), required(self.description, self.roles[node])
+                connection, scratch.link_of(self._fleet.token), required(self.description, self.roles[node])
             )
-            for node, it in self._fleet.of.items()
+            for node, connection in self._fleet.of.items()
         }
 
     @classmethod
@@ -109,14 +114,14 @@ class SshCluster(HasNetwork, SystemCluster):
         """
         return {
             node: {
-                "name": it.name,
+                "name": connection.name,
                 "address": self._fleet.dialled.get(node),
-                "python": it.facts.get("version"),
-                "is_root": it.facts.get("is_root"),
-                "worst_lag_ns": it.worst_lag_ns,
-                "lost": it.lost if it.facts else "",
+                "python": connection.facts.get("version"),
+                "is_root": connection.facts.get("is_root"),
+                "worst_lag_ns": connection.worst_lag_ns,
+                "lost": connection.lost if connection.facts else "",
             }
-            for node, it in self._fleet.of.items()
+            for node, connection in self._fleet.of.items()
         }
 
     # Starting and stopping.
@@ -125,9 +130,10 @@ class SshCluster(HasNetwork, SystemCluster):
         """Connect to the machines, and start a local supervisor, which measures this host's scheduling delays."""
         self._data_dir.mkdir(parents=True, exist_ok=True)
         self._hosts_file = self._data_dir / "hosts.names" if names.own_mounts() else None
-        self._undo.callback(setattr, self, "_data_dir", self._data_dir)
+        # While the cluster runs, `_data_dir` is the symbolic link that has the same path on all machines.
+        self._cleanup.callback(setattr, self, "_data_dir", self._data_dir)
         self._data_dir = scratch.link(self._fleet.token, self._data_dir)
-        self._undo.callback(self._data_dir.unlink, missing_ok=True)
+        self._cleanup.callback(self._data_dir.unlink, missing_ok=True)
         await every([super()._supervise(), self._fleet.open()])
         await super()._ask("open_processes")
         for machine in self._fleet.of.values():
@@ -135,47 +141,57 @@ class SshCluster(HasNetwork, SystemCluster):
             machine.on_lost = self._fail
 
     async def _connect(self) -> Facts:
+        """Check the machines, let them find each other, and start their shapers. Return the nodes' addresses."""
         fleet = self._fleet
         await fleet.each(self._expect_installed)
-        lacking = await fleet.lacks({"links", *self._needed})
-        if why := refusal(lacking, self._needed):
-            raise ClusterError(why)
+        lacking = await fleet.lacks({"links", *self._needed_abilities})
+        if problem := refusal(lacking, self._needed_abilities):
+            raise ClusterError(problem)
+
         await fleet.meet({node: ports.values() for node, ports in self.layout.ports.items()})
-        await fleet.each(lambda _, it: it.ask("name_nodes", addresses=fleet.dialled))
-        self._undo.enter_context(names.resolving(fleet.dialled, self._hosts_file))
-        self._no_links = refusal(lacking, ["links"]) or fleet.confusion()
-        if not self._no_links:
+        await fleet.each(lambda _, machine: machine.ask("name_nodes", addresses=fleet.dialled))
+        self._cleanup.enter_context(names.resolving(fleet.dialled, self._hosts_file))
+
+        # The links are set up whenever that is possible. If it is not, only a run that needs them fails.
+        self._why_no_links = refusal(lacking, ["links"]) or fleet.confusion()
+        if not self._why_no_links:
             self._links = MachineLinks(fleet)
             await self._links.open(self._seed)
             for machine in fleet.of.values():
                 machine.on_moved = self._follow_addresses
-        elif "links" in self._needed:
-            raise ClusterError(self._no_links)
+        elif "links" in self._needed_abilities:
+            raise ClusterError(self._why_no_links)
+        return {"real": self._addresses_on(fleet.listen), "public": self._addresses_on(fleet.dialled)}
+
+    def _addresses_on(self, hosts: Mapping[str, str]) -> dict[str, dict[str, str]]:
+        """Return {node: {port's name: "ip:port"}}, given {node: IP address}."""
         return {
-            kind: {
-                node: {it: f"{at[node]}:{port}" for it, port in of.items()}
-                for node, of in self.layout.ports.items()
-            }
-            for kind, at in (("real", fleet.listen), ("public", fleet.dialled))
+            node: {name: f"{hosts[node]}:{number}" for name, number in ports.items()}
+            for node, ports in self.layout.ports.items()
         }
 
     async def _expect_installed(self, node: str, machine: Connection) -> None:
         requires = required(self.description, self.roles[node])
-        if why := not_installed(machine.name, requires, await machine.ask("find", names=list(requires))):
-            raise ClusterError(why)
+        if problem := not_installed(machine.name, requires, await machine.ask("find", names=list(requires))):
+            raise ClusterError(problem)
 
     async def _open(self) -> None:
         await super()._open()
         for machine in self._fleet.of.values():
             machine.worst_lag_ns = 0  # until now its agent was busy starting
-        for name, node in self._direct.items():  # a machine may bind another address than is dialled
-            dial = partial(_at, self._fleet.dialled[name])
-            self._direct[name] = replace(node, listen=dial(node.listen), address=dial(node.address))
+        for (
+            name,
+            node,
+        ) in self._direct_nodes.items():  # A machine may bind another address than the one that is dialled.
+            host = self._fleet.dialled[name]
+            self._direct_nodes[name] = replace(
+                node, listen=_with_host(host, node.listen), address=_with_host(host, node.address)
+            )
 
     async def stop(self) -> None:
         for task in self._following:
             task.cancel()
-        with self._undo:
+        with self._cleanup:
             try:
                 if self._supervision and not self._has_started:  # a failed start saves its logs afterwards
                     await self._catch_up()
@@ -194,31 +210,34 @@ class SshCluster(HasNetwork, SystemCluster):
         The silence of a lost machine would otherwise be blamed on the system under test.
         """
 
-        async def hear(_: str, machine: Connection) -> None:
+        async def catch_up(_: str, machine: Connection) -> None:
             with contextlib.suppress(ClusterError):
                 await machine.catch_up()
 
-        await self._fleet.each(hear)
+        await self._fleet.each(catch_up)
 
     # Processes.
 
     async def _ask(self, verb: str, *, timeout_s: float = 15.0, **arguments: Any) -> Facts:
         """Send a request to the machines of the named nodes (by default, all nodes), and merge the answers."""
-        if verb == "measure":
+        if verb == "measure":  # The stalls of the harness' own machine are measured too.
             await super()._ask(verb, **arguments)
         if "name" in arguments:
-            asked = {arguments["name"]: arguments}
+            arguments_by_node = {arguments["name"]: arguments}
         elif "names" in arguments:
-            asked = {name: arguments | {"names": [name]} for name in arguments["names"]}
+            arguments_by_node = {name: arguments | {"names": [name]} for name in arguments["names"]}
         else:
-            asked = dict.fromkeys(self.nodes, arguments)
+            arguments_by_node = dict.fromkeys(self.nodes, arguments)
+        replies = await every(
+            self._fleet.of[node].ask(verb, timeout_s=timeout_s, **node_arguments)
+            for node, node_arguments in arguments_by_node.items()
+        )
+
+        # Lists under the same key are concatenated.
         merged: Facts = {}
-        for said in await every(
-            self._fleet.of[it].ask(verb, timeout_s=timeout_s, **of) for it, of in asked.items()
-        ):
-            merged |= {
-                key: merged.get(key, []) + of if isinstance(of, list) else of for key, of in said.items()
-            }
+        for reply in replies:
+            for key, value in reply.items():
+                merged[key] = merged.get(key, []) + value if isinstance(value, list) else value
         return merged
 
     async def _runs(self, node: str) -> bool:
@@ -228,30 +247,34 @@ class SshCluster(HasNetwork, SystemCluster):
         await self._ask("running")
 
     def _blame(self, facts: Facts) -> str | None:
-        it = self._fleet.of[facts["node"]]
-        if it.trouble == DISK_FULL and self._disks and self._disks.filled:
+        machine = self._fleet.of[facts["node"]]
+        if not machine.trouble:
+            return machine.trouble
+        if machine.trouble == DISK_FULL and self._disks and self._disks.filled:
             return None  # its log may repeat the error of a node on another machine
-        return it.trouble and f"on {it.name}, {it.trouble.replace('TMPDIR', 'CROSSWIND_SSH_DIR')}"
+        return f"on {machine.name}, {machine.trouble.replace('TMPDIR', 'CROSSWIND_SSH_DIR')}"
 
     def _is_root(self, name: str) -> bool:
         return bool(self._fleet.of[name].facts["is_root"])
 
     async def _start_node(self, name: str) -> Facts:
         await self._fleet.of[name].catch_up()  # late lines of the last start must not pass for this one's
-        facts = await super()._start_node(name)
-        for book in (self._direct, self._places):
-            book[name] = replace(book[name], pid=None)  # here it would be some other process'
-        return facts
+        result = await super()._start_node(name)
+        for nodes in (self._direct_nodes, self._peer_nodes):
+            nodes[name] = replace(
+                nodes[name], pid=None
+            )  # On this machine, the pid would mean some other process.
+        return result
 
     async def _spawn(self, name: str, argv: Sequence[str], env: dict[str, str]) -> Facts:
         for log in OUTPUT:
             (self._data_dir / name / log).touch()
-        argv, env = await self._shipping[name].prepare(self._places[name].directory, argv, env)
+        argv, env = await self._shipping[name].prepare(self._peer_nodes[name].directory, argv, env)
         return await self._ask("spawn", name=name, argv=argv, env=env, directory=str(self._data_dir / name))
 
     async def _execute(self, name: str, argv: Sequence[str], files: Path, timeout_s: float) -> int | None:
         machine = self._fleet.of[name]
-        argv, env = await self._shipping[name].prepare(self._places[name].directory, argv, {})
+        argv, env = await self._shipping[name].prepare(self._peer_nodes[name].directory, argv, {})
         await machine.put(files / "stdin", (files / "stdin").read_bytes())
         code: int | None = await machine.ask(
             "run", timeout_s=timeout_s + 15, argv=argv, env=env, directory=str(files), within_s=timeout_s
@@ -262,15 +285,15 @@ class SshCluster(HasNetwork, SystemCluster):
 
     async def _wipe(self, name: str) -> None:
         await super()._wipe(name)
-        self._shipping[name].forget(self._places[name].directory)
+        self._shipping[name].forget(self._peer_nodes[name].directory)
 
     async def _log_sources(self, name: str) -> Mapping[str, Source]:
-        if name not in self._places:  # the start failed before any node had a directory
+        if name not in self._peer_nodes:  # the start failed before any node had a directory
             return {}
         machine = self._fleet.of[name]
         mirror = self._data_dir / f"{name}.mirror"
         await machine.catch_up()
-        files = await machine.mirror(self._places[name].directory, self._log_settings[name].files, mirror)
+        files = await machine.mirror(self._peer_nodes[name].directory, self._log_settings[name].files, mirror)
         output = {log: Source(str(self._data_dir / name / log)) for log in OUTPUT}
         return output | {file: Source(str(mirror / file)) for file in files}
 
@@ -279,7 +302,7 @@ class SshCluster(HasNetwork, SystemCluster):
     @property
     def _shaper(self) -> Links:
         if self._links is None:
-            raise ClusterError(self._no_links)
+            raise ClusterError(self._why_no_links)
         return self._links
 
     def _follow_addresses(self) -> None:
@@ -292,20 +315,21 @@ class SshCluster(HasNetwork, SystemCluster):
                 self._fail(error)
 
         if self._links:
-            self._following.add(task := asyncio.create_task(follow(self._links)))
+            task = asyncio.create_task(follow(self._links))
+            self._following.add(task)
             task.add_done_callback(self._following.discard)
 
-    def _dialled(self) -> Mapping[str, Node]:
-        return self._direct
+    def _client_nodes(self) -> Mapping[str, Node]:
+        return self._direct_nodes
 
-    async def _look(self, name: str) -> bool | None:
-        look = partial(super()._look, name)
-        return await (self._links.poll(name, look) if self._links else look())
+    async def _ask_if_leader(self, name: str) -> bool | None:
+        ask = partial(super()._ask_if_leader, name)
+        return await (self._links.poll(name, ask) if self._links else ask())
 
     async def _ready(self, node: Node) -> bool:
         """Return whether a node is ready. If a fault separates it from the clients, dial it from its own machine."""
         ask = partial(super()._ready, node)
-        if self._links is None or isinstance(self._of_node[node.name].ready, str):
+        if self._links is None or isinstance(self._descriptions[node.name].ready, str):
             return await ask()
         ready = await self._links.poll(node.name, ask)
         if ready is not None:
@@ -318,8 +342,11 @@ class SshCluster(HasNetwork, SystemCluster):
         return []
 
     async def still_harmed(self) -> list[str]:
-        return [*await super().still_harmed(), *(await self._links.still_harmed() if self._links else ())]
+        faults = await super().still_harmed()
+        if self._links:
+            return faults + await self._links.still_harmed()
+        return faults
 
 
-def _at(host: str, book: Mapping[str, Address]) -> dict[str, Address]:
-    return {port: Address(f"{host}:{address.port}") for port, address in book.items()}
+def _with_host(host: str, addresses: Mapping[str, Address]) -> dict[str, Address]:
+    return {port: Address(f"{host}:{address.port}") for port, address in addresses.items()}

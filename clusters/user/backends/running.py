@@ -55,12 +55,17 @@ class RunningCluster(Described):
     def __init__(self, system: Any, seed: int, nodes: Sequence[str], *, data_dir: Path) -> None:
         super().__init__(system, seed, nodes)
         self._data_dir = data_dir.absolute()
-        self._direct = {name: _node(self.description, name, self.layout) for name in self.nodes}
-        self._own = f"run{time.time_ns() // 1_000_000}-"  # what this run's keys begin with
-        self._looked: set[str] = set()  # methods of UNKEYED that have begun with nothing
+        self._direct_nodes = {name: _node(self.description, name, self.layout) for name in self.nodes}
+        self._key_prefix = f"run{time.time_ns() // 1_000_000}-"  # what this run's keys begin with
+        self._checked_methods: set[str] = (
+            set()
+        )  # the methods whose set, counter or log was found empty before their first call
         self._queue = _EmptyQueue(can_peek="peek" in self.description.client_methods)
-        self._acts: dict[tuple[str, Place], Act] = {}  # the latest of each fault in each place
-        self._acting = asyncio.Lock()  # a kill would end the process that a pause is just being shown for
+        self._acts: dict[
+            tuple[str, Place], Act
+        ] = {}  # the latest injection of each fault on each node or link
+        # Faults change one at a time. Otherwise a kill could end a process whose pause is just being proven.
+        self._acting = asyncio.Lock()
         self._supervision: Supervision | None = None
 
     @classmethod
@@ -80,6 +85,7 @@ class RunningCluster(Described):
                 raise ClusterError(f"faults has the unknown key {name!r}; valid keys: {', '.join(FAULTS)}")
             if not isinstance(fault, Fault):
                 raise ClusterError(f"faults[{name!r}] is {fault!r}; expected Fault(do=…, undo=…, proof=…)")
+            # The constructor checks the placeholders in the commands. Nothing is run.
             Act(name, fault, [nodes[0], nodes[-1]] if name in OF_LINKS else nodes[:1])
 
     # Starting and stopping.
@@ -115,7 +121,9 @@ class RunningCluster(Described):
         host.save_records(self._data_dir, into, self.exits)
 
     def client(self, site: str, **how: Any) -> Any:
-        return _OwnData(super().client(site, **how), self._own, self._looked, self._queue)
+        return _IsolatedClient(
+            super().client(site, **how), self._key_prefix, self._checked_methods, self._queue
+        )
 
     async def still_harmed(self) -> list[str]:
         acts = list(self._acts.values())
@@ -137,66 +145,69 @@ class RunningCluster(Described):
         return await self._undo("latency", links)
 
     async def pause(self, nodes: Sequence[str]) -> Facts:
-        facts = await self._do("pause", [(name,) for name in nodes])
-        return {name: of | {"state": "stopped"} for name, of in facts.items()}
+        results = await self._do("pause", [(name,) for name in nodes])
+        return {name: result | {"state": "stopped"} for name, result in results.items()}
 
     async def resume(self, nodes: Sequence[str]) -> Facts:
-        facts = await self._undo("pause", [(name,) for name in nodes])
-        return {name: of | {"state": "running"} for name, of in facts.items()}
+        results = await self._undo("pause", [(name,) for name in nodes])
+        return {name: result | {"state": "running"} for name, result in results.items()}
 
     async def kill(self, nodes: Sequence[str], *, lose_unsynced: bool) -> Facts:
         """Kill nodes with the user's command, ignoring `lose_unsynced`. Report a node's start count as its pid."""
-        facts = await self._do("kill", [(name,) for name in nodes])
-        return {name: of | {"pid": self.starts[name], "gone": True} for name, of in facts.items()}
+        results = await self._do("kill", [(name,) for name in nodes])
+        return {name: result | {"pid": self.starts[name], "gone": True} for name, result in results.items()}
 
     async def stop_nodes(self, nodes: Sequence[str]) -> Facts:
         raise ClusterError("a system that is already running has no command for a graceful stop; use kill")
 
     async def start_nodes(self, nodes: Sequence[str]) -> Facts:
-        facts = await self._undo("kill", [(name,) for name in nodes])
+        results = await self._undo("kill", [(name,) for name in nodes])
         for name in nodes:
             self.starts[name] += 1
         await _all(map(self._until_ready, nodes))
-        return {name: of | {"pid": self.starts[name]} for name, of in facts.items()}
+        return {name: result | {"pid": self.starts[name]} for name, result in results.items()}
 
-    async def _do(self, fault: str, places: Sequence[Place], *figures: float) -> Facts:
+    async def _do(self, fault: str, targets: Sequence[Place], *figures: float) -> Facts:
         """Inject a fault on these nodes or links, and return its facts.
 
         If the caller is cancelled, the commands keep running. The code that ends the fault waits for them.
         """
-        return await asyncio.shield(self._do_all(fault, places, *figures))
+        return await asyncio.shield(self._do_all(fault, targets, *figures))
 
-    async def _do_all(self, fault: str, places: Sequence[Place], *figures: float) -> Facts:
+    async def _do_all(self, fault: str, targets: Sequence[Place], *figures: float) -> Facts:
         async with self._acting:
-            for place in places:
-                if (fault, place) in self._acts:  # a pause, if the node was killed meanwhile
-                    await self._acts[fault, place].undo()
+            for target in targets:
+                if (fault, target) in self._acts:  # A pause is still open if its node was killed meanwhile.
+                    await self._acts[fault, target].undo()
                 if fault == "kill":  # the node's other faults may end with it
-                    for (_, other), act in self._acts.items():
-                        act.undo_may_fail |= place[0] in other
-                nodes = [self._direct[name] for name in place]
-                self._acts[fault, place] = Act(fault, self.description.faults[fault], nodes, *figures)
-            await _all(self._acts[fault, place].do() for place in places)
-        return self._facts(fault, places)
+                    for (_, other_target), act in self._acts.items():
+                        if target[0] in other_target:
+                            act.undo_may_fail = True
+                nodes = [self._direct_nodes[name] for name in target]
+                self._acts[fault, target] = Act(fault, self.description.faults[fault], nodes, *figures)
+            await _all(self._acts[fault, target].do() for target in targets)
+        return self._proofs(fault, targets)
 
-    async def _undo(self, fault: str, places: Sequence[Place]) -> Facts:
-        return await asyncio.shield(self._undo_all(fault, places))
+    async def _undo(self, fault: str, targets: Sequence[Place]) -> Facts:
+        return await asyncio.shield(self._undo_all(fault, targets))
 
-    async def _undo_all(self, fault: str, places: Sequence[Place]) -> Facts:
+    async def _undo_all(self, fault: str, targets: Sequence[Place]) -> Facts:
         async with self._acting:
-            await _all(self._acts[fault, place].undo() for place in places if (fault, place) in self._acts)
-        return self._facts(fault, places)
+            await _all(
+                self._acts[fault, target].undo() for target in targets if (fault, target) in self._acts
+            )
+        return self._proofs(fault, targets)
 
-    def _facts(self, fault: str, places: Sequence[Place]) -> Facts:
-        acts = {place: self._acts.get((fault, place)) for place in places}
+    def _proofs(self, fault: str, targets: Sequence[Place]) -> Facts:
+        acts = {target: self._acts.get((fault, target)) for target in targets}
         return {
-            "->".join(place): {"proof": "succeeded"} if act is not None and act.was_shown else {}
-            for place, act in acts.items()
+            "->".join(target): {"proof": "succeeded"} if act is not None and act.was_shown else {}
+            for target, act in acts.items()
         }
 
     async def _until_ready(self, name: str) -> None:
-        await self._until(
-            lambda: self._ready(self._direct[name]),
+        await self._wait_until(
+            lambda: self._ready(self._direct_nodes[name]),
             lambda: f"{name} is not ready",
             what=f"{name} to be ready",
         )
@@ -210,18 +221,18 @@ class _EmptyQueue:
 
     def __init__(self, *, can_peek: bool) -> None:
         self._can_peek = can_peek
-        self._looking = asyncio.Lock()
-        self._found: str | None = None
+        self._lock = asyncio.Lock()
+        self._problem: str | None = None
 
     async def expect(self, client: UserClient) -> None:
         """Raise ClusterError unless the queue was empty."""
-        async with self._looking:
-            if self._found is None:
-                self._found = await self._look(client)
-        if self._found:
-            raise ClusterError(f"the queue is not empty: {self._found}; {_FOR_TESTS}")
+        async with self._lock:
+            if self._problem is None:
+                self._problem = await self._find_element(client)
+        if self._problem:
+            raise ClusterError(f"the queue is not empty: {self._problem}; {_FOR_TESTS}")
 
-    async def _look(self, client: UserClient) -> str:
+    async def _find_element(self, client: UserClient) -> str:
         element = await (client.peek() if self._can_peek else client.dequeue())
         if element is None:
             return ""
@@ -234,44 +245,49 @@ class _EmptyQueue:
         return f"`dequeue` took {element!r:.50}, and `enqueue` put it back at the end"
 
 
-class _OwnData:
+class _IsolatedClient:
     """A client wrapper that keeps this run's data apart from the data of earlier runs.
 
-    It puts the prefix `own` before every key, and checks that a set, a counter or a queue is empty at the start.
+    It puts a prefix before every key, and checks that a set, a counter or a queue is empty at the start.
     """
 
-    def __init__(self, client: UserClient, own: str, looked: set[str], queue: _EmptyQueue) -> None:
+    def __init__(
+        self, client: UserClient, key_prefix: str, checked_methods: set[str], queue: _EmptyQueue
+    ) -> None:
         self._client = client
-        self._own = own
-        self._looked = looked
+        self._key_prefix = key_prefix
+        self._checked_methods = checked_methods
         self._queue = queue
 
     def __getattr__(self, name: str) -> Any:
-        found = getattr(self._client, name)
+        attribute = getattr(self._client, name)
         if name in KEYED:
-            return lambda key, *rest: found(self._own + key, *rest)
+            return lambda key, *rest: attribute(self._key_prefix + key, *rest)
         if name in ("enqueue", "dequeue"):
             return partial(self._on_queue, name)
-        if name in UNKEYED and name not in self._looked:
-            return partial(self._first, name)
-        if name == "send" and name not in self._looked:
+        if name in UNKEYED and name not in self._checked_methods:
+            return partial(self._first_addition, name)
+        if name == "send" and name not in self._checked_methods:
             return self._first_send
-        return partial(self._txn, name) if name in ("txn", "register_txn") else found
+        if name in ("txn", "register_txn"):
+            return partial(self._txn, name)
+        return attribute
 
     async def _on_queue(self, name: str, *arguments: Any) -> Any:
         await self._queue.expect(self._client)
         return await getattr(self._client, name)(*arguments)
 
-    async def _first(self, name: str, value: int) -> None:
+    async def _first_addition(self, name: str, value: int) -> None:
         """Check that a set or counter is empty, and then add its first value. Raises ClusterError if it is not."""
-        look = UNKEYED[name]
-        found = await getattr(self._client, look)()
-        if found and found not in ("0", b"0"):
+        read_method = UNKEYED[name]
+        content = await getattr(self._client, read_method)()
+        if content and content not in ("0", b"0"):
             raise ClusterError(
-                f"before the first `{name}`, `{look}` returned {found!r:.50}; expected an empty set or counter:"
+                f"before the first `{name}`, `{read_method}` returned {content!r:.50};"
+                " expected an empty set or counter:"
                 f" {_FOR_TESTS}"
             )
-        self._looked.add(name)
+        self._checked_methods.add(name)
         await getattr(self._client, name)(value)
 
     async def _first_send(self, partition: int, value: int) -> Any:
@@ -282,14 +298,14 @@ class _OwnData:
         offset = await self._client.send(partition, value)
         if isinstance(offset, int) and offset > 1:
             raise ClusterError(f"the first `send` got offset {offset}; expected an empty log: {_FOR_TESTS}")
-        self._looked.add("send")
+        self._checked_methods.add("send")
         return offset
 
     async def _txn(self, name: str, operations: Iterable[Sequence[Any]]) -> list[list[Any]]:
-        done = await getattr(self._client, name)(
-            [[f, self._own + key, value] for f, key, value in operations]
+        results = await getattr(self._client, name)(
+            [[function, self._key_prefix + key, value] for function, key, value in operations]
         )
-        return [[f, key.removeprefix(self._own), value] for f, key, value in done]
+        return [[function, key.removeprefix(self._key_prefix), value] for function, key, value in results]
 
 
 async def _all(tasks: Iterable[Awaitable[T]]) -> list[T]:
@@ -306,12 +322,12 @@ def _node(system: Description, name: str, layout: Layout) -> Node:
 
     The entry is either {port name: "host:port"}, or a host, which is combined with the port numbers in `ports`.
     """
-    at = system.nodes[name]
-    if isinstance(at, str):
-        at = {port: f"{at}:{number}" for port, number in layout.ports[name].items()}
-    if not isinstance(at, dict) or not all(
-        str(address).rpartition(":")[2].isdigit() for address in at.values()
+    entry = system.nodes[name]
+    if isinstance(entry, str):
+        entry = {port: f"{entry}:{number}" for port, number in layout.ports[name].items()}
+    if not isinstance(entry, dict) or not all(
+        str(address).rpartition(":")[2].isdigit() for address in entry.values()
     ):
-        raise ClusterError(f"nodes[{name!r}] is {at!r}; expected a host, or {{port's name: 'host:port'}}")
-    addresses = {port: Address(address) for port, address in at.items()}
+        raise ClusterError(f"nodes[{name!r}] is {entry!r}; expected a host, or {{port's name: 'host:port'}}")
+    addresses = {port: Address(address) for port, address in entry.items()}
     return Node(name, Path(name), addresses, addresses, role=layout.roles[name])

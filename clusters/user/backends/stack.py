@@ -40,9 +40,9 @@ from crosswind.system.servers import rabbitmq_census
 
 # How long to wait for what may never come: a port that only an image declares, or that only a debugger would open.
 PORT_S = 3.0
-# A program without a port that computes for so long is taken to have started.
+# A program without a port that is still busy after this time counts as started.
 BUSY_S = 15.0
-# From here on, the kernel may have drawn a port, which is another one after a restart.
+# A port from this number on may have been chosen by the kernel, so the program may get another one after a restart.
 _FIRST_DRAWN_PORT = 32_768
 # The exit codes of a command that is missing or cannot run.
 _NO_COMMAND = (126, 127)
@@ -65,17 +65,20 @@ class StackCluster(SystemCluster):
         self._forwarding = Forwarding()
         self._pids: dict[str, int] = {}
         self._started_s: dict[str, float] = {}
-        self._listening_s: dict[str, float] = {}  # a broker opens its census last, if its image lets it
+        # {RabbitMQ node: since when its usual ports are open}. The census port opens last, if the image allows it.
+        self._listening_s: dict[str, float] = {}
         self._images: dict[str, Facts] = {}
         # {container: the task that ends with its last start, and has its exit code}
-        self._lives: dict[str, asyncio.Task[int]] = {}
+        self._exit_tasks: dict[str, asyncio.Task[int]] = {}
         self._ordered_to_end: set[str] = set()
         self._starting: set[str] = set()
         self._frozen: set[str] = set()
-        self._finished: set[str] = set()  # services of unknown kind that have turned out to run only once
-        # The ports on which each node listened when it was first ready, and why it last was not.
+        self._finished_jobs: set[str] = (
+            set()
+        )  # services of unknown kind that have turned out to run only once
+        # The ports on which each node listened when it was first ready, and why it was last found not ready.
         self._ports: dict[str, list[int]] = {}
-        self._why: dict[str, str] = {}
+        self._unready_reasons: dict[str, str] = {}
         self._is_up = False
         source = self.description.source
         self._enclosure = source.enclosure if isinstance(source, enclosure.HasEnclosure) else None
@@ -93,7 +96,11 @@ class StackCluster(SystemCluster):
         """Read the file, and return its containers. Their ports are known only once they run."""
         self.stack = holders.stack_of(system)
         self._services = holders.containers_of(self.stack)
-        roles = {name: holders.role_of(it.name) for name, it in self._services.items() if not it.once}
+        roles = {
+            name: holders.role_of(service.name)
+            for name, service in self._services.items()
+            if not service.once
+        }
         if not roles:
             raise ClusterError(
                 "all services of the Compose file run only once; at least one must keep running"
@@ -104,24 +111,35 @@ class StackCluster(SystemCluster):
     # Starting and stopping.
 
     async def _open(self) -> None:
+        """Create the containers, and start the supervisor in the sidecar."""
         self._failure = asyncio.get_running_loop().create_future()
         self.on_start({"env": self.stack.settings})
         if self.description.keep_ports:
             await self._open_published_ports()
-        held = self._holders = holders.take(self.stack)
+
+        # The holders (container/holders.py) own the network namespaces. They may still run from an earlier cluster.
+        held = holders.take(self.stack)
+        self._holders = held
         is_new = not held.running
         if is_new:
             await held.create(self._data_dir)
-        # The supervisor's imports take about as long as the engine's work.
+
+        # The supervisor's imports take about as long as the engine's remaining work, so the two run together.
         log = self._data_dir / "supervisor.log"
         side = held.container(SIDE)
         booting = asyncio.create_task(sidecar.start_supervisor(held.engine, side, log, is_new=is_new))
         try:
-            await (held.start() if is_new else held.create(self._data_dir))
-        finally:
-            self._supervision = Supervision(await booting, log, self._note_exit, self._fail, self._hear)
-        for name, holder in held.running.items():
             if is_new:
+                await held.start()
+            else:
+                await held.create(self._data_dir)
+        finally:
+            self._supervision = Supervision(
+                await booting, log, self._note_exit, self._fail, self._on_notification
+            )
+
+        if is_new:
+            for name, holder in held.running.items():
                 holder["exits"] = await enclosure.resolve(
                     held.engine, held.holder(name), self._may_reach(name)
                 )
@@ -142,33 +160,47 @@ class StackCluster(SystemCluster):
         self._forwarding.notify = self._supervision.notify
 
     def _may_reach(self, name: str) -> list[str]:
-        if self._services[
-            name
-        ].login:  # it may be a pooler, through which a reset would reach the user's server
+        """Return the hosts outside the cluster that a container may connect to."""
+        # A store with a login may be a pooler, through which a reset of its data would reach the user's server.
+        if self._services[name].login:
             return []
         if self._enclosure:
             return self._enclosure.may_reach(holders.role_of(self._services[name].name))
         return list(cast("Sequence[str]", self.description.may_reach))
 
     def _for_supervisor(self, name: str) -> Facts:
-        mounts = {it: self._said(it).get("volumes", []) for it in self.nodes}
-        users = Counter(source for of in mounts.values() for source in {it.get("source") for it in of})
-        shared = [it["target"] for it in mounts[name] if "source" in it and users[it["source"]] > 1]
-        login = self._services[name].login
+        """Return what the supervisor must know about a container."""
+        mounts = {node: self._service_settings(node).get("volumes", []) for node in self.nodes}
+        nodes_per_source: Counter[str | None] = Counter()
+        for node_mounts in mounts.values():
+            nodes_per_source.update({mount.get("source") for mount in node_mounts})
+        shared_paths = [
+            mount["target"]
+            for mount in mounts[name]
+            if "source" in mount and nodes_per_source[mount["source"]] > 1
+        ]
+        service = self._services[name]
+        login = service.login
         return {
-            "login": login and (login.port, login.user, login.password),
-            "shared": shared,
-            "stub": self._services[name].kind == STUB and self._services[name].ports,
+            "login": (login.port, login.user, login.password) if login else None,
+            "shared": shared_paths,
+            "stub": service.ports if service.kind == STUB else False,
         }
 
     async def _start_roles(self) -> None:
         """Start each container as soon as its dependencies are ready or have finished."""
 
         async def start(name: str) -> None:
-            needs = readiness.needs(self.stack, self._services[name].name)
-            if before := [task for other, task in tasks.items() if self._services[other].name in needs]:
-                await asyncio.gather(*before)
-            await (self._first_start(name) if name in self.nodes else self._run_once(name))
+            needed_services = readiness.needs(self.stack, self._services[name].name)
+            dependencies = [
+                task for other, task in tasks.items() if self._services[other].name in needed_services
+            ]
+            if dependencies:
+                await asyncio.gather(*dependencies)
+            if name in self.nodes:
+                await self._first_start(name)
+            else:
+                await self._run_once(name)
 
         self.logs.start()
         tasks = {name: asyncio.create_task(start(name)) for name in self._services}
@@ -178,33 +210,37 @@ class StackCluster(SystemCluster):
             for task in tasks.values():
                 task.cancel()
             await asyncio.wait(tasks.values())
+
         await self.hear_exits()
         self._is_up = True
-        self.restarts.clear()  # many programs end until what they need is there
-        self.nodes = tuple(name for name in self.nodes if name not in self._finished)
+        self.restarts.clear()  # Many programs exit and restart until their dependencies are up. That is no finding.
+        self.nodes = tuple(name for name in self.nodes if name not in self._finished_jobs)
         self.roles = {name: self.roles[name] for name in self.nodes}
         for name in self.nodes:  # a program may have opened more ports since it was ready
             await self._open_ports(name)
 
     async def _first_start(self, name: str) -> None:
         self._images[name] = await self._held.engine.image_settings(self._held.image(name))
-        self._direct[name] = self._places[name] = Node(
+        self._direct_nodes[name] = self._peer_nodes[name] = Node(
             name, self._data_dir / name, {}, {}, role=self.roles[name], shell=self._shell(name)
         )
         self._was_ready.add(name)  # so that its restart policy holds from the beginning
         await self.start_nodes([name])
 
     async def _run_once(self, name: str) -> None:
+        """Run a one-off job until it succeeds, or fails in a way that its restart policy does not cover."""
+
         async def has_succeeded() -> bool:
-            code = await asyncio.shield((await self._start_container(name))[1])
-            if code and not readiness.restarts(self._said(name), code):
-                raise ClusterError(f"{name} ended with code {code}{self._log(name)}")
+            _, exit_code = await self._start_container(name)
+            code = await asyncio.shield(exit_code)
+            if code and not readiness.restarts(self._service_settings(name), code):
+                raise ClusterError(f"{name} ended with code {code}{self._log_tail(name)}")
             return not code
 
         remedy = f'; if it keeps running, say services = {{"{self._services[name].name}": "worker"}}'
-        await self._until(
+        await self._wait_until(
             has_succeeded,
-            lambda: f"{name} has not run to its end{remedy}{self._log(name)}",
+            lambda: f"{name} has not run to its end{remedy}{self._log_tail(name)}",
             what=f"{name} to run to its end",
         )
 
@@ -214,7 +250,7 @@ class StackCluster(SystemCluster):
         self._holders = None
         is_sound = self._is_up and not self._failure.done()
         self._forwarding.close()
-        for task in self._lives.values():
+        for task in self._exit_tasks.values():
             task.cancel()
         try:
             await super().stop()
@@ -228,10 +264,10 @@ class StackCluster(SystemCluster):
             raise ClusterError("the cluster is not running")
         return self._holders
 
-    def _said(self, name: str) -> Facts:
+    def _service_settings(self, name: str) -> Facts:
         """Return the file's settings for a container."""
-        said: Facts = self.stack.file["services"][self._services[name].name]
-        return said
+        settings: Facts = self.stack.file["services"][self._services[name].name]
+        return settings
 
     def is_store(self, name: str) -> bool:
         return self._services[name].is_store
@@ -247,24 +283,29 @@ class StackCluster(SystemCluster):
 
     async def _open_published_ports(self) -> None:
         """Forward the localhost ports that the Compose file publishes to each service's first container."""
-        first = {self._services[name].name: name for name in reversed(self.nodes)}
-        for name in first.values():
+        first_containers = {self._services[name].name: name for name in reversed(self.nodes)}
+        for name in first_containers.values():
             for port, published in self._services[name].published.items():
                 await self._forwarding.publish(name, port, published)
 
     async def _open_ports(self, name: str) -> None:
         """Create a local forwarding address for each open port of a node. Declared ports are listed first."""
         service = self._services[name]
-        heard = (await self._ask("listening", name=name))["ports"]
-        likely = [*(service.ports or ()), *service.published]
-        ports = self._ports[name] = [it for it in dict.fromkeys([*likely, *heard]) if it in heard]
-        given = self.description.ports or {}
-        named = given.get(self.roles[name], given)
-        for book, direct in ((self._direct, True), (self._places, False)):
-            at = {port: await self._forwarding.address(name, port, direct=direct) for port in ports}
-            addresses = {key: at[port] for key, port in named.items() if port in ports}
-            addresses |= {str(port): address for port, address in at.items()}
-            book[name] = replace(book[name], listen=addresses, address=addresses)
+        open_ports = (await self._ask("listening", name=name))["ports"]
+        declared_ports = [*(service.ports or ()), *service.published]
+        ports = [port for port in dict.fromkeys([*declared_ports, *open_ports]) if port in open_ports]
+        self._ports[name] = ports
+
+        # The user's `ports` is {name: number}, either for all roles or under each role's name.
+        user_ports = self.description.ports or {}
+        named_ports = user_ports.get(self.roles[name], user_ports)
+        for nodes, direct in ((self._direct_nodes, True), (self._peer_nodes, False)):
+            forwarded = {port: await self._forwarding.address(name, port, direct=direct) for port in ports}
+            addresses = {
+                port_name: forwarded[port] for port_name, port in named_ports.items() if port in ports
+            }
+            addresses |= {str(port): address for port, address in forwarded.items()}
+            nodes[name] = replace(nodes[name], listen=addresses, address=addresses)
 
     async def hand_over(self, published: int) -> list[socket.socket]:
         """Stop accepting on a published port, and return its listeners, which the caller must close."""
@@ -277,30 +318,30 @@ class StackCluster(SystemCluster):
             "COMPOSE_PROJECT_NAME": self._held.project,
         }
 
-    def _hear(self, news: Facts) -> None:
-        if "tunnel" in news:
-            self._forwarding.hear(*news["tunnel"])
-        elif "refused" in news and self._enclosure:
-            name, address = news["refused"]
+    def _on_notification(self, message: Facts) -> None:
+        if "tunnel" in message:
+            self._forwarding.hear(*message["tunnel"])
+        elif "refused" in message and self._enclosure:
+            name, address = message["refused"]
             self._enclosure.note_refusal(
                 holders.role_of(self._services[name].name),
                 address,
                 is_starting=not self._is_up or name in self._starting,
             )
         else:
-            self._ordered_to_end.add(news["killed"])
+            self._ordered_to_end.add(message["killed"])
 
     async def find_workers(self) -> list[str]:
         """Return the workers: nodes that fetch jobs, and that received no connection over a link.
 
         A worker may have a port, for example for metrics.
         """
-        seen = await self._ask("calls")
-        callers = seen["callers"] if CLIENT in seen["callers"] else ()
+        calls = await self._ask("calls")
+        callers = calls["callers"] if CLIENT in calls["callers"] else ()
         return [
             name
             for name in self.nodes
-            if name not in seen["called"]
+            if name not in calls["called"]
             and (not self._ports[name] or self._services[name].kind == "worker" or name in callers)
         ]
 
@@ -313,57 +354,70 @@ class StackCluster(SystemCluster):
         against the temporary server that initialises the data.
         """
         name = node.name
-        if name in self._finished:
+        if name in self._finished_jobs:
             return True
         if not (await self._runs(name) and await self._has_come_up(name) and await self._is_healthy(name)):
             return False
         self._starting.discard(name)
         if not self._is_up:
             await self._open_ports(name)
-        return self._of_node[name].ready is None or await super()._ready(self._direct[name])
+        return self._descriptions[name].ready is None or await super()._ready(self._direct_nodes[name])
 
     async def _has_come_up(self, name: str) -> bool:
+        """Return whether a container has opened the ports that it should. One without ports must be idle."""
         service = self._services[name]
         waited_s = time.monotonic() - self._started_s[name]
-        heard = set((await self._ask("listening", name=name))["ports"])
-        wanted = set(service.ports or ())
-        if self._is_up:
-            wanted |= {it for it in self._ports[name] if it < _FIRST_DRAWN_PORT or it in service.published}
-        self._why[name] = ""
-        if wanted - heard or (service.kind == "server" and not heard):
-            port = f"port {min(wanted - heard)}" if wanted else "any port"
-            self._why[name] = f"; others cannot reach it on {port} (in `services`, correct its kind or port)"
+        open_ports = set((await self._ask("listening", name=name))["ports"])
+        expected_ports = set(service.ports or ())
+        if self._is_up:  # After a restart, the ports of the first start must be open again.
+            expected_ports |= {
+                port for port in self._ports[name] if port < _FIRST_DRAWN_PORT or port in service.published
+            }
+
+        self._unready_reasons[name] = ""
+        missing_ports = expected_ports - open_ports
+        if missing_ports or (service.kind == "server" and not open_ports):
+            port = f"port {min(missing_ports)}" if expected_ports else "any port"
+            self._unready_reasons[name] = (
+                f"; others cannot reach it on {port} (in `services`, correct its kind or port)"
+            )
             return False
-        if service.kind == "rabbitmq" and rabbitmq_census.PORT not in heard:
-            return time.monotonic() - self._listening_s.setdefault(name, time.monotonic()) > BUSY_S
-        if wanted:
+        if service.kind == "rabbitmq" and rabbitmq_census.PORT not in open_ports:
+            # Some images never open the census port, so wait for it only for a while.
+            listening_since_s = self._listening_s.setdefault(name, time.monotonic())
+            return time.monotonic() - listening_since_s > BUSY_S
+        if expected_ports:
             return True
         if service.kind == "server":
-            return heard >= set(service.published) or waited_s > PORT_S
-        # Workers inherit EXPOSE from an image that they share, but hardly any service waits for a worker.
+            return open_ports >= set(service.published) or waited_s > PORT_S
+
+        # The service has no known port. If it looks like a server, give it a moment to open one. EXPOSE alone is no
+        # sign of that, because workers inherit it from a shared image. But hardly any service waits for a worker.
         may_serve = self._images[name].get("ExposedPorts") and readiness.conditions(self.stack, service.name)
-        if may_serve and not (self._is_up or heard or service.kind or waited_s > PORT_S):
+        is_undecided = not self._is_up and not open_ports and not service.kind
+        if may_serve and is_undecided and waited_s <= PORT_S:
             return False
         return waited_s > BUSY_S or bool((await self._ask("is_idle", name=name))["idle"])
 
     async def _is_healthy(self, name: str) -> bool:
-        command = readiness.healthcheck(self._said(name), self._images[name])
+        """Run a container's healthcheck, if it has one, and return whether it passes."""
+        command = readiness.healthcheck(self._service_settings(name), self._images[name])
         if not command:
             return True
         try:
             code, output = await self._held.engine.execute(self._held.container(name), command)
         except ClusterError:  # it has ended just now
             return False
-        self._why[name] = (
+        self._unready_reasons[name] = (
             f"; its healthcheck ends with code {code}: {host.last_line([output])}" if code else ""
         )
         # The user's own stack works with a check that can never pass, unless a service waits for it.
         is_awaited = readiness.HEALTHY in readiness.conditions(self.stack, self._services[name].name)
         return code == 0 or (code in _NO_COMMAND and not is_awaited)
 
-    def _log(self, name: str) -> str:
-        is_running = name in self._lives and not self._lives[name].done()
-        return (self._why.get(name, "") if is_running else "") + super()._log(name)
+    def _log_tail(self, name: str) -> str:
+        is_running = name in self._exit_tasks and not self._exit_tasks[name].done()
+        return (self._unready_reasons.get(name, "") if is_running else "") + super()._log_tail(name)
 
     # Containers.
 
@@ -383,53 +437,56 @@ class StackCluster(SystemCluster):
         )
 
     async def _start_node(self, name: str) -> Facts:
+        """Start a container unless it is running, and return {"pid", "was_pid"}. Do not wait until it is ready."""
         self._down.discard(name)
         if await self._runs(name):
             return {"pid": self._pids[name], "was_pid": self._pids[name]}
-        await self.logs.read([name], ended=True)  # a start may overwrite them
+        await self.logs.read([name], ended=True)  # A start may overwrite the logs.
         self._ordered_to_end.discard(name)
         self._outputs[name].begin(self._outputs[name].sizes())
         self._starting.add(name)
+
         await self._ask("starting", name=name)
-        self._pids[name], code = await self._start_container(name)
-        self._lives[name] = asyncio.create_task(self._follow(name, code))
+        self._pids[name], exit_code = await self._start_container(name)
+        self._exit_tasks[name] = asyncio.create_task(self._watch_exit(name, exit_code))
         self._started_s[name] = time.monotonic()
         self.starts[name] = self.starts.get(name, 0) + 1
         await self._ask("started", name=name, pid=self._pids[name])
         return {"pid": self._pids[name], "was_pid": 0}
 
-    async def _follow(self, name: str, exit_code: asyncio.Future[int]) -> int:
+    async def _watch_exit(self, name: str, exit_code: asyncio.Future[int]) -> int:
+        """Wait until a container exits, record the exit unless it was expected, and return the exit code."""
         try:
             code = await exit_code
         except ClusterError as error:
             self._fail(error)
             return -1
-        restarts = readiness.restarts(self._said(name), code)
-        if not (
-            code or restarts or self._is_up or self._services[name].kind == "worker" or self.is_store(name)
-        ):
-            self._finished.add(name)
+        restarts = readiness.restarts(self._service_settings(name), code)
+        must_keep_running = self._services[name].kind == "worker" or self.is_store(name)
+        if code == 0 and not restarts and not self._is_up and not must_keep_running:
+            # It has succeeded while the cluster was starting, so it is a one-off job and not a node.
+            self._finished_jobs.add(name)
         elif name not in self._ordered_to_end:
-            self._of_node[name] = replace(self._of_node[name], restart=restarts)
+            self._descriptions[name] = replace(self._descriptions[name], restart=restarts)
             self._note_exit({"node": name, "time_ns": time.monotonic_ns(), "code": code})
         return code
 
     async def _runs(self, node: str) -> bool:
-        return node in self._lives and not self._lives[node].done()
+        return node in self._exit_tasks and not self._exit_tasks[node].done()
 
-    async def _look(self, name: str) -> bool | None:
-        if self._of_node[name].leads:
-            return await super()._look(name)
+    async def _ask_if_leader(self, name: str) -> bool | None:
+        if self._descriptions[name].leads:
+            return await super()._ask_if_leader(name)
         return False if await self._runs(name) else None
 
     async def hear_exits(self) -> None:
         """Wait until the engine has reported the exits of the containers whose programs have ended."""
 
-        async def are_heard() -> bool:
+        async def are_exits_reported() -> bool:
             running = (await self._ask("running"))["names"]
-            return all(name in running or life.done() for name, life in self._lives.items())
+            return all(name in running or exit_task.done() for name, exit_task in self._exit_tasks.items())
 
-        _: bool = await until(are_heard, NEWS_S, POLL_S / 5, what="the engine's reports of exits")
+        _: bool = await until(are_exits_reported, NEWS_S, POLL_S / 5, what="the engine's reports of exits")
 
     async def kill(self, nodes: Sequence[str], *, lose_unsynced: bool) -> Facts:
         await self._take_down(nodes)
@@ -440,18 +497,19 @@ class StackCluster(SystemCluster):
         await self._take_down(nodes)
         self._ordered_to_end.update(nodes)
         await asyncio.gather(
-            *(self._held.engine.stop(self._held.container(it), STOPPED_WITHIN_S) for it in nodes)
+            *(self._held.engine.stop(self._held.container(name), STOPPED_WITHIN_S) for name in nodes)
         )
-        facts = await self._until_gone(nodes)
-        codes = {name: self._lives[name].result() for name in nodes if facts[name]["gone"]}
-        return facts | {
-            it: facts[it] | {"exit_code": 0 if host.obeyed(code) else code} for it, code in codes.items()
-        }
+        results = await self._until_gone(nodes)
+        for name in nodes:
+            if results[name]["gone"]:
+                code = self._exit_tasks[name].result()
+                results[name]["exit_code"] = 0 if host.obeyed(code) else code
+        return results
 
     async def _until_gone(self, nodes: Sequence[str]) -> Facts:
-        await self.resume([it for it in nodes if it in self._frozen])  # a frozen process cannot end
-        await asyncio.wait([self._lives[name] for name in nodes], timeout=3 * STOPPED_WITHIN_S)
-        return {name: {"pid": self._pids[name], "gone": self._lives[name].done()} for name in nodes}
+        await self.resume([name for name in nodes if name in self._frozen])  # a frozen process cannot end
+        await asyncio.wait([self._exit_tasks[name] for name in nodes], timeout=3 * STOPPED_WITHIN_S)
+        return {name: {"pid": self._pids[name], "gone": self._exit_tasks[name].done()} for name in nodes}
 
     async def pause(self, nodes: Sequence[str]) -> Facts:
         return await self._freeze(nodes, frozen=True)
@@ -460,15 +518,21 @@ class StackCluster(SystemCluster):
         return await self._freeze(nodes, frozen=False)
 
     async def _freeze(self, nodes: Sequence[str], *, frozen: bool) -> Facts:
-        facts = {}
+        results = {}
         engine = self._held.engine
         for name in nodes:
-            now = await engine.condition(container := self._held.container(name))
-            if now.state == ("running" if frozen else "frozen"):
-                now = await (engine.pause(container) if frozen else engine.resume(container))
-            (self._frozen.add if now.state == "frozen" else self._frozen.discard)(name)
-            facts[name] = {"pid": now.pid, "state": now.state}
-        return facts
+            container = self._held.container(name)
+            condition = await engine.condition(container)
+            if frozen and condition.state == "running":
+                condition = await engine.pause(container)
+            elif not frozen and condition.state == "frozen":
+                condition = await engine.resume(container)
+            if condition.state == "frozen":
+                self._frozen.add(name)
+            else:
+                self._frozen.discard(name)
+            results[name] = {"pid": condition.pid, "state": condition.state}
+        return results
 
     async def still_harmed(self) -> list[str]:
         return [*await super().still_harmed(), *(f"{name} is frozen" for name in sorted(self._frozen))]

@@ -13,9 +13,10 @@ import time
 from collections.abc import Iterable
 
 SAMPLE_S = 0.25
-# In cores that the process uses. System calls run outside the GIL, so it can be more than one.
+# The range of CPU usage, in cores, that shows a GIL-bound process.
+# It exceeds 1, because system calls run without the GIL.
 GIL_BOUND = (0.9, 1.3)
-# Below this the load has eased, or another program wants the same core.
+# Pinned threads are released below this usage. The load has then eased, or another program wants the same core.
 STAYS_PINNED = 0.7
 
 
@@ -23,8 +24,8 @@ class Affinity:
     """Manages the CPU affinity of the client threads of one load. It has an effect only on Linux."""
 
     def __init__(self) -> None:
-        self._allowed = os.sched_getaffinity(0) if hasattr(os, "sched_getaffinity") else set()
-        self._pinned: set[int] = set()
+        self._allowed_cores = os.sched_getaffinity(0) if hasattr(os, "sched_getaffinity") else set()
+        self._pinned_cores: set[int] = set()
         self._wall_s = time.monotonic()
         self._cpu_s = time.process_time()
 
@@ -34,25 +35,33 @@ class Affinity:
         threads: their native ids
         """
         wall_s = time.monotonic()
-        if len(self._allowed) < 2 or wall_s < self._wall_s + SAMPLE_S:
+        if len(self._allowed_cores) < 2 or wall_s < self._wall_s + SAMPLE_S:
             return
         cpu_s = time.process_time()
-        busy = (cpu_s - self._cpu_s) / (wall_s - self._wall_s)
+        busy_cores = (cpu_s - self._cpu_s) / (wall_s - self._wall_s)
         self._wall_s = wall_s
         self._cpu_s = cpu_s
-        if not (STAYS_PINNED if self._pinned else GIL_BOUND[0]) <= busy <= GIL_BOUND[1]:
+
+        min_cores, max_cores = GIL_BOUND
+        if self._pinned_cores:
+            min_cores = STAYS_PINNED
+        if not min_cores <= busy_cores <= max_cores:
             self.release()
             return
-        self._pinned = self._pinned or {ctypes.CDLL(None).sched_getcpu()} & self._allowed
+        if not self._pinned_cores:
+            current_core = ctypes.CDLL(None).sched_getcpu()
+            self._pinned_cores = {current_core} & self._allowed_cores
         for thread in threads:
             with contextlib.suppress(OSError):  # it has ended, or a sandbox forbids this
-                os.sched_setaffinity(thread, self._pinned)
+                os.sched_setaffinity(thread, self._pinned_cores)
 
     def release(self) -> None:
         """Let the pinned threads use all cores again, including the threads that have inherited the pinning."""
-        pinned = self._pinned
-        self._pinned = set()
-        for thread in map(int, os.listdir("/proc/self/task")) if pinned else ():  # noqa: PTH208
+        pinned_cores = self._pinned_cores
+        if not pinned_cores:
+            return
+        self._pinned_cores = set()
+        for thread in map(int, os.listdir("/proc/self/task")):  # noqa: PTH208
             with contextlib.suppress(OSError):
-                if os.sched_getaffinity(thread) == pinned:
-                    os.sched_setaffinity(thread, self._allowed)
+                if os.sched_getaffinity(thread) == pinned_cores:
+                    os.sched_setaffinity(thread, self._allowed_cores)

@@ -22,7 +22,7 @@ from crosswind.clusters.user.options import Options
 from crosswind.system.interface import Fail, Node
 from crosswind.system.sql.connection import UnsupportedSqlError
 
-# After these nobody knows whether the operation happened. HTTPException: a server that ends in mid-answer.
+# After these errors the outcome of an operation is unknown. HTTPException comes from a server that ends in mid-answer.
 UNCERTAIN: tuple[type[Exception], ...] = (OSError, EOFError, TimeoutError, http.client.HTTPException)
 # Enough for every client of a run and for those that still wait for an answer after their timeout.
 THREADS = 1000
@@ -45,13 +45,15 @@ class Calls:
         return await result if inspect.iscoroutine(result) else result
 
     def in_thread(self, function: Callable[..., Any], *arguments: Any) -> Future[Any]:
-        return self._threads.submit(contextvars.copy_context().run, _guarded, function, *arguments)
+        return self._threads.submit(
+            contextvars.copy_context().run, _call_without_stop_iteration, function, *arguments
+        )
 
     def close(self) -> None:
         self._threads.shutdown(wait=False, cancel_futures=True)
 
 
-def _guarded(function: Callable[..., Any], *arguments: Any) -> Any:
+def _call_without_stop_iteration(function: Callable[..., Any], *arguments: Any) -> Any:
     try:
         return function(*arguments)
     except StopIteration as error:  # a future cannot carry it, and would never be done
@@ -95,19 +97,22 @@ class UserClient:
         turn:  a function that takes the node on which a call raised Fail, and returns the node to try next
         """
         self.uncertain = (*UNCERTAIN, *options.uncertain)
-        self._make: Callable[..., Any] = make
+        self._factory: Callable[..., Any] = make
         self._nodes = nodes
         self._calls = calls
-        self._at = first
-        self._turn = turn
+        self._assigned_node = first
+        self._next_node = turn
         self._options = options
         self._routes = routes
-        self._asked = first
+        self._last_node = first
         self._client: Any = None
-        self._running: Future[Any] | None = None
+        self._last_call: Future[Any] | None = None
         self._is_async = is_async(make)
-        self._extra_s = self._deadline_s = 0.0
-        self._sql: tuple[Random, Collection[str]] | None = None
+        self._extra_s = 0.0
+        self._deadline_s = 0.0
+        self._sql: tuple[Random, Collection[str]] | None = (
+            None  # (generator of seeds, variations); see `use_sql`
+        )
         self.statements: list[str] = []
 
     @property
@@ -116,7 +121,7 @@ class UserClient:
 
     def construct_with(self, make: Callable[..., Any]) -> None:
         """Construct clients with the synchronous factory `make` from now on, instead of the system's Client."""
-        self._make = partial(make, self._nodes, self._routes)
+        self._factory = partial(make, self._nodes, self._routes)
         self._is_async = False
 
     def use_sql(self, seed: str, variations: Collection[str]) -> None:
@@ -129,35 +134,37 @@ class UserClient:
     @property
     def node(self) -> str:
         """The name of this client's node: the node that the user's client reports, or else the assigned node."""
-        said = getattr(self._client, "node", None)
-        return said.name if isinstance(said, Node) else self._asked
+        reported_node = getattr(self._client, "node", None)
+        return reported_node.name if isinstance(reported_node, Node) else self._last_node
 
     async def open(self, deadline_s: float) -> None:
         """Do nothing: each operation connects if there is no connection."""
 
     def __getattr__(self, name: str) -> Callable[..., Any]:
-        operation = vars(self)[name] = self.operation(name)
+        operation = self.operation(name)
+        vars(self)[name] = operation  # The next access finds it without this method.
         return operation
 
     def operation(self, name: str) -> Callable[..., Any]:
         """Return one of the client's operations as a coroutine function."""
 
         async def operate(*arguments: Any) -> Any:
-            self._asked = self._at
+            self._last_node = self._assigned_node
             self.statements = []
-            given = GIVEN.set(self._at)
+            token = GIVEN.set(self._assigned_node)
             try:
                 return await self._operate(name, arguments)
             except Overdue:
                 raise TimeoutError from None
             finally:
-                GIVEN.reset(given)
+                GIVEN.reset(token)
 
         return operate
 
     async def _operate(self, name: str, arguments: tuple[Any, ...]) -> Any:
+        """Run one operation, after connecting if necessary. If the node refuses it, move on to the next node."""
         try:
-            client = await self._connected() if self._client is None else self._client
+            client = await self._connect() if self._client is None else self._client
             if self._sql is not None:
                 client.statements = self.statements
             timeout_s = self._options.timeout_of(name) + self._extra_s
@@ -169,54 +176,62 @@ class UserClient:
         except Exception as error:
             refusals: tuple[type[Exception], ...] = (Fail, *self._options.failed)
             # If both lists have one of its classes, the most specific class decides.
-            listed = next(
-                (kind for kind in type(error).__mro__ if kind in (*refusals, *self.uncertain)), None
-            )
-            if listed is None:
+            listed_classes = (*refusals, *self.uncertain)
+            listed_class = next((kind for kind in type(error).__mro__ if kind in listed_classes), None)
+            if listed_class is None:
                 error.add_note(
                     "This ended the run, since it looks like a bug in the client. If it only means that an answer"
                     f" was lost, add {type(error).__name__} to `uncertain`; if the operation certainly did not"
                     " happen, add it to `failed` or raise crosswind.Fail."
                 )
-            if listed not in refusals:
+            if listed_class not in refusals:
                 raise
-            self._at = self._turn(self._at)
-            await self.close()
-            raise error if isinstance(error, Fail) else Fail(describe(error)) from None
 
-    async def _connected(self) -> Any:
+            self._assigned_node = self._next_node(self._assigned_node)
+            await self.close()
+            failure = error if isinstance(error, Fail) else Fail(describe(error))
+            raise failure from None
+
+    async def _connect(self) -> Any:
         """Construct and return the user's client, within a separate timeout_s.
 
         A failure raises Fail, since no operation has been sent yet.
         """
         timeout_s = self._options.timeout_s
-        began_s = time.monotonic()
-        node = self._nodes[self._at]
+        started_s = time.monotonic()
+        node = self._nodes[self._assigned_node]
         nodes = self._routes.nodes()
-        made: Future[Any] = Future()
+        # This future gets the client even if the constructor returns after the timeout, so that it can be closed.
+        constructed: Future[Any] = Future()
 
-        def make() -> Any:
-            made.set_result(self._make(node, nodes))
+        def construct() -> Any:
+            client = self._factory(node, nodes)
+            constructed.set_result(client)
             if self._sql is not None:
-                made.result().vary(self._sql[0].getrandbits(63), self._sql[1])
-            return made.result()
+                seeds, variations = self._sql
+                client.vary(seeds.getrandbits(63), variations)
+            return client
 
         try:
-            self._client = await self._call_within(timeout_s, make)
+            self._client = await self._call_within(timeout_s, construct)
         except Overdue:
-            if not self._is_async:  # its thread goes on
-                made.add_done_callback(lambda _: self._close_in_thread(lambda: made.result().close()))
+            if not self._is_async:  # The constructor goes on in its thread.
+                constructed.add_done_callback(
+                    lambda _: self._close_in_thread(lambda: constructed.result().close())
+                )
         except self.uncertain as error:
-            raise Fail(f"no connection to {self._at}: {describe(error)}") from None
+            raise Fail(f"no connection to {self._assigned_node}: {describe(error)}") from None
         else:
-            # No timeout can interrupt a constructor that blocks the event loop.
-            if not self._is_async or time.monotonic() - began_s <= timeout_s:
+            # No timeout can interrupt a constructor that blocks the event loop, so its time is checked afterwards.
+            if not self._is_async or time.monotonic() - started_s <= timeout_s:
                 return self._client
-        raise SlowConnect(f"no connection to {self._at}: connecting took over timeout_s ({timeout_s:g} s)")
+        raise SlowConnect(
+            f"no connection to {self._assigned_node}: connecting took over timeout_s ({timeout_s:g} s)"
+        )
 
     async def _call_within(self, timeout_s: float, function: Callable[..., Any], *arguments: Any) -> Any:
         """Call a function of the client. Raises Overdue after the timeout."""
-        if IN_THREAD.get():
+        if IN_THREAD.get():  # The watchdog of threads.py enforces the deadline.
             self._deadline_s = time.monotonic() + timeout_s
             return await self._call(function, *arguments)
         try:
@@ -228,6 +243,7 @@ class UserClient:
             raise
 
     async def _call(self, function: Callable[..., Any], *arguments: Any) -> Any:
+        """Call a function of the client: on the event loop, in this coroutine's own thread, or in the pool."""
         if self._is_async:
             result = function(*arguments)
             return await result if inspect.isawaitable(result) else result
@@ -236,11 +252,12 @@ class UserClient:
             try:
                 return await call
             finally:
-                self._running = call.returned
-        self._running = self._calls.in_thread(function, *arguments)
-        return await asyncio.wrap_future(self._running)
+                self._last_call = call.returned
+        self._last_call = self._calls.in_thread(function, *arguments)
+        return await asyncio.wrap_future(self._last_call)
 
     async def close(self) -> None:
+        """Close the user's client, if it has a `close` method. The next operation connects again."""
         client = self._client
         self._client = None
         close = getattr(client, "close", None)
@@ -249,12 +266,12 @@ class UserClient:
         if self._is_async:
             with contextlib.suppress(Exception):
                 await self._call(close)
-        elif self._running is None:
+        elif self._last_call is None:
             self._close_in_thread(close)
         else:
-            # Not before its last operation has returned: the descriptor could be another connection's by
-            # then.
-            self._running.add_done_callback(lambda _: self._close_in_thread(close))
+            # Wait until the last operation has returned. If its descriptor were closed now, another connection
+            # could get the same number while the operation still uses it.
+            self._last_call.add_done_callback(lambda _: self._close_in_thread(close))
 
     def _close_in_thread(self, close: Callable[[], Any]) -> None:
         with contextlib.suppress(RuntimeError):  # the run has ended

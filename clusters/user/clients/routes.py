@@ -26,7 +26,9 @@ class ClientRoutes:
 
     def __init__(self, nodes: Mapping[str, Node]) -> None:
         self._nodes = nodes
-        self._connected = self._strayed = self.looked = False
+        self._connected = False  # whether a client has connected to its assigned node
+        self._strayed = False  # whether a client has connected anywhere else
+        self.looked = False  # whether a client has read the list of all nodes
 
     @property
     def stay(self) -> bool:
@@ -38,16 +40,20 @@ class ClientRoutes:
 
     def merge(self, seen: tuple[bool, bool, bool]) -> None:
         """Merge in the observations of another process. `seen` is the value of that process's `seen` property."""
-        for name, is_so in zip(("_connected", "_strayed", "looked"), seen, strict=True):
-            if is_so:
-                setattr(self, name, True)
+        connected, strayed, looked = seen
+        if connected:
+            self._connected = True
+        if strayed:
+            self._strayed = True
+        if looked:
+            self.looked = True
 
     def watch(self) -> None:
         """Start to record the clients' connections.
 
         Connections that the calling task and its children open belong to the harness, and not to a client.
         """
-        _install()
+        _install_audit_hook()
         GIVEN.set("")
         _WATCHING.append(self)
 
@@ -57,22 +63,27 @@ class ClientRoutes:
 
     def nodes(self) -> list[Node]:
         """Return a list of all nodes to pass to a client. The list records whether the client reads it."""
-        return _Nodes(self, list(self._nodes.values()))
+        return _WatchedNodes(self, list(self._nodes.values()))
 
     def note(self, host: str, port: int) -> None:
-        given = GIVEN.get()
-        at = [
+        """Record a connection that the current task or thread opens."""
+        assigned_node = GIVEN.get()
+        target_nodes = [
             node.name
             for node in self._nodes.values()
             if host == node.name or f"{host}:{port}" in node.address.values()
         ]
-        if given in at:
+        is_from_client = assigned_node in self._nodes
+        is_from_driver_thread = assigned_node is None
+        if assigned_node in target_nodes:
             self._connected = True
-        elif given in self._nodes or (given is None and at):
+        elif is_from_client or (is_from_driver_thread and target_nodes):
             self._strayed = True
 
 
-class _Nodes(list[Node]):
+class _WatchedNodes(list[Node]):
+    """A list of nodes that records whether a client reads it."""
+
     def __init__(self, routes: ClientRoutes, nodes: list[Node]) -> None:
         super().__init__(nodes)
         self._routes = routes
@@ -87,10 +98,13 @@ class _Nodes(list[Node]):
 
 
 @cache
-def _install() -> None:
+def _install_audit_hook() -> None:
     def audit(event: str, arguments: tuple[Any, ...]) -> None:
-        if event == "socket.connect" and isinstance(arguments[1], tuple):
+        if event != "socket.connect":
+            return
+        _, address = arguments
+        if isinstance(address, tuple):  # The address of a Unix socket is a path.
             for routes in _WATCHING:
-                routes.note(*arguments[1][:2])
+                routes.note(*address[:2])
 
     sys.addaudithook(audit)

@@ -22,10 +22,10 @@ from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.user.clients.affinity import Affinity
 
 WATCH_EVERY_S = 0.02
-# While so many threads are left behind, calls time out without being made.
+# While this many threads are abandoned, calls time out without being made.
 MOST_LEFT_BEHIND = 1000
 IN_THREAD = contextvars.ContextVar("in_thread", default=False)
-_NAME = "client"
+_THREAD_NAME = "client"
 
 Work = Coroutine[Any, Any, None]
 
@@ -72,32 +72,37 @@ def sleep_until_done(future: asyncio.Future[Any]) -> Callable[[float], Blocking]
 
 async def run_in_threads(works: Iterable[Work]) -> None:
     """Run the coroutines to their ends. The first error cancels the others, and is raised when they have ended."""
-    await _Threads().run(works)
+    await _ThreadRunner().run(works)
 
 
 def _native_ids() -> Iterator[int]:
     for thread in threading.enumerate():
-        if thread.name == _NAME and thread.native_id:
+        if thread.name == _THREAD_NAME and thread.native_id:
             yield thread.native_id
 
 
-class _Threads:
+class _ThreadRunner:
+    """Runs each of several coroutines in a thread of its own, and enforces the deadlines of their calls."""
+
     def __init__(self) -> None:
-        self._turn = threading.Lock()
+        self._run_lock = threading.Lock()  # A thread holds this while it runs its coroutine's own code.
         self._unfinished: dict[Work, contextvars.Context] = {}
         # The thread that removes a call from here resumes its coroutine.
         self._in_flight: dict[Blocking, Work] = {}
-        self._left_behind: set[Blocking] = set()
+        self._left_behind: set[Blocking] = set()  # the abandoned calls that have not returned yet
         self._errors: list[BaseException] = []
 
     async def run(self, works: Iterable[Work]) -> None:
         for work in works:
-            context = self._unfinished[work] = contextvars.copy_context()
+            context = contextvars.copy_context()
             context.run(IN_THREAD.set, True)
+            self._unfinished[work] = context
+
         # Starting a thread waits for the GIL behind all clients. On the event loop, that would delay faults.
         thread = ThreadPoolExecutor(1, "client-watchdog")
         watchdog = asyncio.wrap_future(thread.submit(self._watch))
         thread.shutdown(wait=False)
+        # A cancellation is recorded like an error. That makes the watchdog cancel the coroutines, and we wait for it.
         while not watchdog.done():
             try:
                 await asyncio.shield(watchdog)
@@ -107,10 +112,15 @@ class _Threads:
             raise self._errors[0]
 
     def _watch(self) -> None:
-        with self._turn:
-            unstarted = [work for work in list(self._unfinished) if not self._start(work, None)]
+        """Start the threads, and interrupt overdue calls until all coroutines have ended. An error interrupts all."""
+        unstarted = []
+        with self._run_lock:  # No coroutine runs before all threads have been started.
+            for work in list(self._unfinished):
+                if not self._try_start_thread(work, None):
+                    unstarted.append(work)
         for work in unstarted:
             self._drive(work, asyncio.CancelledError())
+
         affinity = Affinity()
         while self._unfinished:
             time.sleep(WATCH_EVERY_S)
@@ -122,19 +132,21 @@ class _Threads:
         affinity.release()
 
     def _interrupt(self, call: Blocking) -> None:
-        returned = call.returned = Future()
+        """Abandon the thread that is making this call, and resume the call's coroutine with an exception."""
+        returned: Future[None] = Future()
+        call.returned = returned
         work = self._in_flight.pop(call, None)
         if work is None:  # it has just returned
             returned.set_result(None)
             return
         self._left_behind.add(call)
         returned.add_done_callback(lambda _: self._left_behind.discard(call))
-        if self._errors or not self._start(work, Overdue()):
+        if self._errors or not self._try_start_thread(work, Overdue()):
             self._drive(work, asyncio.CancelledError())
 
-    def _start(self, work: Work, error: BaseException | None) -> bool:
+    def _try_start_thread(self, work: Work, error: BaseException | None) -> bool:
         try:
-            threading.Thread(target=self._drive, args=(work, error), name=_NAME, daemon=True).start()
+            threading.Thread(target=self._drive, args=(work, error), name=_THREAD_NAME, daemon=True).start()
         except RuntimeError as refusal:
             self._errors.append(ClusterError(f"no thread for a client ({refusal}); lower --concurrency"))
             return False
@@ -144,14 +156,17 @@ class _Threads:
         """Run a coroutine and its blocking calls, until it ends or a timeout causes this thread to be abandoned."""
         context = self._unfinished[work]
         result = None
+        # Each pass gives the coroutine the result or the error of its last call, and gets its next call.
         while call := self._resume(work, context, result, error):
             if self._errors:
                 error = asyncio.CancelledError()
                 continue
             if len(self._left_behind) >= MOST_LEFT_BEHIND and call.deadline_s < math.inf:
+                # Too many threads hang already. Let the call time out without making it.
                 time.sleep(max(0.0, call.deadline_s - time.monotonic()))
                 error = Overdue()
                 continue
+
             self._in_flight[call] = work
             try:
                 result = context.copy().run(call.function, *call.arguments)
@@ -159,6 +174,7 @@ class _Threads:
             except BaseException as raised:
                 error = raised
             if self._in_flight.pop(call, None) is None:
+                # The watchdog has abandoned this thread, and another one has taken the coroutine over.
                 assert call.returned is not None
                 call.returned.set_result(None)
                 return
@@ -167,10 +183,10 @@ class _Threads:
         self, work: Work, context: contextvars.Context, result: Any, error: BaseException | None
     ) -> Blocking | None:
         """Run the coroutine up to its next call; return None at its end."""
-        # A thread that blocks on a lock gets it while it lacks the GIL. Then the next one must block too, and the
-        # queue never empties (a lock convoy). So poll.
+        # Poll for the lock. A thread that blocks on a lock gets it while it lacks the GIL. The next thread must then
+        # block too, and the queue never empties (a lock convoy).
         pause_s = 0.0001
-        while not self._turn.acquire(False):
+        while not self._run_lock.acquire(False):
             time.sleep(pause_s)
             pause_s = min(2 * pause_s, WATCH_EVERY_S)
         try:
@@ -183,6 +199,6 @@ class _Threads:
         except BaseException as raised:
             self._errors.append(raised)
         finally:
-            self._turn.release()
+            self._run_lock.release()
         del self._unfinished[work]
         return None
