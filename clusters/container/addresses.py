@@ -11,12 +11,14 @@ from crosswind.clusters.netns.ends import End
 
 def end_of(facts: Facts) -> End:
     """Return a running container's network namespace, addresses and published ports. A restart may change them."""
-    published = {
-        (port.partition("/")[2], int(binding["HostPort"]), ":" in binding["HostIp"])
-        for port, bindings in (facts["NetworkSettings"]["Ports"] or {}).items()
-        for binding in bindings or ()
-        if not ip_address(binding["HostIp"] or "0.0.0.0").is_loopback  # no container reaches such a port
-    }
+    published = set()
+    for port, bindings in (facts["NetworkSettings"]["Ports"] or {}).items():
+        _, _, protocol = port.partition("/")  # as in "5432/tcp"
+        for binding in bindings or ():
+            if ip_address(binding["HostIp"] or "0.0.0.0").is_loopback:
+                continue  # No container reaches such a port.
+            is_ipv6 = ":" in binding["HostIp"]
+            published.add((protocol, int(binding["HostPort"]), is_ipv6))
     return End(f"/proc/{facts['State']['Pid']}/ns/net", addresses_of([facts]), sorted(published), facts["Id"])
 
 
@@ -33,7 +35,8 @@ def addresses_of(containers: Iterable[Facts]) -> list[str]:
 
 
 def _in_networks(containers: Iterable[Facts], *keys: str) -> list[str]:
-    networks = [
-        each for facts in containers for each in (facts["NetworkSettings"]["Networks"] or {}).values()
-    ]
-    return sorted({network[key] for network in networks for key in keys if network.get(key)})
+    addresses = set()
+    for container in containers:
+        for network in (container["NetworkSettings"]["Networks"] or {}).values():
+            addresses |= {network[key] for key in keys if network.get(key)}
+    return sorted(addresses)

@@ -20,7 +20,10 @@ def command(files: Sequence[Path], arguments: Sequence[str]) -> list[str]:
     """Return the `docker compose` command line for these files. Raises ClusterError if `docker` is not installed."""
     if shutil.which("docker") is None:
         raise ClusterError("the `docker` command is missing: install Docker with Compose v2")
-    return ["docker", "compose", *(word for file in files for word in ("-f", str(file))), *arguments]
+    argv = ["docker", "compose"]
+    for file in files:
+        argv += ["-f", str(file)]
+    return [*argv, *arguments]
 
 
 async def run(
@@ -30,6 +33,7 @@ async def run(
     within_s: float | None = None,
     keep_fds: Sequence[int] = (),
 ) -> None:
+    """Run `docker compose`, with `env` added to the environment. Raises ClusterError if it fails or takes too long."""
     within_s = within_s or ANSWERS_WITHIN_S
     log_command("compose", command(files, arguments))
     process = await asyncio.create_subprocess_exec(
@@ -50,7 +54,7 @@ async def run(
             " `docker info` does not answer, restart the engine"
         ) from None
     finally:
-        if process.returncode is None:  # it would go on creating what its caller now removes
+        if process.returncode is None:  # Otherwise it would go on creating what the caller now removes.
             process.kill()
             await process.wait()
     if process.returncode != 0:
@@ -61,9 +65,9 @@ async def execute(
     container: str, argv: Sequence[str], stdin: bytes, timeout_s: float
 ) -> subprocess.CompletedProcess[bytes]:
     """Run a command in a container. Raises subprocess.TimeoutExpired."""
-    words = ["docker", "exec", "-i", container, *argv]
+    exec_argv = ["docker", "exec", "-i", container, *argv]
     return await asyncio.to_thread(
-        subprocess.run, words, input=stdin, capture_output=True, timeout=timeout_s, check=False
+        subprocess.run, exec_argv, input=stdin, capture_output=True, timeout=timeout_s, check=False
     )
 
 

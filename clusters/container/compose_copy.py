@@ -38,29 +38,29 @@ def read(system: Any, *, with_contents: bool = False) -> Facts:
     Raises ClusterError.
     with_contents: whether secrets and configs that come from a variable get its value as their `content`
     """
-    users = _config(_files(system))
+    user_file = _run_config(_files(system))
     if with_contents:
-        values = secret_variables(system, users)
-        for thing in _from_variables(users):
-            thing["content"] = values.get(thing.pop("environment"), "").replace("$", "$$")
-    return users
+        values = secret_variables(system, user_file)
+        for source in _from_variables(user_file):
+            source["content"] = values.get(source.pop("environment"), "").replace("$", "$$")
+    return user_file
 
 
-def secret_variables(system: Any, users: Facts) -> dict[str, str]:
+def secret_variables(system: Any, user_file: Facts) -> dict[str, str]:
     """Return the variables that secrets and configs come from, also those of `.env`. Raises ClusterError."""
-    names = [thing["environment"] for thing in _from_variables(users)]
+    names = [source["environment"] for source in _from_variables(user_file)]
     if not names:
         return {}
     # Only Compose knows all its sources of variables, so a further service asks for them.
-    asking = {"image": SIDE, "environment": {name: f"${{{name}-}}" for name in names}}
-    answer = _config([*_files(system), Path("-")], json.dumps({"services": {SIDE: asking}}))
+    probe_service = {"image": SIDE, "environment": {name: f"${{{name}-}}" for name in names}}
+    answer = _run_config([*_files(system), Path("-")], json.dumps({"services": {SIDE: probe_service}}))
     values = answer["services"][SIDE]["environment"]
     return {name: value.replace("$$", "$") for name, value in values.items() if value}
 
 
-def _from_variables(users: Facts) -> list[Facts]:
-    things = [*users.get("secrets", {}).values(), *users.get("configs", {}).values()]
-    return [thing for thing in things if "environment" in thing]
+def _from_variables(user_file: Facts) -> list[Facts]:
+    sources = [*user_file.get("secrets", {}).values(), *user_file.get("configs", {}).values()]
+    return [source for source in sources if "environment" in source]
 
 
 def _files(system: Any) -> list[Path]:
@@ -74,19 +74,19 @@ def _files(system: Any) -> list[Path]:
     return files
 
 
-def _config(files: list[Path], text: str = "") -> Facts:
-    asked = subprocess.run(
+def _run_config(files: list[Path], text: str = "") -> Facts:
+    result = subprocess.run(
         compose_command.command(files, ["config", "--format", "json"]),
         input=text.encode(),
         capture_output=True,
         check=False,
     )
-    if asked.returncode != 0:
+    if result.returncode != 0:
         raise ClusterError(
-            f"Docker Compose cannot read {files[0].name}: {compose_command.reason(asked.stderr)}"
+            f"Docker Compose cannot read {files[0].name}: {compose_command.reason(result.stderr)}"
         )
-    users: Facts = json.loads(asked.stdout)
-    return users
+    config: Facts = json.loads(result.stdout)
+    return config
 
 
 def members(nodes: object, users: Facts) -> dict[str, Member]:
@@ -96,27 +96,36 @@ def members(nodes: object, users: Facts) -> dict[str, Member]:
     Raises ClusterError if a node has no container, or if its network links cannot be cut.
     """
     counts = {name: count(service) for name, service in users["services"].items()}
-    known = [
-        name if size == 1 else f"{name}-{number}"
-        for name, size in counts.items()
-        for number in range(1, size + 1)
-    ]
+    container_names = []
+    for service, size in counts.items():
+        if size == 1:
+            container_names.append(service)
+        else:
+            container_names += [f"{service}-{number}" for number in range(1, size + 1)]
     if not isinstance(nodes, tuple | list) or not nodes:
         raise ClusterError(
-            f"nodes is {nodes!r}; expected a tuple of the services that are nodes, chosen from {', '.join(known)}"
+            f"nodes is {nodes!r}; expected a tuple of the services that are nodes,"
+            f" chosen from {', '.join(container_names)}"
         )
-    found = {}
+
+    members_by_node = {}
     for node in nodes:
-        if node not in known:
-            raise ClusterError(f"nodes has {node!r}, but the Compose file has only {', '.join(known)}")
-        service, _, number = (node, "", "1") if node in counts else node.rpartition("-")
+        if node not in container_names:
+            raise ClusterError(
+                f"nodes has {node!r}, but the Compose file has only {', '.join(container_names)}"
+            )
+        if node in counts:
+            service = node
+            replica = "1"
+        else:
+            service, _, replica = node.rpartition("-")
         mode = users["services"][service].get("network_mode")
         if mode not in (None, "bridge"):
             raise ClusterError(
                 f"{node} has `network_mode: {mode}`, so it cannot be cut off; a node needs a network of its own"
             )
-        found[node] = service, int(number)
-    return found
+        members_by_node[node] = (service, int(replica))
+    return members_by_node
 
 
 def make(
@@ -124,99 +133,111 @@ def make(
 ) -> Facts:
     """Return a copy of the user's Compose file that can run beside the original.
 
+    users:      the user's file, as `read` returns it
     ports:      the nodes' ports to publish for clients on this machine; the engine chooses the published numbers
     keep_ports: whether to also publish the ports that the file publishes, with the same numbers
     side:       an additional service, which gets the name SIDE
     """
-    made = copy.deepcopy(users)
+    file = copy.deepcopy(users)
     labels = {OWNER_LABEL: OWNER}
-    of_nodes = {service for service, _ in nodes.values()}
-    for network in made.get("networks", {}).values():
-        network.pop("external", None)  # else nodes of two copies would find each other there
+
+    # The copy gets its own networks and volumes. Compose names them after the copy's project.
+    for network in file.get("networks", {}).values():
+        network.pop("external", None)  # Otherwise the nodes of two copies would find each other there.
         network.get("driver_opts", {}).pop("com.docker.network.bridge.name", None)
-    for thing in (*made.get("networks", {}).values(), *made.get("volumes", {}).values()):
-        if not thing.get("external"):  # such a volume is mounted read-only
-            thing.pop("name", None)
-            thing["labels"] = {**thing.get("labels", {}), **labels}
-    for name, service in made["services"].items():
+    for resource in (*file.get("networks", {}).values(), *file.get("volumes", {}).values()):
+        if not resource.get("external"):  # An external volume stays the user's, and is mounted read-only.
+            resource.pop("name", None)
+            resource["labels"] = {**resource.get("labels", {}), **labels}
+
+    node_services = {service for service, _ in nodes.values()}
+    for name, service in file["services"].items():
         service["labels"] = {**service.get("labels", {}), **labels}
         service.pop("profiles", None)  # Compose has left out the services of other profiles
         service.setdefault("image", f"{users['name']}-{name}")  # as it is called if the user builds it
-        _rename(service, name, users)
-        _point_at_copy(service, users)
+        _replace_name_by_aliases(service, name, users)
+        _replace_container_references(service, users)
         if not keep_ports:
             service.pop("ports", None)
-        if name in of_nodes:
-            service["restart"] = "no"  # what a fault has ended stays so until it is healed
+        if name in node_services:
+            service["restart"] = "no"  # A node that a fault has ended stays down until the fault is healed.
             service.get("deploy", {}).pop("restart_policy", None)
-            service["ports"] = [
-                *service.get("ports", ()),
-                *({"target": port, "host_ip": "127.0.0.1", "mode": "ingress"} for port in ports),
-            ]
-    _spare_tags(made["services"].values())
-    made["services"][SIDE] = {**side, "labels": labels}
-    del made["name"]
-    return made
+            client_ports = [{"target": port, "host_ip": "127.0.0.1", "mode": "ingress"} for port in ports]
+            service["ports"] = [*service.get("ports", ()), *client_ports]
+
+    _protect_image_tags(file["services"].values())
+    file["services"][SIDE] = {**side, "labels": labels}
+    del file["name"]
+    return file
 
 
 def put_on_disks(made: Facts, nodes: Mapping[str, Member], disks: Mapping[str, Path]) -> None:
-    """Bind each node's volumes to directories on its disk. Raises ClusterError if a node has no unshared volume."""
-    mounts = {
-        name: [
+    """Bind each node's volumes to directories on its disk. Raises ClusterError if a node has no unshared volume.
+
+    made: the copy of the Compose file, which this function changes
+    """
+    writable_volumes = {}  # {service: the named volumes that it may write to}
+    container_counts: Counter[str] = Counter()  # {volume: the number of containers that may write to it}
+    for name, definition in made["services"].items():
+        writable_volumes[name] = [
             mount["source"]
-            for mount in service.get("volumes", ())
+            for mount in definition.get("volumes", ())
             if mount["type"] == "volume" and "source" in mount and not mount.get("read_only")
         ]
-        for name, service in made["services"].items()
-    }
-    used = Counter(
-        source for name, sources in mounts.items() for source in sources * count(made["services"][name])
-    )
+        for source in writable_volumes[name]:
+            container_counts[source] += count(definition)
+
     for node, (service, _) in nodes.items():
-        own = [source for source in mounts[service] if used[source] == 1]
-        if not own:
+        unshared_volumes = [source for source in writable_volumes[service] if container_counts[source] == 1]
+        if not unshared_volumes:
             raise ClusterError(
                 f"{node} has no volume of its own that could lose data; mount one at its data directory"
             )
-        for source in own:
+        for source in unshared_volumes:
             directory = disks[node] / source
             directory.mkdir()
             options = {"type": "none", "o": "bind", "device": str(directory)}
             made["volumes"][source] |= {"driver": "local", "driver_opts": options}
 
 
-def _point_at_copy(service: Facts, users: Facts) -> None:
+def _replace_container_references(service: Facts, user_file: Facts) -> None:
     """Replace a service's references to container names by references to services.
 
     In the copy of the Compose file, a container name would refer to the user's original container.
     """
     for setting in NAMESPACES:
         kind, _, container = service.get(setting, "").partition(":")
-        if kind == "container" and (other := service_of(container, users)):
+        if kind == "container" and (other := service_of(container, user_file)):
             service[setting] = f"service:{other}"
-    for at, source in enumerate(service.get("volumes_from", ())):
-        kind, *rest = source.split(":")
-        if kind == "container" and rest and (other := service_of(rest[0], users)):
-            service["volumes_from"][at] = ":".join([other, *rest[1:]])
+    for index, source in enumerate(service.get("volumes_from", ())):
+        if not source.startswith("container:"):
+            continue
+        _, container, *access = source.split(":")  # as in "container:NAME:ro"
+        if other := service_of(container, user_file):
+            service["volumes_from"][index] = ":".join([other, *access])
 
 
-def _spare_tags(services: Collection[Facts]) -> None:
+def _protect_image_tags(services: Collection[Facts]) -> None:
     """Change image tags and pull policies, so that no build or pull overwrites the user's images.
 
     The same build settings give the same tag in every run, so that the number of tags does not grow.
     """
-    built = {}
+    copy_tags = {}
     for service in services:
         if "build" in service:
             for setting in ("tags", "cache_to"):
                 service["build"].pop(setting, None)
-            what = json.dumps([service["image"], service["build"], service.get("platform")], sort_keys=True)
-            tag = f"{BUILT}:{hashlib.sha256(what.encode()).hexdigest()[:12]}"
-            built[service["image"].removesuffix(":latest")] = tag
+            build_settings = json.dumps(
+                [service["image"], service["build"], service.get("platform")], sort_keys=True
+            )
+            tag = f"{BUILT}:{hashlib.sha256(build_settings.encode()).hexdigest()[:12]}"
+            copy_tags[service["image"].removesuffix(":latest")] = tag
             service.update(image=tag, pull_policy="build")
+
+    # A service that uses an image which another one builds gets the copy's tag too.
     for service in services:
-        if ours := built.get(service["image"].removesuffix(":latest")):
-            service.update(image=ours, pull_policy="never")
+        if copy_tag := copy_tags.get(service["image"].removesuffix(":latest")):
+            service.update(image=copy_tag, pull_policy="never")
         elif service.get("pull_policy") not in ("never", "build"):
             service.pop("pull_policy", None)
 
@@ -226,11 +247,13 @@ def count(service: Mapping[str, Any]) -> int:
     return int(service.get("scale", service.get("deploy", {}).get("replicas", 1)))
 
 
-def _rename(service: Facts, name: str, users: Facts) -> None:
+def _replace_name_by_aliases(service: Facts, name: str, user_file: Facts) -> None:
     """Remove a container's fixed name, but keep all names by which it is reached in the user's project."""
-    names = [service.pop("container_name", f"{users['name']}-{name}-1")] if count(service) <= 1 else []
-    for network, how in service.get("networks", {}).items():
-        aliases = [*(how or {}).get("aliases", ()), *names]
-        if domain := users.get("networks", {}).get(network, {}).get("name"):
-            aliases += [f"{it}.{domain}" for it in (name, *aliases)]
-        service["networks"][network] = {**(how or {}), "aliases": aliases}
+    container_names = []
+    if count(service) <= 1:
+        container_names.append(service.pop("container_name", f"{user_file['name']}-{name}-1"))
+    for network, attachment in service.get("networks", {}).items():
+        aliases = [*(attachment or {}).get("aliases", ()), *container_names]
+        if domain := user_file.get("networks", {}).get(network, {}).get("name"):
+            aliases += [f"{alias}.{domain}" for alias in (name, *aliases)]
+        service["networks"][network] = {**(attachment or {}), "aliases": aliases}

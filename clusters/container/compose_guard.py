@@ -15,8 +15,8 @@ Facts = Mapping[str, Any]
 
 # Settings with which a service joins a namespace of the host or of another container.
 NAMESPACES = ("network_mode", "pid", "ipc")
-# {setting: what it opens}
-_OPENS = {
+# {setting: what it gives access to}
+_UNSAFE_SETTINGS = {
     "privileged": "all disks of this machine",
     "device_cgroup_rules": "devices of this machine",
     "use_api_socket": "the Docker engine",
@@ -32,15 +32,15 @@ SEARCHED_FILES = 20_000
 
 def check_data(users: Facts) -> None:
     """Raise ClusterError if a service could change data that do not belong to this run."""
-    for way in ways_out(users):
-        raise ClusterError(way)
+    if problem := next(ways_out(users), None):
+        raise ClusterError(problem)
 
 
-def ways_out(users: Facts) -> Iterator[str]:
+def ways_out(user_file: Facts) -> Iterator[str]:
     """Yield a sentence for each setting with which a service could change data that do not belong to this run."""
-    for name, service in users["services"].items():
-        for ways in (_mounts, _devices, _neighbours):
-            yield from (f"{name} {way}" for way in ways(service, users))
+    for name, service in user_file["services"].items():
+        for find_problems in (_unsafe_mounts, _unsafe_devices, _unsafe_namespaces):
+            yield from (f"{name} {problem}" for problem in find_problems(service, user_file))
 
 
 def service_of(container: str, users: Facts) -> str | None:
@@ -51,33 +51,39 @@ def service_of(container: str, users: Facts) -> str | None:
     return None
 
 
-def _mounts(service: Facts, users: Facts) -> Iterator[str]:
+def _unsafe_mounts(service: Facts, user_file: Facts) -> Iterator[str]:
+    """Yield the end of a sentence for each mount through which a service could change the user's data."""
     for mount in service.get("volumes", ()):
         source = mount.get("source", "")
         is_bind = mount["type"] == "bind"
-        volume = users.get("volumes", {}).get(source, {}) if mount["type"] == "volume" else {}
-        path = source if is_bind else volume.get("driver_opts", {}).get("device", "tmpfs")
+        volume = user_file.get("volumes", {}).get(source, {}) if mount["type"] == "volume" else {}
+        # A volume may be backed by a path of the machine (`device`). Without one, it counts as a tmpfs.
+        host_path = source if is_bind else volume.get("driver_opts", {}).get("device", "tmpfs")
+        belongs_to_user = is_bind or volume.get("external") or host_path != "tmpfs"
         if volume.get("driver", "local") != "local":
             yield (
                 f"has the volume {source} of the plugin {volume['driver']}, whose data may not be the test's own:"
                 " use an ordinary volume"
             )
-        if path.startswith("/") and (socket := _socket_in(Path(path))):
+        socket = _socket_in(Path(host_path)) if host_path.startswith("/") else None
+        if socket:
             yield f"may use the socket {socket}, even if it is mounted read-only: leave the mount out"
-        elif not mount.get("read_only") and (is_bind or volume.get("external") or path != "tmpfs"):
+        elif belongs_to_user and not mount.get("read_only"):
             yield (
                 f"may write to {source if is_bind else f'the volume {source}'}, which is not the test's own:"
                 f" mount it read-only ({mount['target']}:ro), or use an ordinary volume"
             )
+
     for source in service.get("volumes_from", ()):
+        # The form is "container:NAME:ro". The added colons supply the parts that are left out.
         kind, container, access, *_ = f"{source}::".split(":")
-        if kind == "container" and access != "ro" and not service_of(container, users):
+        if kind == "container" and access != "ro" and not service_of(container, user_file):
             yield f"may write to the volumes of the container {container}: add `:ro` in `volumes_from`"
 
 
-def _devices(service: Facts, users: Facts) -> Iterator[str]:
+def _unsafe_devices(service: Facts, user_file: Facts) -> Iterator[str]:
     for device in service.get("devices", ()):
-        if isinstance(device, str):  # before Compose 2.29
+        if isinstance(device, str):  # Before Compose 2.29, a device is "SOURCE[:TARGET][:PERMISSIONS]".
             source, *rest = device.split(":")
             access = rest[-1] if rest and not rest[-1].startswith("/") else "rwm"
         else:
@@ -85,22 +91,22 @@ def _devices(service: Facts, users: Facts) -> Iterator[str]:
             access = device.get("permissions") or "rwm"
         if "w" in access and not _DEVICES_WITHOUT_DATA.fullmatch(source):
             yield f"may write to the device {source}: give it the permission `r` only, or leave it out"
-    for setting, opened in _OPENS.items():
+    for setting, exposed in _UNSAFE_SETTINGS.items():
         if service.get(setting):
-            yield f"has `{setting}`, which gives it access to {opened}: leave it out for tests"
+            yield f"has `{setting}`, which gives it access to {exposed}: leave it out for tests"
 
 
-def _neighbours(service: Facts, users: Facts) -> Iterator[str]:
+def _unsafe_namespaces(service: Facts, user_file: Facts) -> Iterator[str]:
     for setting in NAMESPACES:
         kind, _, container = (service.get(setting) or "none").partition(":")
-        is_own = kind in ("none", "bridge", "default", "private", "shareable", "service")
-        if not is_own and not service_of(container, users):
+        is_within_test = kind in ("none", "bridge", "default", "private", "shareable", "service")
+        if not is_within_test and not service_of(container, user_file):
             yield (
                 f"has `{setting}: {service[setting]}`, which shares a namespace with something outside the"
                 " test: use `service:NAME`"
             )
     for network in service.get("networks", ()):
-        driver = users.get("networks", {}).get(network, {}).get("driver", "bridge")
+        driver = user_file.get("networks", {}).get(network, {}).get("driver", "bridge")
         if driver not in ("bridge", "overlay"):
             yield (
                 f"is in the {driver} network {network}, which reaches outside the test: use `driver: bridge`"
@@ -113,7 +119,7 @@ def _socket_in(mounted: Path) -> Path | None:
     Any name that ends in `.sock` counts as a socket, because the Docker engine may run on another machine.
     """
     queue = [mounted]
-    for path in queue:
+    for path in queue:  # The queue grows during the loop, which makes this a breadth-first search.
         with contextlib.suppress(OSError):
             if path.suffix == ".sock" or path.is_socket():
                 return path

@@ -23,7 +23,7 @@ from crosswind.system.servers import rabbitmq_census
 KINDS = (*SIGNS, "server", "worker", "once")
 # The usual ports of SSH, mail, TLS, gRPC and debuggers.
 NOT_HTTP = frozenset({22, 25, 443, 1025, 2345, 2525, 5005, 5678, 8443, 9229, 9230, 35729, 50051})
-_OF_A_LOGIN = {"port": int, "user": str, "password": str, "database": str}
+_LOGIN_FIELD_TYPES = {"port": int, "user": str, "password": str, "database": str}
 _JOB = re.compile(
     r"(.*[-_.])?(migrat(e|ions?|or)|seed(er)?|init|setup|bootstrap|createbuckets?|flyway)([-_.].*)?"
 )
@@ -68,22 +68,17 @@ class Service:
     def __str__(self) -> str:
         if self.login and self.kind != "rabbitmq":
             user = f" as {self.login.user}" if self.login.user else ""
-            said = f"{self.kind} on port {self.login.port}{user}, {'with a' if self.login.password else 'no'} password"
+            password = "with a password" if self.login.password else "no password"
+            parts = [f"{self.kind} on port {self.login.port}{user}, {password}"]
+        elif self.kind == "once":
+            parts = ["runs once"]
         else:
-            said = {"once": "runs once", "": "server or worker, as its sockets will show"}.get(
-                self.kind, self.kind
-            )
-        parts = [said, *(f"publishes {port}" for port in self.published.values())]
-        return ", ".join(
-            [
-                *parts,
-                *(
-                    f"a private copy of {it.source.name} at {it.target}"
-                    for it in self.copies
-                    if it.content is None
-                ),
-            ]
-        )
+            parts = [self.kind or "server or worker, as its sockets will show"]
+        parts += [f"publishes {port}" for port in self.published.values()]
+        for private_copy in self.copies:
+            if private_copy.content is None:
+                parts.append(f"a private copy of {private_copy.source.name} at {private_copy.target}")
+        return ", ".join(parts)
 
 
 @dataclass(frozen=True)
@@ -114,14 +109,14 @@ class Stack:
     def lines(self) -> list[str]:
         """Return a line for each service, note and gap, so that the user can check what Crosswind has found."""
         width = max(map(len, self.services))
-        found = [f"{name:{width}}  {service}" for name, service in self.services.items()]
+        lines = [f"{name:{width}}  {service}" for name, service in self.services.items()]
         if names := ", ".join(service.name for service in self.unknown_images):
-            found.append(f"unknown images, each a gap once another service calls it: {names}")
+            lines.append(f"unknown images, each a gap once another service calls it: {names}")
         return [
-            *found,
+            *lines,
             *self.notes,
             *(f"gap: {gap}" for gap in self.gaps),
-            *(f"refused: {it}" for it in self.refusals),
+            *(f"refused: {refusal}" for refusal in self.refusals),
         ]
 
 
@@ -134,7 +129,7 @@ def read_stack(system: Any, *, is_dry: bool = False) -> Stack:
 
 
 def stack_of(
-    users: Facts,
+    user_file: Facts,
     corrections: object = None,
     may_reach: object = (),
     images: Callable[[Facts], Facts] = image_of,
@@ -143,66 +138,110 @@ def stack_of(
 ) -> Stack:
     """Build a Stack from the output of `docker compose config`. Raises ClusterError.
 
-    is_dry: whether it is only to be shown. Then it has `refusals`, in place of an error for the first
+    corrections: the user's `services`, which overrides the kinds and logins that are guessed
+    images:      returns the `Config` of a service's image
+    is_dry:      whether the stack is only to be shown. Then it has `refusals`, in place of an error for the first
     """
     if not isinstance(may_reach, list | tuple) or not all(isinstance(host, str) for host in may_reach):
         raise ClusterError('may_reach must be a list of hosts, such as ["mail.example.com"]')
-    if not users.get("services"):
+    if not user_file.get("services"):
         raise ClusterError("the Compose file has no services; if they are in profiles, set COMPOSE_PROFILES")
-    said = _corrections(corrections or {}, users)
-    of_builds = {it["image"]: it for it in users["services"].values() if "build" in it and "image" in it}
-    settings = [
-        Settings(name, users, images(it if "build" in it else of_builds.get(it.get("image"), it)))
-        for name, it in users["services"].items()
-    ]
+    corrections_by_name = _checked_corrections(corrections or {}, user_file)
+    all_settings = _settings_of_services(user_file, images)
+
+    # Classify the services.
     services = {}
     gaps = []
-    data = set()
-    for it in settings:
-        service = _service(it, said.get(it.name, {}))
-        is_shared = service.login and (service.count > 1 or compose_stores.is_replica(it))
-        other = service.kind if is_shared else compose_stores.other_store(it) if not service.once else None
-        if other and (is_shared or not service.login):
-            gaps.append(f"{it.name} ({other}) is a store that Crosswind can neither read nor reset")
-            service = replace(service, kind="server", login=None, gap=gaps[-1])
-        if other or service.login:
-            service = replace(service, is_store=True)
-            data |= set(_data_folders(it))
-        elif not service.once and "kind" not in said.get(it.name, {}) and compose_stores.is_unknown_image(it):
-            service = replace(service, unknown_image=_unknown_image(it))
-        gaps += _hook_gaps(it)
-        services[it.name] = service
-    file = copy.deepcopy(users)
-    for it in settings:
-        if services[it.name].kind == "rabbitmq":
-            own = file["services"][it.name].setdefault("environment", {})
-            own |= rabbitmq_census.variables("0.0.0.0", it.get(rabbitmq_census.ARGUMENTS))
-    notes = [f"{folder} holds a store's data, and is empty in the copy" for folder in sorted(data)]
-    notes += _own_volumes(file)
+    data_folders: set[Path] = set()
+    for settings in all_settings:
+        service = _classify(settings, corrections_by_name.get(settings.name, {}))
+        services[settings.name] = service
+        if service.gap:
+            gaps.append(service.gap)
+        gaps += _hook_gaps(settings)
+        if service.is_store:
+            data_folders.update(_data_folders(settings))
+
+    # Change a copy of the file, so that running it touches none of the user's data.
+    file = copy.deepcopy(user_file)
+    for settings in all_settings:
+        if services[settings.name].kind == "rabbitmq":
+            environment = file["services"][settings.name].setdefault("environment", {})
+            environment |= rabbitmq_census.variables("0.0.0.0", settings.get(rabbitmq_census.ARGUMENTS))
+    notes = [f"{folder} holds a store's data, and is empty in the copy" for folder in sorted(data_folders)]
+    notes += _replace_user_volumes(file)
     notes += [
-        f"{setting.name} has `pre_stop`, which the copy does not run"
-        for setting in settings
-        if setting.said.get("pre_stop")
+        f"{settings.name} has `pre_stop`, which the copy does not run"
+        for settings in all_settings
+        if settings.definition.get("pre_stop")
     ]
-    copies = private_copies.replace_mounts(file, data)
-    for name, given in private_copies.replace_contents(file).items():
-        copies[name] += given
+    copies = private_copies.replace_mounts(file, data_folders)
+    for name, content_copies in private_copies.replace_contents(file).items():
+        copies[name] += content_copies
+    services = {name: replace(service, copies=copies[name]) for name, service in services.items()}
+
+    # Refuse what could still reach the user's data.
     refusals = list(ways_out(file))
     if refusals and not is_dry:
         raise ClusterError(refusals[0])
-    secrets = {
-        f"{setting.name}.{key}": value for setting in settings for key, value in setting.of_file.items()
+    return Stack(
+        file, services, list(dict.fromkeys(gaps)), notes, _possible_secrets(all_settings, services), refusals
+    )
+
+
+def _settings_of_services(user_file: Facts, images: Callable[[Facts], Facts]) -> list[Settings]:
+    """Return the settings of each service. A service may use an image that another one builds."""
+    definitions = user_file["services"]
+    builders = {
+        other["image"]: other for other in definitions.values() if "build" in other and "image" in other
     }
-    secrets |= {f"{name}.login_password": it.login.password for name, it in services.items() if it.login}
-    services = {name: replace(it, copies=copies[name]) for name, it in services.items()}
-    return Stack(file, services, list(dict.fromkeys(gaps)), notes, secrets, refusals)
+    all_settings = []
+    for name, definition in definitions.items():
+        image_source = (
+            definition if "build" in definition else builders.get(definition.get("image"), definition)
+        )
+        all_settings.append(Settings(name, user_file, images(image_source)))
+    return all_settings
 
 
-def _unknown_image(service: Settings) -> str:
+def _classify(settings: Settings, correction: Mapping[str, Any]) -> Service:
+    """Return a service with its kind, and with the gap that it causes if it is a store that Crosswind cannot handle."""
+    service = _build_service(settings, correction)
+    if service.login:
+        # A store with replicas cannot be reset alone.
+        is_replicated = service.count > 1 or compose_stores.is_replica(settings)
+        if not is_replicated:
+            return replace(service, is_store=True)
+        unsupported_store: str | None = service.kind
+    elif service.once:
+        return service
+    else:
+        unsupported_store = compose_stores.other_store(settings)
+
+    if unsupported_store:
+        gap = f"{settings.name} ({unsupported_store}) is a store that Crosswind can neither read nor reset"
+        return replace(service, kind="server", login=None, gap=gap, is_store=True)
+    if "kind" not in correction and compose_stores.is_unknown_image(settings):
+        return replace(service, unknown_image=_unknown_image_gap(settings))
+    return service
+
+
+def _possible_secrets(all_settings: Sequence[Settings], services: Mapping[str, Service]) -> dict[str, str]:
+    """Return {"service.name": value} for the variables that the file sets, and for the stores' passwords."""
+    values: dict[str, str] = {}
+    for settings in all_settings:
+        values |= {f"{settings.name}.{key}": value for key, value in settings.of_file.items()}
+    for name, service in services.items():
+        if service.login:
+            values[f"{name}.login_password"] = service.login.password
+    return values
+
+
+def _unknown_image_gap(service: Settings) -> str:
     """Return the gap of a service whose image may be a store, with the setting that closes it."""
     key = json.dumps(service.name) if "." in service.name else service.name
     return (
-        f"Crosswind does not know the image {service.said.get('image')}, so it may be a store that is neither"
+        f"Crosswind does not know the image {service.definition.get('image')}, so it may be a store that is neither"
         f' read nor reset; if it is none, write `services.{key} = "server"` in an app.toml, or else give its'
         f" kind there, if it is one of: {', '.join(SIGNS)}"
     )
@@ -214,100 +253,128 @@ def _hook_gaps(service: Settings) -> list[str]:
         f"{service.name} has `{hook}`, which the copy does not run; move its commands to `prepare`,"
         f" and write `{hook}: !reset []` in a second Compose file"
         for hook in ("pre_start", "post_start")
-        if service.said.get(hook)
+        if service.definition.get(hook)
     ]
 
 
-def _service(it: Settings, corrected: Mapping[str, Any]) -> Service:
-    published = {
-        port["target"]: int(str(port["published"]).partition("-")[0])
-        for port in sorted(it.said.get("ports", ()), key=lambda port: port["target"] in NOT_HTTP)
-        if port.get("protocol", "tcp") == "tcp" and str(port.get("published", 0)) not in ("", "0")
-    }
-    kind = _kind(it)
+def _build_service(settings: Settings, correction: Mapping[str, Any]) -> Service:
+    """Guess a service's kind, ports and login, and apply the user's correction of these."""
+    published = _published_ports(settings)
+    kind = _guess_kind(settings)
     # A job often has a store's image for the sake of its client.
-    if kind != "once" or not (it.said.get("command") or it.said.get("entrypoint")):
-        kind = compose_stores.protocol_of(it) or compose_stores.likely_protocol(it) or kind
-    kind = corrected.get("kind", kind)
-    service = Service(it.name, kind, compose_copy.count(it.said), published=published)
-    of_login = {key: value for key, value in corrected.items() if key != "kind"}
+    is_job_with_command = kind == "once" and (
+        settings.definition.get("command") or settings.definition.get("entrypoint")
+    )
+    if not is_job_with_command:
+        kind = compose_stores.protocol_of(settings) or compose_stores.likely_protocol(settings) or kind
+    kind = correction.get("kind", kind)
+    service = Service(settings.name, kind, compose_copy.count(settings.definition), published=published)
+
+    login_fields = {key: value for key, value in correction.items() if key != "kind"}
     if kind in SIGNS:
-        login = replace(compose_stores.login_of(it, kind), **of_login)
+        login = replace(compose_stores.login_of(settings, kind), **login_fields)
         return replace(service, login=login, ports=(login.port,))
-    if of_login.keys() - {"port"}:
+    if login_fields.keys() - {"port"}:
         raise ClusterError(
-            f"services.{it.name} has credentials, but only data stores use them;"
+            f"services.{settings.name} has credentials, but only data stores use them;"
             f" give it a kind, one of: {', '.join(SIGNS)}"
         )
-    # A published port need not be open: development files publish one for a debugger.
-    return replace(service, ports=(of_login["port"],) if of_login else () if kind == "worker" else None)
+    if login_fields:
+        return replace(service, ports=(login_fields["port"],))
+    if kind == "worker":
+        return replace(service, ports=())
+    # The ports stay unknown. A published port need not be open, since development files publish one for a debugger.
+    return service
 
 
-def _kind(it: Settings) -> str:
+def _published_ports(settings: Settings) -> dict[int, int]:
+    """Return {port in the container: port on this machine} for TCP. The ports that may serve HTTP come first."""
+    published = {}
+    for port in sorted(settings.definition.get("ports", ()), key=lambda port: port["target"] in NOT_HTTP):
+        host_ports = str(port.get("published", 0))  # a number, or a range such as "8000-8010"
+        if port.get("protocol", "tcp") == "tcp" and host_ports not in ("", "0"):
+            published[port["target"]] = int(host_ports.partition("-")[0])
+    return published
+
+
+def _guess_kind(settings: Settings) -> str:
     """Guess the kind of a service that is not a store: "once", "server", "worker", or "" if the file does not tell."""
-    waits = [other.get("depends_on", {}).get(it.name, {}) for other in it.users["services"].values()]
-    if any(how.get("condition") == "service_completed_successfully" for how in waits):
+    name = settings.name
+    all_services = settings.user_file["services"]
+    dependencies = [other.get("depends_on", {}).get(name, {}) for other in all_services.values()]
+    if any(dependency.get("condition") == "service_completed_successfully" for dependency in dependencies):
         return "once"
-    if it.programs and set(it.programs) <= {"chown", "chmod", "mkdir", "cp", "echo", "true"}:
+    if settings.programs and set(settings.programs) <= {"chown", "chmod", "mkdir", "cp", "echo", "true"}:
         return "once"
-    # In `migrate && serve`, the last command tells.
-    last = " ".join(it.commands[-1]) if it.commands else ""
-    if it.said.get("ports") or it.said.get("expose") or compose_stores.other_store(it):
+    if (
+        settings.definition.get("ports")
+        or settings.definition.get("expose")
+        or compose_stores.other_store(settings)
+    ):
         return "server"
-    is_called = f"//{it.name}:" in str(it.users["services"])
-    if _WORKER.search(f"{it.name} {last}") and not is_called:
+
+    # In a script such as `migrate && serve`, the last command tells the kind.
+    last_command = " ".join(settings.commands[-1]) if settings.commands else ""
+    is_in_a_url = f"//{name}:" in str(all_services)
+    if _WORKER.search(f"{name} {last_command}") and not is_in_a_url:
         return "worker"
-    is_job = _JOB.fullmatch(it.name) or _JOB_COMMAND.search(f" {last}")
-    ends = it.said.get("restart") not in ("always", "unless-stopped") and not re.match("sleep|tail", last)
-    return "once" if is_job and ends else ""
+    looks_like_job = _JOB.fullmatch(name) or _JOB_COMMAND.search(f" {last_command}")
+    keeps_running = settings.definition.get("restart") in ("always", "unless-stopped") or re.match(
+        "sleep|tail", last_command
+    )
+    return "once" if looks_like_job and not keeps_running else ""
 
 
-def _corrections(said: object, users: Facts) -> dict[str, Mapping[str, Any]]:
-    if not isinstance(said, Mapping):
+def _checked_corrections(user_services: object, user_file: Facts) -> dict[str, Mapping[str, Any]]:
+    """Check the user's `services`, and return it as {service: {"kind", "port", …}}. Raises ClusterError."""
+    if not isinstance(user_services, Mapping):
         raise ClusterError('services must map service names to kinds, such as {"jobs": "worker"}')
-    found = {name: it if isinstance(it, Mapping) else {"kind": it} for name, it in said.items()}
-    for name, corrected in found.items():
-        if name not in users["services"]:
+    corrections = {
+        name: value if isinstance(value, Mapping) else {"kind": value}
+        for name, value in user_services.items()
+    }
+    for name, correction in corrections.items():
+        if name not in user_file["services"]:
             raise ClusterError(
-                f"services has {name!r}, but the Compose file has only {', '.join(users['services'])}"
+                f"services has {name!r}, but the Compose file has only {', '.join(user_file['services'])}"
             )
-        for key, value in corrected.items():
-            if key == "kind" and value not in KINDS:
-                raise ClusterError(f"services.{name} is {value!r}; expected one of {', '.join(KINDS)}")
-            if key != "kind" and key not in _OF_A_LOGIN:
-                raise ClusterError(f"services.{name} has {key!r}; expected kind, {', '.join(_OF_A_LOGIN)}")
-            if key != "kind" and type(value) is not _OF_A_LOGIN[key]:
+        for key, value in correction.items():
+            if key == "kind":
+                if value not in KINDS:
+                    raise ClusterError(f"services.{name} is {value!r}; expected one of {', '.join(KINDS)}")
+            elif key not in _LOGIN_FIELD_TYPES:
+                raise ClusterError(
+                    f"services.{name} has {key!r}; expected kind, {', '.join(_LOGIN_FIELD_TYPES)}"
+                )
+            elif type(value) is not _LOGIN_FIELD_TYPES[key]:
                 raise ClusterError(
                     f"services.{name}.{key} must be a {'number' if key == 'port' else 'string'}"
                 )
-    return found
+    return corrections
 
 
 def _data_folders(store: Settings) -> Iterator[Path]:
     """Yield the local folders in which a store keeps its data. The user's own server may be writing to them."""
-    words = [word for command in store.commands for word in command]
-    for mount in store.said.get("volumes", ()):
+    for mount in store.definition.get("volumes", ()):
+        if mount["type"] != "bind" or mount.get("read_only"):
+            continue
         target = mount["target"]
         source = Path(mount.get("source", ""))
         is_data = _DATA.match(target) or PurePosixPath(store.get("PGDATA")).is_relative_to(target)
-        has_settings = any(word.startswith(target) and word.endswith(".conf") for word in words)
-        if (
-            mount["type"] == "bind"
-            and is_data
-            and not (mount.get("read_only") or has_settings or source.is_file())
-        ):
+        has_config_file = any(path.startswith(target) and path.endswith(".conf") for path in store.arguments)
+        if is_data and not has_config_file and not source.is_file():
             yield source.resolve()
 
 
-def _own_volumes(file: Facts) -> Iterator[str]:
+def _replace_user_volumes(file: Facts) -> Iterator[str]:
     """Replace the user's existing volumes by empty ones. Yield a note for each, and for each external network."""
     mounts = [mount for service in file["services"].values() for mount in service.get("volumes", ())]
-    written = {
+    written_volumes = {
         mount.get("source") for mount in mounts if mount["type"] == "volume" and not mount.get("read_only")
     }
     for name, volume in file.get("volumes", {}).items():
         device = volume.get("driver_opts", {}).get("device", "tmpfs")
-        if name in written and (volume.get("external") or device != "tmpfs"):
+        if name in written_volumes and (volume.get("external") or device != "tmpfs"):
             volume.clear()
             yield f"the volume {name} is yours, so the copy has an empty one in its place"
     for name, network in file.get("networks", {}).items():

@@ -19,35 +19,52 @@ _READ_BYTES = 1 << 20
 _SHELLS = ("sh", "bash", "ash", "dash")
 # Words that may stand before the program of a command. `gosu postgres psql` runs psql.
 _PREFIX = re.compile(r"^(?:(?:(?:gosu|su-exec) \S+|exec|env|\S*tini|--|\S*entrypoint\S*|\w+=\S*)(?: |$))*")
+# The characters that separate the commands of a shell script.
+_SEPARATORS = ";&|\n"
+# ${NAME:+text}
+_ALTERNATIVE = re.compile(r"\$\{(?P<name>\w+):?\+(?P<text>[^{}]*)\}")
+# $(cat PATH) or $(<PATH)
+_FILE_CONTENT = re.compile(r"\$\((?:cat |< ?)\"?([^\s)\"]+)\"?\)")
+# ${<PATH}, ${NAME}, ${NAME:-default} or $NAME
+_VARIABLE = re.compile(
+    r"\$(?:\{<(?P<path>[^}]+)\}|\{(?P<braced>\w+)(?::?-(?P<default>[^}]*)|[^}]*)\}|(?P<bare>\w+))"
+)
 
 
 class Settings:
     """A service's variables and commands, and the files that the Compose file mounts into it.
 
-    said:  the service's definition from `docker compose config`
-    image: the `Config` of its image; only the parts that are known without a build or a pull
+    user_file:  the whole output of `docker compose config`
+    definition: the service's part of that output
+    image:      the `Config` of its image; only the parts that are known without a build or a pull
     """
 
-    def __init__(self, name: str, users: Facts, image: Facts) -> None:
+    def __init__(self, name: str, user_file: Facts, image: Facts) -> None:
         self.name = name
-        self.users = users
+        self.user_file = user_file
         self.image = image
-        self.said: Facts = users["services"][name]
+        self.definition: Facts = user_file["services"][name]
 
     @cached_property
     def of_image(self) -> dict[str, str]:
         """The variables that the image sets."""
-        return {key: value for key, _, value in (it.partition("=") for it in self.image.get("Env") or ())}
+        variables = {}
+        for assignment in self.image.get("Env") or ():
+            key, _, value = assignment.partition("=")
+            variables[key] = value
+        return variables
 
     @cached_property
     def of_file(self) -> dict[str, str]:
         """The variables that the Compose file sets. If X_FILE is the path of a secret, X is set to that secret."""
-        said = self.said.get("environment") or {}
-        found = {key: _unescaped(value) for key, value in said.items() if value is not None}
-        for key, path in list(found.items()):
-            if key.endswith("_FILE") and "\n" not in (text := self.text(path).rstrip("\n")) and text:
-                found[key.removesuffix("_FILE").rstrip("_")] = text
-        return found
+        environment = self.definition.get("environment") or {}
+        variables = {key: _unescaped(value) for key, value in environment.items() if value is not None}
+        for key, path in list(variables.items()):
+            if key.endswith("_FILE"):
+                secret = self.text(path).rstrip("\n")
+                if secret and "\n" not in secret:
+                    variables[key.removesuffix("_FILE").rstrip("_")] = secret
+        return variables
 
     def get(self, *names: str) -> str:
         """Return the value of the first environment variable in `names` that is not empty, or ""."""
@@ -56,16 +73,22 @@ class Settings:
 
     @cached_property
     def commands(self) -> list[list[str]]:
-        """The words of each command that the service runs. A script after `sh -c` is split into its commands."""
-        entrypoint = self.said.get("entrypoint")
-        command = self.said.get("command")
-        words = [_unescaped(it) for it in (*(entrypoint or ()), *(command or ()))]
+        """The argv of each command that the service runs. A script after `sh -c` is split into its commands."""
+        entrypoint = self.definition.get("entrypoint")
+        command = self.definition.get("command")
+        argv = [_unescaped(argument) for argument in (*(entrypoint or ()), *(command or ()))]
         if entrypoint is None and command is None:
-            words = self.image.get("Cmd") or []
-        for at, word in enumerate(words[1:-1], 1):
-            if re.fullmatch(r"-\w*c\w*", word) and any(Path(it).name in _SHELLS for it in words[:at]):
-                return list(self._commands_of(words[at + 1]))
-        return [words] if words else []
+            argv = self.image.get("Cmd") or []
+        for index in range(1, len(argv) - 1):
+            has_option_c = re.fullmatch(r"-\w*c\w*", argv[index])  # also "-ec", for example
+            if has_option_c and any(Path(argument).name in _SHELLS for argument in argv[:index]):
+                return list(self._split_script(argv[index + 1]))
+        return [argv] if argv else []
+
+    @property
+    def arguments(self) -> list[str]:
+        """The programs and arguments of all commands, in one list."""
+        return [argument for command in self.commands for argument in command]
 
     @property
     def programs(self) -> list[str]:
@@ -73,7 +96,7 @@ class Settings:
 
         If the image's entrypoint supplies the program, the result is the command's first option, such as "-c".
         """
-        lines = (_PREFIX.sub("", " ".join(words)) for words in self.commands)
+        lines = (_PREFIX.sub("", " ".join(command)) for command in self.commands)
         return [PurePosixPath(line.split(" ")[0]).name for line in lines if line]
 
     def text(self, path: str) -> str:
@@ -82,43 +105,54 @@ class Settings:
         The content is known for secrets, configs and files that are mounted from this machine.
         """
         for kind, folder in (("secrets", "/run/secrets"), ("configs", "/")):
-            for use in self.said.get(kind, ()):
-                if PurePosixPath(folder, use.get("target") or use["source"]) == PurePosixPath(path):
-                    thing = self.users[kind][use["source"]]
-                    if "file" in thing:
-                        return read(Path(thing["file"]))
-                    return _unescaped(thing.get("content", "")) or os.getenv(thing.get("environment", ""), "")
-        for mount in sorted(self.said.get("volumes", ()), key=lambda it: -len(it["target"])):
+            for reference in self.definition.get(kind, ()):
+                if PurePosixPath(folder, reference.get("target") or reference["source"]) == PurePosixPath(
+                    path
+                ):
+                    source = self.user_file[kind][reference["source"]]
+                    if "file" in source:
+                        return read(Path(source["file"]))
+                    return _unescaped(source.get("content", "")) or os.getenv(
+                        source.get("environment", ""), ""
+                    )
+        # The deepest mount hides the others, so it is tried first.
+        for mount in sorted(self.definition.get("volumes", ()), key=lambda mount: -len(mount["target"])):
             if mount["type"] == "bind" and PurePosixPath(path).is_relative_to(mount["target"]):
                 return read(Path(mount["source"], PurePosixPath(path).relative_to(mount["target"])))
         return ""
 
-    def _commands_of(self, script: str) -> Iterator[list[str]]:
-        def value(found: re.Match[str]) -> str:
-            if found["path"]:
-                return self.text(found["path"]).rstrip("\n")
-            return self.get(found["braced"] or found["bare"]) or found["default"] or ""
+    def _split_script(self, script: str) -> Iterator[list[str]]:
+        """Yield the argv of each command of a shell script, with its variables replaced as far as they are known."""
 
-        script = re.sub(r"\$\{(\w+):?\+([^{}]*)\}", lambda it: it[2] if self.get(it[1]) else "", script)
-        # The shell replaces variables after it has split the words, so a password may contain anything.
-        script = re.sub(r"\$\((?:cat |< ?)\"?([^\s)\"]+)\"?\)", r"${<\1}", script.replace("\\\n", " "))
-        variable = (
-            r"\$(?:\{<(?P<path>[^}]+)\}|\{(?P<braced>\w+)(?::?-(?P<default>[^}]*)|[^}]*)\}|(?P<bare>\w+))"
-        )
-        tokens = shlex.shlex(script, posix=True, punctuation_chars=";&|\n")
+        def alternative(match: re.Match[str]) -> str:
+            return match["text"] if self.get(match["name"]) else ""
+
+        def value(match: re.Match[str]) -> str:
+            if match["path"]:
+                return self.text(match["path"]).rstrip("\n")
+            return self.get(match["braced"] or match["bare"]) or match["default"] or ""
+
+        script = _ALTERNATIVE.sub(alternative, script)
+        script = script.replace("\\\n", " ")  # Join continued lines.
+        # The shell replaces variables after it has split the words, so a password may contain anything. We do the
+        # same. `$(cat PATH)` first becomes the made-up variable `${<PATH}`, so that it stays within one word.
+        script = _FILE_CONTENT.sub(r"${<\1}", script)
+
+        tokens = shlex.shlex(script, posix=True, punctuation_chars=_SEPARATORS)
         tokens.whitespace = " \t\r"
         tokens.whitespace_split = True
         tokens.commenters = ""
-        words: list[str] = []
+        argv: list[str] = []
         with contextlib.suppress(ValueError):  # a quote is not closed, and the shell will say so
             for token in tokens:
-                if token.strip(";&|\n") or not token:
-                    words.append(re.sub(variable, value, token))
-                elif words:
-                    yield words
-                    words = []
-        if words:
-            yield words
+                is_separator = token and not token.strip(_SEPARATORS)
+                if not is_separator:
+                    argv.append(_VARIABLE.sub(value, token))
+                elif argv:
+                    yield argv
+                    argv = []
+        if argv:
+            yield argv
 
 
 def image_of(service: Facts) -> Facts:
@@ -129,24 +163,29 @@ def image_of(service: Facts) -> Facts:
     """
     build = service.get("build")
     if not build:
-        return {**_inspected(service.get("image", "")), "Name": service.get("image", "")}
-    text = build.get("dockerfile_inline") or read(
+        return {**_inspect_image(service.get("image", "")), "Name": service.get("image", "")}
+    dockerfile = build.get("dockerfile_inline") or read(
         Path(build["context"], build.get("dockerfile", "Dockerfile"))
     )
-    arguments: dict[str, str] = {key: value for key, value in build.get("args", {}).items() if value}
-    stages: dict[str, Facts] = {}
+    dockerfile = re.sub(r"\\\r?\n", " ", dockerfile)  # Join continued lines.
+
+    build_arguments: dict[str, str] = {key: value for key, value in build.get("args", {}).items() if value}
+    stages: dict[str, Facts] = {}  # {the name of a stage, or else of its base image: its `Config`}
     stage: Facts = {"Name": service.get("image", "")}
-    for verb, rest in re.findall(r"(?im)^\s*(arg|from|env|cmd) +(.*\S)", re.sub(r"\\\r?\n", " ", text)):
-        line = re.sub(r"\$\{?(\w+)\}?", lambda it: arguments.get(it[1], it[0]), rest)
+    for instruction, rest in re.findall(r"(?im)^\s*(arg|from|env|cmd) +(.*\S)", dockerfile):
+        expanded = re.sub(r"\$\{?(\w+)\}?", lambda match: build_arguments.get(match[1], match[0]), rest)
         with contextlib.suppress(ValueError, IndexError):  # the build will say what is wrong with the line
-            words = [it for it in shlex.split(line) if not it.startswith("--platform")]
-            match verb.upper():
+            operands = [operand for operand in shlex.split(expanded) if not operand.startswith("--platform")]
+            match instruction.upper():
                 case "ARG":
-                    arguments.setdefault(*words[0].partition("=")[::2])
-                case "FROM":
-                    stage = stages[words[-1]] = {**(stages.get(words[0]) or image_of({"image": words[0]}))}
-                case "ENV":
-                    pairs = words if "=" in words[0] else [f"{words[0]}={' '.join(words[1:])}"]
+                    name, _, default = operands[0].partition("=")
+                    build_arguments.setdefault(name, default)
+                case "FROM":  # FROM BASE [AS NAME]
+                    base = operands[0]
+                    stage = dict(stages.get(base) or image_of({"image": base}))
+                    stages[operands[-1]] = stage
+                case "ENV":  # ENV A=1 B=2, or ENV NAME VALUE
+                    pairs = operands if "=" in operands[0] else [f"{operands[0]}={' '.join(operands[1:])}"]
                     stage["Env"] = [*(stage.get("Env") or ()), *pairs]
                 case "CMD":
                     stage["Cmd"] = json.loads(rest) if rest.startswith("[") else ["sh", "-c", rest]
@@ -162,10 +201,10 @@ def read(file: Path) -> str:
     return ""
 
 
-def _inspected(image: str) -> Facts:
+def _inspect_image(image: str) -> Facts:
     command = ["docker", "image", "inspect", "--format={{json .Config}}", "--", image]
-    asked = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, check=False)
-    return (json.loads(asked.stdout) or {}) if asked.returncode == 0 else {}
+    result = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, check=False)
+    return (json.loads(result.stdout) or {}) if result.returncode == 0 else {}
 
 
 def _unescaped(text: str) -> str:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 import shlex
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Literal
 
 from crosswind.clusters.container import redis_users
@@ -26,7 +27,10 @@ class Login:
 
 @dataclass(frozen=True)
 class _Signs:
-    """The properties that identify one kind of data store. All fields except the port are regular expressions."""
+    """The properties that identify one kind of data store. All fields except the port are regular expressions.
+
+    They match the names of images, of server programs and of variables, the data folders, and healthcheck commands.
+    """
 
     port: int
     images: str
@@ -81,7 +85,7 @@ SIGNS: dict[Protocol, _Signs] = {
     ),
 }
 # Stores that Crosswind can neither read nor reset.
-_OTHERS = re.compile(
+_UNSUPPORTED_STORES = re.compile(
     r"(rabbitmq|mongo(db)?|(cp-)?kafka|redpanda|(cp-)?zookeeper|nats|pulsar|activemq|(eclipse-)?mosquitto|beanstalkd"
     r"|elasticsearch|opensearch|solr|meilisearch|typesense|qdrant|weaviate|minio|seaweedfs|localstack|azurite"
     r"|dynamodb-local|memcached|clickhouse|cassandra|scylla|cockroach|mssql|oracle|neo4j|couch(db|base)|influxdb"
@@ -95,7 +99,8 @@ _WITHOUT_DATA = re.compile(
 )
 # Images that only run the code that is mounted into them.
 _LANGUAGES = re.compile(r"python|node|ruby|php|golang|rust|perl|elixir|bun|deno|openjdk|eclipse-temurin")
-_OF_OTHER_IMAGES = re.compile(
+# The variables that only Bitnami's and Red Hat's images read. The official images of PostgreSQL and Redis ignore them.
+_UNOFFICIAL_VARIABLES = re.compile(
     r"POSTGRESQL_.*|POSTGRES_(DATABASE|USERNAME|POSTGRES_.*)|.*_(ARGS|FLAGS|PORT_NUMBER)"
 )
 _REPLICA = re.compile(
@@ -118,29 +123,40 @@ def protocol_of(service: Settings) -> Protocol | None:
 
 def likely_protocol(service: Settings) -> Protocol | None:
     """Guess the protocol of a store with an unknown image from its port, variables, volume and healthcheck."""
-    if service.said.get("depends_on") or is_tool(service):  # an application has its store's variables too
+    if service.definition.get("depends_on") or is_tool(
+        service
+    ):  # an application has its store's variables too
         return None
-    others = service.users["services"].keys() - {service.name}
-    values = (value for name, value in service.of_file.items() if re.search("HOST|UR[LI]|DSN|SERVER", name))
-    if any(others & set(re.findall(r"(?:^|@|//)([\w.-]+)(?:$|:\d|/)", it)) for it in values):
-        return None  # it calls another service, as a pooler does
-    return next((it for it, signs in SIGNS.items() if _count_signs(service, signs) >= 2), None)
+    others = service.user_file["services"].keys() - {service.name}
+    addresses = [
+        value for name, value in service.of_file.items() if re.search("HOST|UR[LI]|DSN|SERVER", name)
+    ]
+    for address in addresses:
+        hosts = re.findall(r"(?:^|@|//)([\w.-]+)(?:$|:\d|/)", address)
+        if others & set(hosts):
+            return None  # it calls another service, as a pooler does
+    return next((protocol for protocol, signs in SIGNS.items() if _count_signs(service, signs) >= 2), None)
 
 
 def other_store(service: Settings) -> str | None:
     """Return the name of a store that Crosswind cannot read, such as "kafka"."""
-    parts = re.sub(r"(:[^/]*)?(@.*)?$", "", service.image.get("Name", "")).split("/")
-    found = _OTHERS.fullmatch(parts[-1]) or (parts[-1] == "server" and _OTHERS.fullmatch(parts[-2:][0]))
-    return found[1] if found and not is_tool(service) else None
+    repository = re.sub(
+        r"(:[^/]*)?(@.*)?$", "", service.image.get("Name", "")
+    )  # without the tag and the digest
+    *owners, name = repository.split("/")
+    if name == "server" and owners:  # as in mcr.microsoft.com/mssql/server
+        name = owners[-1]
+    match = _UNSUPPORTED_STORES.fullmatch(name)
+    return match[1] if match and not is_tool(service) else None
 
 
 def is_unknown_image(service: Settings) -> bool:
     """Return whether a service that is no known store runs a pulled image, which may be a store all the same."""
-    image = service.said.get("image")
-    builds = [other for other in service.users["services"].values() if "build" in other]
-    if "build" in service.said or any(other.get("image") == image for other in builds):
+    image = service.definition.get("image")
+    builds = [other for other in service.user_file["services"].values() if "build" in other]
+    if "build" in service.definition or any(other.get("image") == image for other in builds):
         return False
-    has_code = any(mount["type"] == "bind" for mount in service.said.get("volumes", ()))
+    has_code = any(mount["type"] == "bind" for mount in service.definition.get("volumes", ()))
     if has_code and _LANGUAGES.fullmatch(_image_name(service)):
         return False
     return not _WITHOUT_DATA.fullmatch(_image_name(service))
@@ -148,125 +164,175 @@ def is_unknown_image(service: Settings) -> bool:
 
 def is_tool(service: Settings) -> bool:
     """Return whether a service uses a store's image only to run a tool against another service, as a backup does."""
-    has_command = service.said.get("command") or service.said.get("entrypoint")
+    has_command = service.definition.get("command") or service.definition.get("entrypoint")
     programs = set(service.programs)
-    runs_server = any(it.startswith("-") for it in programs) or _image_name(service) in programs
-    words = {word for command in service.commands for it in command for word in re.findall(r"[\w.-]+", it)}
-    others = service.users["services"].keys() - {service.name}
-    calls = service.said.get("depends_on") or others & {*words, service.get("PGHOST", "MYSQL_HOST")}
-    return bool(has_command and calls and not runs_server)
+    # A command that begins with an option goes to the image's own server.
+    runs_server = any(program.startswith("-") for program in programs) or _image_name(service) in programs
+    possible_hosts = set(re.findall(r"[\w.-]+", " ".join(service.arguments)))
+    possible_hosts.add(service.get("PGHOST", "MYSQL_HOST"))
+    other_services = service.user_file["services"].keys() - {service.name}
+    calls_another = service.definition.get("depends_on") or other_services & possible_hosts
+    return bool(has_command and calls_another and not runs_server)
 
 
 def is_replica(service: Settings) -> bool:
     """Return whether a store is a replica or a member of a group. Such a store cannot be reset alone."""
     lines = [*map(" ".join, service.commands), *map("=".join, service.of_file.items())]
-    members = [name for name, it in service.users["services"].items() if "--replSet" in str(it)]
-    return any(_REPLICA.search(line) for line in lines) or (service.name in members and len(members) > 1)
+    replica_set = [
+        name for name, definition in service.user_file["services"].items() if "--replSet" in str(definition)
+    ]
+    return any(_REPLICA.search(line) for line in lines) or (
+        service.name in replica_set and len(replica_set) > 1
+    )
 
 
 def login_of(service: Settings, protocol: Protocol) -> Login:
     """Return a store's credentials, as the official, Bitnami and Red Hat images derive them from the settings."""
-    is_official = re.fullmatch(
-        r"(docker\.io/)?(library/)?(postgres|redis)([:@].*)?", service.image.get("Name", "")
+    readers = {
+        "postgres": _postgres_login,
+        "mysql": _mysql_login,
+        "redis": _redis_login,
+        "mongodb": _mongodb_login,
+        "s3": _s3_login,
+        "rabbitmq": _rabbitmq_login,
+    }
+    return readers[protocol](service)
+
+
+def _postgres_login(service: Settings) -> Login:
+    get = partial(_variable, service)
+    user = get("POSTGRES_USER", "POSTGRESQL_USERNAME", "POSTGRESQL_USER", "POSTGRES_USERNAME") or "postgres"
+    password = get("POSTGRES_PASSWORD", "POSTGRESQL_PASSWORD")
+    admin_password = get(
+        "POSTGRESQL_POSTGRES_PASSWORD", "POSTGRES_POSTGRES_PASSWORD", "POSTGRESQL_ADMIN_PASSWORD"
     )
+    if admin_password:
+        user = "postgres"
+        password = admin_password
 
-    def get(*names: str) -> str:
-        return service.get(*(it for it in names if not (is_official and _OF_OTHER_IMAGES.fullmatch(it))))
+    database = get("POSTGRES_DB", "POSTGRESQL_DATABASE", "POSTGRES_DATABASE")
+    if not database:
+        database = "postgres" if _is_bitnami(service) else user
+    port = _option(service.arguments, "-p", "--port", "port")
+    port = port or get("PGPORT", "POSTGRESQL_PORT_NUMBER", "POSTGRES_PORT_NUMBER")
+    return _login("postgres", port, user, password, database)
 
-    words = [word for command in service.commands for word in command]
-    is_bitnami = "bitnami" in service.image.get("Name", "")
-    if protocol == "postgres":
-        user = (
-            get("POSTGRES_USER", "POSTGRESQL_USERNAME", "POSTGRESQL_USER", "POSTGRES_USERNAME") or "postgres"
-        )
-        password = get("POSTGRES_PASSWORD", "POSTGRESQL_PASSWORD")
-        database = get("POSTGRES_DB", "POSTGRESQL_DATABASE", "POSTGRES_DATABASE")
-        if admin := get(
-            "POSTGRESQL_POSTGRES_PASSWORD", "POSTGRES_POSTGRES_PASSWORD", "POSTGRESQL_ADMIN_PASSWORD"
-        ):
-            user = "postgres"
-            password = admin
-        port = _option(words, "-p", "--port", "port") or get(
-            "PGPORT", "POSTGRESQL_PORT_NUMBER", "POSTGRES_PORT_NUMBER"
-        )
-        database = database or ("postgres" if is_bitnami else user)
-    elif protocol == "mysql":
-        user = "root"
-        password = get("MARIADB_ROOT_PASSWORD", "MYSQL_ROOT_PASSWORD")
-        is_open = get(
-            "MARIADB_ALLOW_EMPTY_ROOT_PASSWORD", "MYSQL_ALLOW_EMPTY_PASSWORD", "ALLOW_EMPTY_PASSWORD"
-        )
-        is_closed = get("MARIADB_RANDOM_ROOT_PASSWORD", "MYSQL_RANDOM_ROOT_PASSWORD") or not (
-            password or is_open
-        )
-        if is_closed and (plain := get("MARIADB_USER", "MYSQL_USER")):
-            user = plain
-            password = get("MARIADB_PASSWORD", "MYSQL_PASSWORD")
-        port = _option(words, "-P", "--port") or get(
-            "MYSQL_TCP_PORT", "MYSQL_PORT_NUMBER", "MARIADB_PORT_NUMBER"
-        )
-        database = get("MARIADB_DATABASE", "MYSQL_DATABASE")
-    elif protocol == "mongodb":
-        password = get("MONGO_INITDB_ROOT_PASSWORD", "MONGODB_INITDB_ROOT_PASSWORD", "MONGODB_ROOT_PASSWORD")
-        user = get("MONGO_INITDB_ROOT_USERNAME", "MONGODB_INITDB_ROOT_USERNAME", "MONGODB_ROOT_USER")
-        user = password and (user or "root")
-        database = ""
-        port = _option(words, "--port") or get("MONGODB_PORT_NUMBER")
-    elif protocol == "rabbitmq":  # the census adds a user
-        user = password = database = ""
-        ports = re.findall(
-            r"(?m)^listeners\.tcp\.\w+ *= *(?:\S*:)?(\d+)", service.text("/etc/rabbitmq/rabbitmq.conf")
-        )
-        port = get("RABBITMQ_NODE_PORT", "RABBITMQ_NODE_PORT_NUMBER") or next(iter(ports), "")
-    elif protocol == "s3":
-        user = get("MINIO_ROOT_USER", "MINIO_ACCESS_KEY") or ("minio" if is_bitnami else "minioadmin")
-        password = get("MINIO_ROOT_PASSWORD", "MINIO_SECRET_KEY") or (
-            "miniosecret" if is_bitnami else "minioadmin"
-        )
-        address = _option(words, "--address") or get("MINIO_ADDRESS", "MINIO_API_PORT_NUMBER")
-        port = address.rpartition(":")[2]
-        database = ""
-    else:
-        # Later options win, and those of a configuration file come first.
-        lines = [
-            line.strip() for it in words if it.endswith(".conf") for line in service.text(it).splitlines()
-        ]
-        of_file = [
-            word
-            for it in lines
-            if it.startswith(("port ", "requirepass ", "user ", "aclfile "))
-            for word in _split(f"--{it}")
-        ]
-        words = [*of_file, *words, *_split(get("REDIS_ARGS", "REDIS_EXTRA_FLAGS", "VALKEY_EXTRA_FLAGS"))]
-        user = ""
-        database = ""
-        password = _option(words, "--requirepass")
-        # The official image ignores REDIS_PASSWORD, but a script of the user's may pass it on.
-        if not password and (is_bitnami or any(it.endswith(".sh") for it in service.programs)):
-            password = get("REDIS_PASSWORD", "VALKEY_PASSWORD")
-        for line in service.text(_option(words, "--aclfile")).splitlines():
-            words += _split(f"--{line.strip()}")
-        user, password = redis_users.login(words, password)
-        port = _option(words, "--port") or get("REDIS_PORT_NUMBER", "VALKEY_PORT_NUMBER")
+
+def _mysql_login(service: Settings) -> Login:
+    get = partial(_variable, service)
+    user = "root"
+    password = get("MARIADB_ROOT_PASSWORD", "MYSQL_ROOT_PASSWORD")
+
+    # If root's password is not known, take the ordinary user.
+    allows_empty = get(
+        "MARIADB_ALLOW_EMPTY_ROOT_PASSWORD", "MYSQL_ALLOW_EMPTY_PASSWORD", "ALLOW_EMPTY_PASSWORD"
+    )
+    is_random = get("MARIADB_RANDOM_ROOT_PASSWORD", "MYSQL_RANDOM_ROOT_PASSWORD")
+    can_be_root = (password or allows_empty) and not is_random
+    ordinary_user = get("MARIADB_USER", "MYSQL_USER")
+    if ordinary_user and not can_be_root:
+        user = ordinary_user
+        password = get("MARIADB_PASSWORD", "MYSQL_PASSWORD")
+
+    port = _option(service.arguments, "-P", "--port")
+    port = port or get("MYSQL_TCP_PORT", "MYSQL_PORT_NUMBER", "MARIADB_PORT_NUMBER")
+    return _login("mysql", port, user, password, database=get("MARIADB_DATABASE", "MYSQL_DATABASE"))
+
+
+def _mongodb_login(service: Settings) -> Login:
+    get = partial(_variable, service)
+    port = _option(service.arguments, "--port") or get("MONGODB_PORT_NUMBER")
+    password = get("MONGO_INITDB_ROOT_PASSWORD", "MONGODB_INITDB_ROOT_PASSWORD", "MONGODB_ROOT_PASSWORD")
+    if not password:
+        return _login("mongodb", port)
+    user = get("MONGO_INITDB_ROOT_USERNAME", "MONGODB_INITDB_ROOT_USERNAME", "MONGODB_ROOT_USER") or "root"
+    return _login("mongodb", port, user, password)
+
+
+def _rabbitmq_login(service: Settings) -> Login:
+    """Return only the port. No credentials are needed, because the census adds a user."""
+    config = service.text("/etc/rabbitmq/rabbitmq.conf")
+    configured_ports = re.findall(r"(?m)^listeners\.tcp\.\w+ *= *(?:\S*:)?(\d+)", config)
+    port = _variable(service, "RABBITMQ_NODE_PORT", "RABBITMQ_NODE_PORT_NUMBER")
+    return _login("rabbitmq", port or next(iter(configured_ports), ""))
+
+
+def _s3_login(service: Settings) -> Login:
+    get = partial(_variable, service)
+    default_user = "minio" if _is_bitnami(service) else "minioadmin"
+    default_password = "miniosecret" if _is_bitnami(service) else "minioadmin"
+    user = get("MINIO_ROOT_USER", "MINIO_ACCESS_KEY") or default_user
+    password = get("MINIO_ROOT_PASSWORD", "MINIO_SECRET_KEY") or default_password
+    address = _option(service.arguments, "--address") or get("MINIO_ADDRESS", "MINIO_API_PORT_NUMBER")
+    return _login("s3", address.rpartition(":")[2], user, password)
+
+
+def _redis_login(service: Settings) -> Login:
+    get = partial(_variable, service)
+    # Later options win, and those of a configuration file come first.
+    options = _options_of_redis_config(service) + service.arguments
+    options += _split(get("REDIS_ARGS", "REDIS_EXTRA_FLAGS", "VALKEY_EXTRA_FLAGS"))
+
+    password = _option(options, "--requirepass")
+    # The official image ignores REDIS_PASSWORD, but a script of the user's may pass it on.
+    if not password and (
+        _is_bitnami(service) or any(program.endswith(".sh") for program in service.programs)
+    ):
+        password = get("REDIS_PASSWORD", "VALKEY_PASSWORD")
+    for line in service.text(_option(options, "--aclfile")).splitlines():
+        options += _split(f"--{line.strip()}")
+    user, password = redis_users.login(options, password)
+
+    port = _option(options, "--port") or get("REDIS_PORT_NUMBER", "VALKEY_PORT_NUMBER")
+    return _login("redis", port, user, password)
+
+
+def _options_of_redis_config(service: Settings) -> list[str]:
+    """Return the lines of Redis's configuration files that concern the login, as command-line options."""
+    options = []
+    for argument in service.arguments:
+        if argument.endswith(".conf"):
+            for line in map(str.strip, service.text(argument).splitlines()):
+                if line.startswith(("port ", "requirepass ", "user ", "aclfile ")):
+                    options += _split(f"--{line}")
+    return options
+
+
+def _login(protocol: Protocol, port: str, user: str = "", password: str = "", database: str = "") -> Login:
+    """Return a Login. If `port` is not a number, the protocol's usual port is used."""
     return Login(protocol, int(port) if port.isdecimal() else SIGNS[protocol].port, user, password, database)
 
 
-def _count_signs(service: Settings, signs: _Signs) -> int:
-    said = service.said
-    ports = [*(it["target"] for it in said.get("ports", ())), *said.get("expose", ())]
-    ports += service.image.get("ExposedPorts") or ()
-    return sum(
-        (
-            any(str(port).removesuffix("/tcp") == str(signs.port) for port in ports),
-            any(
-                re.fullmatch(signs.variables, name.removesuffix("_FILE"))
-                for name in service.of_image | service.of_file
-            ),
-            any(re.match(signs.folders, mount["target"]) for mount in said.get("volumes", ())),
-            bool(re.search(signs.probes, " ".join(said.get("healthcheck", {}).get("test", ())))),
-            bool(re.fullmatch(signs.images, service.name)),
-        )
+def _variable(service: Settings, *names: str) -> str:
+    """Return the value of the first of these variables that is set, and that the service's image reads."""
+    is_official = re.fullmatch(
+        r"(docker\.io/)?(library/)?(postgres|redis)([:@].*)?", service.image.get("Name", "")
     )
+    if is_official:
+        return service.get(*(name for name in names if not _UNOFFICIAL_VARIABLES.fullmatch(name)))
+    return service.get(*names)
+
+
+def _is_bitnami(service: Settings) -> bool:
+    return "bitnami" in service.image.get("Name", "")
+
+
+def _count_signs(service: Settings, signs: _Signs) -> int:
+    """Count how many of five things suggest this kind of store: port, variables, data folder, healthcheck and name."""
+    ports = [port["target"] for port in service.definition.get("ports", ())]
+    ports += service.definition.get("expose", ())
+    ports += service.image.get("ExposedPorts") or ()
+    variables = service.of_image | service.of_file
+    healthcheck = " ".join(service.definition.get("healthcheck", {}).get("test", ()))
+
+    has_port = any(str(port).removesuffix("/tcp") == str(signs.port) for port in ports)
+    has_variable = any(re.fullmatch(signs.variables, name.removesuffix("_FILE")) for name in variables)
+    has_folder = any(
+        re.match(signs.folders, mount["target"]) for mount in service.definition.get("volumes", ())
+    )
+    has_probe = bool(re.search(signs.probes, healthcheck))
+    has_name = bool(re.fullmatch(signs.images, service.name))
+    return [has_port, has_variable, has_folder, has_probe, has_name].count(True)
 
 
 def _image_name(service: Settings) -> str:
@@ -274,15 +340,15 @@ def _image_name(service: Settings) -> str:
     return re.split("[:@]", str(service.image.get("Name", "")).rpartition("/")[2])[0]
 
 
-def _option(words: list[str], *names: str) -> str:
+def _option(arguments: list[str], *names: str) -> str:
     """Return the last value given for a command-line option.
 
     The option may be two arguments, or a single argument of the form "name=value" or "name value".
     """
     value = ""
-    for word, following in zip(words, [*words[1:], ""], strict=False):
-        if found := re.fullmatch(rf"(?:{'|'.join(names)})(?:[= ](.*))?", word):
-            value = following if found[1] is None else found[1]
+    for argument, next_argument in zip(arguments, [*arguments[1:], ""], strict=False):
+        if match := re.fullmatch(rf"(?:{'|'.join(names)})(?:[= ](.*))?", argument):
+            value = next_argument if match[1] is None else match[1]
     return value
 
 

@@ -17,7 +17,13 @@ from crosswind.system.servers import stub
 STUB = "stub"
 CALLS_FOLDER = "/calls"
 _ROOTS = "/crosswind-roots"
-_TRUSTING = ("SSL_CERT_FILE", "REQUESTS_CA_BUNDLE", "CURL_CA_BUNDLE", "NODE_EXTRA_CA_CERTS", "AWS_CA_BUNDLE")
+_ROOTS_VARIABLES = (
+    "SSL_CERT_FILE",
+    "REQUESTS_CA_BUNDLE",
+    "CURL_CA_BUNDLE",
+    "NODE_EXTRA_CA_CERTS",
+    "AWS_CA_BUNDLE",
+)
 
 
 def with_stubs(stack: Stack, stubs: Mapping[str, Path]) -> Stack:
@@ -29,17 +35,19 @@ def with_stubs(stack: Stack, stubs: Mapping[str, Path]) -> Stack:
             stack, notes=[*stack.notes, "the stubs serve no HTTPS; for that, install crosswind[tls]"]
         )
     else:
-        roots, certificate = _certificates([split(it)[0] for it in stubs])
+        roots, certificate = _certificates([host for host, _ in map(split, stubs)])
         stack = replace(stack, certificate=certificate)
-        for name in (name for name, it in stack.services.items() if not it.is_store):
-            services[name] = _trusting(file["services"][name], services[name], roots)
-    # The stub's only import of Crosswind is for an annotation.
+        for name, service in stack.services.items():
+            if not service.is_store:
+                services[name] = _with_roots(file["services"][name], service, roots)
+
+    # The stub runs without Crosswind. Its only import of Crosswind is for an annotation, so that line is commented out.
     code = Path(stub.__file__).read_text("utf-8").replace("from crosswind.", "# ").encode()
     callers = list(file["services"].values())
     for entry, replies in stubs.items():
         host, port = split(entry)
         name = host.replace(".", "-")
-        port = port if port and port != 443 else 80
+        port = port if port and port != 443 else 80  # The stub itself speaks plain HTTP.
         if name in services:
             raise ClusterError(
                 f"stubs has {host}, but there is a service or a stub {name} already; remove one"
@@ -47,7 +55,7 @@ def with_stubs(stack: Stack, stubs: Mapping[str, Path]) -> Stack:
         file["services"][name] = {
             "entrypoint": ["python3", "-I", "/stub.py", "0.0.0.0", str(port), "/replies", "Idempotency-Key"],
             "working_dir": CALLS_FOLDER,
-            "networks": {it: {"aliases": [host]} for it in file.get("networks", ())},
+            "networks": {network: {"aliases": [host]} for network in file.get("networks", ())},
         }
         copies = [Copy(Path("stub.py"), "/stub.py", content=code)]
         if replies.is_dir():
@@ -65,15 +73,15 @@ def _certificates(hosts: list[str]) -> tuple[bytes, str]:
     import trustme
 
     authority = trustme.CA(organization_name="Crosswind, for one test")
-    usual = ssl.get_default_verify_paths().cafile
-    roots = authority.cert_pem.bytes() + (Path(usual).read_bytes() if usual else b"")
+    system_roots = ssl.get_default_verify_paths().cafile
+    roots = authority.cert_pem.bytes() + (Path(system_roots).read_bytes() if system_roots else b"")
     return roots, authority.issue_cert(*hosts).private_key_and_cert_chain_pem.bytes().decode()
 
 
-def _trusting(settings: Facts, service: Service, roots: bytes) -> Service:
+def _with_roots(settings: Facts, service: Service, roots: bytes) -> Service:
     """Give a service the roots. They lie in a volume, since the rest of a container may be read-only."""
     path = f"{_ROOTS}/roots.pem"
-    settings["environment"] = dict.fromkeys(_TRUSTING, path) | settings.get("environment", {})
+    settings["environment"] = dict.fromkeys(_ROOTS_VARIABLES, path) | settings.get("environment", {})
     settings.setdefault("volumes", []).append({"type": "volume", "target": _ROOTS})
     return replace(
         service, copies=[*service.copies, Copy(Path("roots"), path, at_target=True, content=roots)]

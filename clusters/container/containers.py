@@ -55,22 +55,22 @@ class Containers:
         self._container = container
         self._started = started
         self._ending = ending
-        self._up: dict[str, int] = {}  # pids of containers that should run
+        self._expected_pids: dict[str, int] = {}  # pids of containers that should run
 
     async def start(self, sites: Sequence[str]) -> Facts:
         """Start the containers that are not running, and return {site: {"pid", "was_pid"}}.
 
         "was_pid" is the pid before this call, or 0 if the container was not running.
         """
-        return await self._each(sites, self._start)
+        return await self._for_each_site(sites, self._start)
 
     async def pause(self, sites: Sequence[str]) -> Facts:
         """Freeze containers, and return {site: {"pid", "state": "frozen"}}."""
-        return await self._each(sites, self._pause)
+        return await self._for_each_site(sites, self._pause)
 
     async def resume(self, sites: Sequence[str]) -> Facts:
         """Unfreeze containers, and ignore those that are not frozen. Return facts like those of `pause`."""
-        return await self._each(sites, self._resume)
+        return await self._for_each_site(sites, self._resume)
 
     async def still_frozen(self, sites: Sequence[str]) -> list[str]:
         conditions = await asyncio.gather(*(self._engine.condition(self._container(site)) for site in sites))
@@ -79,11 +79,11 @@ class Containers:
 
     async def kill(self, sites: Sequence[str]) -> Facts:
         """Kill containers with SIGKILL, and return {site: {"pid", "gone"}}."""
-        return await self._each(sites, self._kill)
+        return await self._for_each_site(sites, self._kill)
 
     async def stop(self, sites: Sequence[str]) -> Facts:
         """Stop containers with SIGTERM, and return {site: {"pid", "gone", "exit_code"}}."""
-        return await self._each(sites, self._stop)
+        return await self._for_each_site(sites, self._stop)
 
     async def files(self, site: str) -> dict[str, bytes]:
         """Return a node's files and output."""
@@ -97,10 +97,11 @@ class Containers:
         Raises ClusterError if any of them ended for a reason other than the system under test.
         """
         troubles = []
-        for site, pid in list(self._up.items()):
+        for site, pid in list(self._expected_pids.items()):
             condition = await self._engine.condition(self._container(site))
-            # A fault may have ended it just now.
-            if self._up.get(site) == pid and (trouble := await self._note_exit(site, condition)):
+            if self._expected_pids.get(site) != pid:  # A fault has ended it just now.
+                continue
+            if trouble := await self._note_exit(site, condition):
                 troubles.append(f"{site} ended: {trouble}")
         if troubles:
             raise ClusterError("; ".join(troubles))
@@ -110,9 +111,9 @@ class Containers:
 
         Call this before a fault that would hide the crash or make it look expected.
         """
-        pid = self._up.get(site)
+        pid = self._expected_pids.get(site)
         condition = await self._engine.condition(self._container(site))
-        if pid is not None and self._up.get(site) == pid:
+        if pid is not None and self._expected_pids.get(site) == pid:
             await self._note_exit(site, condition)
         return condition
 
@@ -121,9 +122,10 @@ class Containers:
         if condition.runs:
             return None
         is_excused = site in self._damaged() or (self.disks and self.disks.excuses(site))
-        await self._leave(site)
+        await self._stop_expecting(site)
         if is_excused:
             return None
+
         code = condition.exit_code
         try:
             logs = await self._engine.logs(self._container(site))
@@ -132,6 +134,7 @@ class Containers:
         trouble = self.disks.blame(site, logs, code) if self.disks else host.reason(logs, code)
         trouble = trouble or host.told_to_end(code)
         if not trouble:
+            # Docker reports the time on the wall clock. Convert it to the monotonic clock.
             time_ns = condition.ended_ns - time.time_ns() + time.monotonic_ns()
             self.exits.append({"node": site, "time_ns": time_ns, "code": code, "why": host.last_line(logs)})
         return trouble
@@ -148,29 +151,29 @@ class Containers:
             except ClusterError as error:
                 return error
 
-    async def _each(self, sites: Sequence[str], act: Callable[[str], Awaitable[Facts]]) -> Facts:
-        """Call `act` for all sites concurrently, and return {site: the result of its call}.
+    async def _for_each_site(self, sites: Sequence[str], action: Callable[[str], Awaitable[Facts]]) -> Facts:
+        """Call `action` for all sites concurrently, and return {site: the result of its call}.
 
         The first error is raised only after all calls have finished. Otherwise a container could be removed while it
         starts, which may make the Docker engine fail.
         """
-        ended = await asyncio.gather(*map(act, sites), return_exceptions=True)
-        for error in ended:
+        results = await asyncio.gather(*map(action, sites), return_exceptions=True)
+        for error in results:
             if isinstance(error, BaseException):
                 raise error
-        return {site: facts for site, facts in zip(sites, ended, strict=True) if isinstance(facts, dict)}
+        return {site: result for site, result in zip(sites, results, strict=True) if isinstance(result, dict)}
 
     async def _start(self, site: str) -> Facts:
-        was = await self.note_crash(site)
-        if was.runs:
-            await self._started(site, was)
-            self._up[site] = was.pid
-            return {"pid": was.pid, "was_pid": was.pid}
-        now = await self._engine.start(self._container(site))
-        await self._started(site, now)
-        self._up[site] = now.pid
+        before = await self.note_crash(site)
+        if before.runs:
+            await self._started(site, before)
+            self._expected_pids[site] = before.pid
+            return {"pid": before.pid, "was_pid": before.pid}
+        after = await self._engine.start(self._container(site))
+        await self._started(site, after)
+        self._expected_pids[site] = after.pid
         self.starts[site] = self.starts.get(site, 0) + 1
-        return {"pid": now.pid, "was_pid": 0}
+        return {"pid": after.pid, "was_pid": 0}
 
     async def _pause(self, site: str) -> Facts:
         condition = await self._engine.condition(self._container(site))
@@ -185,20 +188,20 @@ class Containers:
         return {"pid": condition.pid, "state": condition.state}
 
     async def _kill(self, site: str) -> Facts:
-        was = await self._leaving(site)
-        now = await self._engine.kill(self._container(site)) if was.runs else was
-        return {"pid": was.pid, "gone": not now.runs}
+        before = await self._prepare_to_end(site)
+        after = await self._engine.kill(self._container(site)) if before.runs else before
+        return {"pid": before.pid, "gone": not after.runs}
 
     async def _stop(self, site: str) -> Facts:
-        was = await self._leaving(site)
-        now = await self._engine.stop(self._container(site), STOPPED_WITHIN_S) if was.runs else was
-        return {"pid": was.pid, "gone": not now.runs, "exit_code": now.exit_code}
+        before = await self._prepare_to_end(site)
+        after = await self._engine.stop(self._container(site), STOPPED_WITHIN_S) if before.runs else before
+        return {"pid": before.pid, "gone": not after.runs, "exit_code": after.exit_code}
 
-    async def _leaving(self, site: str) -> Condition:
+    async def _prepare_to_end(self, site: str) -> Condition:
         condition = await self.note_crash(site)
-        await self._leave(site)
+        await self._stop_expecting(site)
         return condition
 
-    async def _leave(self, site: str) -> None:
-        self._up.pop(site, None)
+    async def _stop_expecting(self, site: str) -> None:
+        self._expected_pids.pop(site, None)
         await self._ending(site)

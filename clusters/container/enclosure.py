@@ -30,9 +30,9 @@ class HasEnclosure(Protocol):
 
 async def resolve(engine: Engine, holder: str, servers: list[str]) -> list[tuple[str, int | None]]:
     """Return the addresses and ports of servers. Only the container knows names such as host.docker.internal."""
-    found = []
+    addresses = []
     for host, port in map(split, servers):
         code, output = await engine.execute(holder, ["python3", "-ISc", _RESOLVE, host])
         if code == 0:
-            found += [(address, port) for address in output.decode().split()]
-    return found
+            addresses += [(address, port) for address in output.decode().split()]
+    return addresses

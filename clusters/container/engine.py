@@ -66,15 +66,15 @@ class Engine:
         try:
             self._client: DockerClient = docker.from_env(timeout=TIMEOUT_S)
         except docker.errors.DockerException as error:
-            raise ClusterError(f"no Docker engine answers at {where}: {_root(error)}") from None
-        with _explained(f"use the Docker engine at {where}"):
+            raise ClusterError(f"no Docker engine answers at {where}: {_root_cause(error)}") from None
+        with _explaining_errors(f"use the Docker engine at {where}"):
             self._client.ping()
 
     def close(self) -> None:
         self._client.close()
 
     async def condition(self, name: str) -> Condition:
-        return await self._do(name, "inspect", _condition)
+        return await self._with_container(name, "inspect", _condition)
 
     async def pause(self, name: str) -> Condition:
         """Freeze a container, with retries. The cgroup v1 freezer fails if processes start while it works."""
@@ -114,8 +114,8 @@ class Engine:
         """Run a command in a container as root, with permission to change the network. Return the output."""
 
         def run(container: Container) -> str:
-            may = "NET_ADMIN" in (container.attrs["HostConfig"]["CapAdd"] or ())
-            result = container.exec_run(list(argv), privileged=not may, user="root")
+            has_net_admin = "NET_ADMIN" in (container.attrs["HostConfig"]["CapAdd"] or ())
+            result = container.exec_run(list(argv), privileged=not has_net_admin, user="root")
             code = result.exit_code
             output = result.output
             text = (output if isinstance(output, bytes) else b"".join(output)).decode("utf-8", "replace")
@@ -125,15 +125,15 @@ class Engine:
                 )
             return text
 
-        return await self._do(name, "run a command in", run)
+        return await self._with_container(name, "run a command in", run)
 
     async def execute(self, name: str, argv: Sequence[str]) -> tuple[int, bytes]:
         """Run a command in a container as the container's default user. Return the exit code and the output."""
 
         def run(api: APIClient) -> tuple[int, bytes]:
-            made = api.exec_create(name, list(argv))["Id"]
-            output = api.exec_start(made)
-            return api.exec_inspect(made)["ExitCode"], output
+            exec_id = api.exec_create(name, list(argv))["Id"]
+            output = api.exec_start(exec_id)
+            return api.exec_inspect(exec_id)["ExitCode"], output
 
         return await self.call(f"run a command in {name}", run)
 
@@ -142,18 +142,25 @@ class Engine:
 
         Return the container's pid (0 if it has already ended) and a future of its exit code.
         """
-        code: Future[int] = Future()
-        code.set_running_or_notify_cancel()
+        exit_code: Future[int] = Future()
+        exit_code.set_running_or_notify_cancel()  # From now on, a cancelled waiter cannot cancel this future.
 
         def follow(api: APIClient, frames: Any) -> None:
             try:
-                with _explained(f"follow {name}"), stdout.open("ab", 0) as out, stderr.open("ab", 0) as err:
+                with (
+                    _explaining_errors(f"follow {name}"),
+                    stdout.open("ab", buffering=0) as stdout_file,
+                    stderr.open("ab", buffering=0) as stderr_file,
+                ):
                     with contextlib.closing(frames._response):  # the SDK leaves its socket open
-                        for said, complained in frames:
-                            (out if said else err).write(said or complained or b"")
-                    code.set_result(api.wait(name, timeout=None)["StatusCode"])
+                        for stdout_data, stderr_data in frames:
+                            if stdout_data:
+                                stdout_file.write(stdout_data)
+                            else:
+                                stderr_file.write(stderr_data or b"")
+                    exit_code.set_result(api.wait(name, timeout=None)["StatusCode"])
             except (ClusterError, OSError) as error:
-                code.set_exception(ClusterError(str(error)))
+                exit_code.set_exception(ClusterError(str(error)))
 
         def start(api: APIClient) -> int:
             frames = api.attach(name, stream=True, demux=True)
@@ -161,25 +168,26 @@ class Engine:
             Thread(target=follow, args=(api, frames), name="output", daemon=True).start()
             return int(api.inspect_container(name)["State"]["Pid"])
 
-        return await self.call(f"start {name}", start), asyncio.wrap_future(code)
+        pid = await self.call(f"start {name}", start)
+        return pid, asyncio.wrap_future(exit_code)
 
     async def image_settings(self, image: str) -> dict[str, Any]:
         """Return the `Config` of an image, with its healthcheck and the ports that it exposes."""
-        found = await self.call(f"inspect {image}", lambda api: self._client.images.get(image))
-        return found.attrs["Config"] or {}
+        sdk_image = await self.call(f"inspect {image}", lambda api: self._client.images.get(image))
+        return sdk_image.attrs["Config"] or {}
 
     async def call(self, doing: str, act: Callable[[APIClient], T]) -> T:
         """Call `act` with the SDK's low-level client. `doing` completes the error message "cannot …"."""
 
         def call() -> T:
-            with _explained(doing):
+            with _explaining_errors(doing):
                 return act(self._client.api)
 
         return await asyncio.to_thread(call)
 
     async def logs(self, name: str) -> tuple[bytes, bytes]:
         """Return (stdout, stderr) since the container was created."""
-        return await self._do(
+        return await self._with_container(
             name,
             "read the logs of",
             lambda container: (
@@ -190,8 +198,8 @@ class Engine:
 
     async def last_lines(self, name: str, count: int = 5) -> str:
         """Return the last lines of a container's output, to append to an error message."""
-        said = [line for log in await self.logs(name) for line in crashes.excerpt(log, count)]
-        lines = "".join(f"\n  {line[:300]}" for line in said)
+        excerpt = [line for log in await self.logs(name) for line in crashes.excerpt(log, count)]
+        lines = "".join(f"\n  {line[:300]}" for line in excerpt)
         return f"; its last lines:{lines or ' none'}"
 
     async def read(self, name: str, directory: str) -> dict[str, bytes]:
@@ -207,9 +215,9 @@ class Engine:
                 stream, _ = container.get_archive(directory)
             except docker.errors.NotFound:
                 return {}
-            return _files(b"".join(stream))
+            return _files_in_archive(b"".join(stream))
 
-        return await self._do(name, "read files of", read)
+        return await self._with_container(name, "read files of", read)
 
     async def copy(self, name: str, path: str, into: Path, is_wanted: Callable[[str], bool]) -> None:
         """Copy the files at or below `path` from a container, if `is_wanted` accepts them.
@@ -222,7 +230,8 @@ class Engine:
 
             with tempfile.TemporaryFile(dir=into) as archive:
                 try:
-                    archive.writelines(container.get_archive(path)[0])
+                    chunks, _ = container.get_archive(path)
+                    archive.writelines(chunks)
                 except docker.errors.NotFound:
                     return
                 archive.seek(0)
@@ -231,7 +240,7 @@ class Engine:
                 except tarfile.TarError as error:  # a file became shorter while the engine packed it
                     raise ClusterError(f"cannot copy {path} of {name}: {error}") from None
 
-        await self._do(name, "read files of", copy)
+        await self._with_container(name, "read files of", copy)
 
     async def wipe(self, name: str, directory: str) -> None:
         """Empty a directory on a volume of a container that does not run."""
@@ -247,28 +256,29 @@ class Engine:
                 remove=True,
             )
 
-        await self._do(name, "wipe the data of", wipe)
+        await self._with_container(name, "wipe the data of", wipe)
 
     async def remove(self, name: str) -> None:
-        await self._do(name, "remove", lambda container: container.remove(force=True, v=True))
+        await self._with_container(name, "remove", lambda container: container.remove(force=True, v=True))
 
     async def variable(self, name: str, variable: str) -> str:
         """Return an environment variable of a container, or "" if it is not set."""
 
         def read(container: Container) -> str:
-            pairs = dict(pair.partition("=")[::2] for pair in container.attrs["Config"]["Env"])
-            return str(pairs.get(variable, ""))
+            assignments = [assignment.partition("=") for assignment in container.attrs["Config"]["Env"]]
+            values = {key: value for key, _, value in assignments}
+            return str(values.get(variable, ""))
 
-        return await self._do(name, "inspect", read)
+        return await self._with_container(name, "inspect", read)
 
     async def is_current(self, name: str) -> bool:
         """Return whether a container was created from the newest version of its image."""
 
         def compare(container: Container) -> bool:
-            now = self._client.images.get(container.attrs["Config"]["Image"])
-            return bool(container.attrs["Image"] == now.id)
+            newest_image = self._client.images.get(container.attrs["Config"]["Image"])
+            return bool(container.attrs["Image"] == newest_image.id)
 
-        return await self._do(name, "inspect the image of", compare)
+        return await self._with_container(name, "inspect the image of", compare)
 
     async def has_realtime(self, image: str, share: int) -> bool:
         """Return whether a container can get `share` microseconds of real-time scheduling per second.
@@ -277,80 +287,78 @@ class Engine:
         """
         import docker
 
-        def try_it() -> bool:
+        def try_container() -> bool:
             if str(self._client.info().get("CgroupVersion")) != "1":
                 return False
             try:
-                trial = self._client.containers.create(
+                probe = self._client.containers.create(
                     image, ["true"], network_mode="none", cpu_rt_runtime=share
                 )
             except docker.errors.DockerException:
                 return False
             try:
-                trial.start()
+                probe.start()
             except docker.errors.DockerException:
                 return False
             finally:
-                trial.remove(force=True)
+                probe.remove(force=True)
             return True
 
-        return await asyncio.to_thread(try_it)
+        return await asyncio.to_thread(try_container)
 
     def remove_project(self, project: str) -> list[str]:
         """Remove a compose project's containers, networks and volumes; return the names of the containers."""
-        with _explained(f"remove what is left of {project}"):
+        with _explaining_errors(f"remove what is left of {project}"):
             return remove_project(self._client, project)
 
     async def services(self, project: str) -> dict[str, str]:
         """Return {service: container name} of a compose project, also for containers that do not run."""
 
         def services() -> dict[str, str]:
-            found = self._client.containers.list(
+            containers = self._client.containers.list(
                 all=True, filters={"label": f"{PROJECT_LABEL}={project}"}, ignore_removed=True
             )
-            return {container.labels[SERVICE_LABEL]: str(container.name) for container in found}
+            return {container.labels[SERVICE_LABEL]: str(container.name) for container in containers}
 
-        with _explained(f"list the containers of {project}"):
+        with _explaining_errors(f"list the containers of {project}"):
             return await asyncio.to_thread(services)
 
     async def containers(self, project: str | None = None) -> list[dict[str, Any]]:
         """Return the `docker inspect` data of all containers, or only of those in one Compose project."""
-        of: dict[str, str | list[str] | bool] = {"label": f"{PROJECT_LABEL}={project}"} if project else {}
+        filters: dict[str, str | list[str] | bool] = (
+            {"label": f"{PROJECT_LABEL}={project}"} if project else {}
+        )
 
         def inspect() -> list[dict[str, Any]]:
-            found = self._client.containers.list(all=True, filters=of, ignore_removed=True)
-            return [container.attrs for container in found]
+            containers = self._client.containers.list(all=True, filters=filters, ignore_removed=True)
+            return [container.attrs for container in containers]
 
-        with _explained(f"list the containers of {project or 'this engine'}"):
+        with _explaining_errors(f"list the containers of {project or 'this engine'}"):
             return await asyncio.to_thread(inspect)
 
     def images(self, name: str) -> list[str]:
         """Return the tags of an image, such as "crosswind/base:1". If `name` includes a tag, look only for that tag."""
-        with _explained(f"look for the image {name}"):
+        with _explaining_errors(f"look for the image {name}"):
             return [tag for image in self._client.images.list(name) for tag in image.tags]
 
     def build(self, name: str, dockerfile: str) -> None:
         """Build an image that needs no files."""
-        with _explained(f"build the image {name}"):
+        with _explaining_errors(f"build the image {name}"):
             self._client.images.build(fileobj=io.BytesIO(dockerfile.encode()), tag=name, rm=True)
 
     def projects(self, owner: str) -> list[str]:
         """Return the Compose projects of this owner that still have a container, a network or a volume."""
-        of: dict[str, str | list[str] | bool] = {"label": f"{OWNER_LABEL}={owner}"}
-        with _explained("list what killed runs have left behind"):
-            labels = [
-                *(
-                    each.labels
-                    for each in self._client.containers.list(all=True, filters=of, ignore_removed=True)
-                ),
-                *(each.attrs["Labels"] for each in self._client.networks.list(filters=of)),
-                *(each.attrs["Labels"] for each in self._client.volumes.list(filters=of)),
-            ]
-        return sorted({found[PROJECT_LABEL] for found in labels if PROJECT_LABEL in found})
+        filters: dict[str, str | list[str] | bool] = {"label": f"{OWNER_LABEL}={owner}"}
+        with _explaining_errors("list what killed runs have left behind"):
+            containers = self._client.containers.list(all=True, filters=filters, ignore_removed=True)
+            label_sets = [container.labels for container in containers]
+            label_sets += [network.attrs["Labels"] for network in self._client.networks.list(filters=filters)]
+            label_sets += [volume.attrs["Labels"] for volume in self._client.volumes.list(filters=filters)]
+        return sorted({labels[PROJECT_LABEL] for labels in label_sets if PROJECT_LABEL in labels})
 
     def subnets(self) -> list[str]:
         """Return the subnets of all networks, such as "10.10.0.0/24"."""
-        with _explained("list networks"):
+        with _explaining_errors("list networks"):
             return [
                 config["Subnet"]
                 for network in self._client.networks.list()
@@ -358,24 +366,24 @@ class Engine:
                 if "Subnet" in config
             ]
 
-    async def _change(self, name: str, verb: str, act: Callable[[Container], Any]) -> Condition:
+    async def _change(self, name: str, operation: str, action: Callable[[Container], Any]) -> Condition:
         def change(container: Container) -> Condition:
-            act(container)
+            action(container)
             container.reload()
             return _condition(container)
 
-        return await self._do(name, verb, change)
+        return await self._with_container(name, operation, change)
 
-    async def _do(self, name: str, verb: str, act: Callable[[Container], T]) -> T:
-        def do() -> T:
-            with _explained(f"{verb} {name}"):
-                return act(self._client.containers.get(name))
+    async def _with_container(self, name: str, operation: str, action: Callable[[Container], T]) -> T:
+        def call() -> T:
+            with _explaining_errors(f"{operation} {name}"):
+                return action(self._client.containers.get(name))
 
-        return await asyncio.to_thread(do)
+        return await asyncio.to_thread(call)
 
 
 @contextlib.contextmanager
-def _explained(doing: str) -> Iterator[None]:
+def _explaining_errors(doing: str) -> Iterator[None]:
     import docker
     import requests
 
@@ -387,24 +395,29 @@ def _explained(doing: str) -> Iterator[None]:
             " does not answer either, restart the engine"
         ) from None
     except (docker.errors.DockerException, requests.RequestException) as error:
-        said = getattr(error, "explanation", None) or error
-        raise ClusterError(f"cannot {doing}: {str(said).strip()}") from None
+        explanation = getattr(error, "explanation", None) or error
+        raise ClusterError(f"cannot {doing}: {str(explanation).strip()}") from None
 
 
-def _root(error: BaseException) -> BaseException:
+def _root_cause(error: BaseException) -> BaseException:
     """Return the original error, which the SDK wraps in several others."""
-    while (below := error.__cause__ or error.__context__) is not None:
-        error = below
+    while (cause := error.__cause__ or error.__context__) is not None:
+        error = cause
     return error
 
 
 def _condition(container: Container) -> Condition:
     state = container.attrs["State"]
-    runs = bool(state["Running"])
+    if state["Paused"]:
+        status = "frozen"
+    elif state["Running"]:
+        status = "running"
+    else:
+        status = str(state["Status"])
     return Condition(
         id=str(container.id),
         pid=int(state["Pid"]),
-        state="frozen" if state["Paused"] else "running" if runs else str(state["Status"]),
+        state=status,
         exit_code=int(state["ExitCode"]),
         ended_ns=_wall_ns(state["FinishedAt"]),
     )
@@ -415,6 +428,7 @@ def _wall_ns(text: str) -> int:
 
     For a container that has never ended, Docker reports an end time in the year 1.
     """
+    # The text looks like 2024-01-02T03:04:05.123456789Z. datetime would drop the nanoseconds.
     moment = datetime.fromisoformat(text[:19] + "+00:00")
     fraction = text[20:].rstrip("Z").ljust(9, "0")[:9]
     return int(moment.timestamp()) * 10**9 + (int(fraction) if fraction.isdigit() else 0)
@@ -428,15 +442,15 @@ def _unpack(archive: IO[bytes], parent: PurePosixPath, into: Path, is_wanted: Ca
             if content is not None and is_wanted(str(file)):
                 copy = into / file.relative_to("/")
                 copy.parent.mkdir(parents=True, exist_ok=True)
-                with copy.open("wb") as written:
-                    shutil.copyfileobj(content, written)
+                with copy.open("wb") as copied_file:
+                    shutil.copyfileobj(content, copied_file)
 
 
-def _files(archive: bytes) -> dict[str, bytes]:
+def _files_in_archive(archive: bytes) -> dict[str, bytes]:
     with tarfile.open(fileobj=io.BytesIO(archive)) as tar:
-        found = {}
+        files = {}
         for member in tar.getmembers():
             content = tar.extractfile(member) if member.isfile() else None
             if content is not None:
-                found[member.name.rsplit("/", 1)[-1]] = content.read()
-        return found
+                files[member.name.rsplit("/", 1)[-1]] = content.read()
+        return files

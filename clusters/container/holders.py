@@ -41,8 +41,8 @@ if TYPE_CHECKING:
 CREATED_WITHIN_S = 900.0
 _HOLDER = "crosswind-holder-"
 # The settings of a service that belong to its network namespace.
-_OF_THE_NETWORK: tuple[str, ...] = ("networks", "network_mode", "hostname", "domainname", "mac_address")
-_OF_THE_NETWORK += ("dns", "dns_search", "dns_opt", "extra_hosts", "expose")
+_NETWORK_SETTINGS: tuple[str, ...] = ("networks", "network_mode", "hostname", "domainname", "mac_address")
+_NETWORK_SETTINGS += ("dns", "dns_search", "dns_opt", "extra_hosts", "expose")
 
 
 def role_of(service: str) -> str:
@@ -52,9 +52,8 @@ def role_of(service: str) -> str:
 
 def containers_of(stack: Stack) -> dict[str, Service]:
     """Return {container name: service} for all containers of a stack. Raises ClusterError."""
-    found: dict[str, Service] = {}
+    containers: dict[str, Service] = {}
     for service in stack.services.values():
-        role = role_of(service.name)
         mode = stack.file["services"][service.name].get("network_mode", "")
         if mode.startswith(("service:", "container:")) and not service.once:
             raise ClusterError(
@@ -62,59 +61,99 @@ def containers_of(stack: Stack) -> dict[str, Service]:
                 " of the container whose network it shares; give it a network of its own in a second Compose"
                 " file"
             )
-        for name in [role] if service.count == 1 else [f"{role}-{it + 1}" for it in range(service.count)]:
-            if found.setdefault(name, service) is not service:
+        role = role_of(service.name)
+        names = (
+            [role] if service.count == 1 else [f"{role}-{number}" for number in range(1, service.count + 1)]
+        )
+        for name in names:
+            if name in containers:
                 raise ClusterError(f"two services have a container called {name}; rename one of them")
-    return found
+            containers[name] = service
+    return containers
 
 
 def with_holders(stack: Stack, image: str) -> Facts:
     """Return the copy of the Compose file, with the holders added.
 
     Each replica becomes a separate service, since it needs its own holder.
+    image: the image of the side container, which the holders and the stubs use too
     """
     side = sidecar.service(image)
     side["cap_add"] += ["KILL", "DAC_OVERRIDE"]  # the second for the stacks of services that are not root
     side["cap_add"] += ["SYS_CHROOT", "CHOWN", "FOWNER", "LEASE"]  # to reset their files
     side["cap_add"].append("NET_BIND_SERVICE")  # for the HTTPS of stubs
-    made = compose_copy.make(stack.file, {}, (), keep_ports=False, side=side)
-    originals = made["services"]
+    file = compose_copy.make(stack.file, {}, (), keep_ports=False, side=side)
     containers = containers_of(stack)
-    services = made["services"] = {SIDE: originals.pop(SIDE)}
-    aliases = {name: [name] for name in originals}
+    originals = file["services"]
+    side = originals.pop(SIDE)
+
+    host_names = _replace_links(originals)
     for original in originals.values():
-        for name, _, alias in (link.partition(":") for link in original.pop("links", ())):
-            aliases[name] += [alias] if alias else []
-        if original.get("network_mode") == "bridge":  # the user's containers are on the engine's own bridge
-            original["networks"] = {original.pop("network_mode"): None}
-            made.setdefault("networks", {}).setdefault("bridge", {"labels": services[SIDE]["labels"]})
-    first = {service.name: name for name, service in reversed(containers.items())}
+        # The user's own containers are on the engine's default bridge, so the copy gets a network in its place.
+        if original.get("network_mode") == "bridge":
+            del original["network_mode"]
+            original["networks"] = {"bridge": None}
+            file.setdefault("networks", {}).setdefault("bridge", {"labels": side["labels"]})
+
+    # Replace the services by one for each container, and one for its holder.
+    services = {SIDE: side}
+    first_containers = {service.name: name for name, service in reversed(containers.items())}
     for name, service in containers.items():
-        it = services[name] = copy.deepcopy(originals[service.name])
+        definition = _single_container(originals[service.name])
+        services[name] = definition
         if service.kind == STUB:
-            it["image"] = image
-        for setting in ("depends_on", "scale", "restart"):  # the cluster follows these itself
-            it.pop(setting, None)
-        it["deploy"] = {"resources": it.get("deploy", {}).get("resources", {})}
-        # The engine's healthchecks would be traffic in every trial, and a logging driver may send to a server.
-        it |= {"healthcheck": {"disable": True}, "logging": {"driver": "none"}}
-        if name != first[service.name]:
-            _use_built_image(it)
-        mode = it.get("network_mode", "")
-        if mode.startswith("service:"):
-            it["network_mode"] = f"service:{_HOLDER}{first[mode.removeprefix('service:')]}"
-            continue
-        holder = services[_HOLDER + name] = {key: it.pop(key) for key in _OF_THE_NETWORK if key in it}
-        for network, how in holder.get("networks", {}).items():
-            names = [*(how or {}).get("aliases", ()), *aliases[service.name]]
-            holder["networks"][network] = {**(how or {}), "aliases": names}
-        sysctls = it.get("sysctls", {})
-        holder["sysctls"] = {key: sysctls.pop(key) for key in list(sysctls) if key.startswith("net.")}
-        # Docker restarts a container in a new namespace, so a server needs no SO_REUSEADDR there.
-        holder["sysctls"]["net.ipv4.tcp_max_tw_buckets"] = "0"
-        holder |= {key: services[SIDE][key] for key in ("image", "entrypoint", "cap_drop", "labels")}
-        it["network_mode"] = f"service:{_HOLDER}{name}"
-    return made
+            definition["image"] = image
+        if name != first_containers[service.name]:  # Only the first replica builds the image.
+            _use_built_image(definition)
+
+        mode = definition.get("network_mode", "")
+        if mode.startswith(
+            "service:"
+        ):  # It shares the network of another service, so it joins that one's holder.
+            network_owner = first_containers[mode.removeprefix("service:")]
+        else:
+            network_owner = name
+            services[_HOLDER + name] = _extract_holder(definition, host_names[service.name], side)
+        definition["network_mode"] = f"service:{_HOLDER}{network_owner}"
+    file["services"] = services
+    return file
+
+
+def _replace_links(services: Facts) -> dict[str, list[str]]:
+    """Remove the services' `links`. Return {service: its name, and the aliases that those links have given it}."""
+    host_names = {name: [name] for name in services}
+    for service in services.values():
+        for link in service.pop("links", ()):
+            name, _, alias = link.partition(":")
+            if alias:
+                host_names[name].append(alias)
+    return host_names
+
+
+def _single_container(original: Facts) -> Facts:
+    """Return a copy of a service's definition that has one container, which the engine does not manage by itself."""
+    definition = copy.deepcopy(original)
+    for setting in ("depends_on", "scale", "restart"):  # The cluster implements these settings itself.
+        definition.pop(setting, None)
+    definition["deploy"] = {"resources": definition.get("deploy", {}).get("resources", {})}
+    # The engine's healthchecks would be traffic in every trial, and a logging driver may send to a server.
+    definition["healthcheck"] = {"disable": True}
+    definition["logging"] = {"driver": "none"}
+    return definition
+
+
+def _extract_holder(definition: Facts, host_names: list[str], side: Facts) -> Facts:
+    """Move the network settings out of a container's definition, and return the definition of its holder."""
+    holder = {key: definition.pop(key) for key in _NETWORK_SETTINGS if key in definition}
+    for network, attachment in holder.get("networks", {}).items():
+        aliases = [*(attachment or {}).get("aliases", ()), *host_names]
+        holder["networks"][network] = {**(attachment or {}), "aliases": aliases}
+    sysctls = definition.get("sysctls", {})
+    holder["sysctls"] = {key: sysctls.pop(key) for key in list(sysctls) if key.startswith("net.")}
+    # Docker restarts a container in a new namespace, so a server needs no SO_REUSEADDR there. The holder's namespace
+    # stays, so it must not keep closed connections in TIME_WAIT.
+    holder["sysctls"]["net.ipv4.tcp_max_tw_buckets"] = "0"
+    return holder | {key: side[key] for key in ("image", "entrypoint", "cap_drop", "labels")}
 
 
 def _use_built_image(service: Facts) -> None:
@@ -134,13 +173,13 @@ class Holders:
         self.stack = stack
         self._containers = containers_of(stack)
         self.running: Facts = {}
-        with contextlib.ExitStack() as undo:
-            self.engine = undo.enter_context(contextlib.closing(Engine()))
+        with contextlib.ExitStack() as cleanup:
+            self.engine = cleanup.enter_context(contextlib.closing(Engine()))
             self._copy = with_holders(stack, sidecar.image(self.engine))
             self._slot = free_slot(self.engine)
-            undo.callback(self._slot.release)
+            cleanup.callback(self._slot.release)
             self._janitor = start_janitor(self._slot)
-            self._undo = undo.pop_all()
+            self._undo = cleanup.pop_all()
 
     @property
     def project(self) -> str:
@@ -158,21 +197,25 @@ class Holders:
 
     async def create(self, directory: Path) -> None:
         """Create the missing containers and volumes, without starting the user's services."""
-        for name in (name for name, it in self._containers.items() if it.kind == STUB):
+        # Each stub writes the calls that it gets to a file on this machine.
+        stubs = [name for name, service in self._containers.items() if service.kind == STUB]
+        for name in stubs:
             calls = directory / name / Stub.CALLS
             calls.parent.mkdir(exist_ok=True)
             calls.touch()
             calls.chmod(0o666)
             self._copy["services"][name]["volumes"] = [f"{calls.parent}:{CALLS_FOLDER}"]
+
         file = directory / "compose.json"
         file.write_text(json.dumps(self._copy, indent=2))
         options = ["--env-file", os.devnull, "-p", self._slot.project, "create", "--no-recreate"]
         assert self._janitor.stdin
         # Compose may outlive this process. With this pipe open, the janitor waits for it.
-        keep = [self._janitor.stdin.fileno()]
-        await compose_command.run([file], options, {"COMPOSE_COMPATIBILITY": "0"}, CREATED_WITHIN_S, keep)
+        keep_fds = [self._janitor.stdin.fileno()]
+        await compose_command.run([file], options, {"COMPOSE_COMPATIBILITY": "0"}, CREATED_WITHIN_S, keep_fds)
+
         for name, service in self._containers.items():
-            _use_built_image(self._copy["services"][name])
+            _use_built_image(self._copy["services"][name])  # The next `create` does not build again.
             fill = partial(private_copies.fill, container=self.container(name), copies=service.copies)
             await self.engine.call(f"copy files into {name}", fill)
 
@@ -184,8 +227,8 @@ class Holders:
 
         def start(api: APIClient, name: str) -> Facts:
             api.start(self.container(_HOLDER + name))
-            facts = api.inspect_container(self.container(_HOLDER + name))
-            return {"pid": facts["State"]["Pid"], "addresses": addresses_of([facts])}
+            inspection = api.inspect_container(self.container(_HOLDER + name))
+            return {"pid": inspection["State"]["Pid"], "addresses": addresses_of([inspection])}
 
         for name in self._containers:
             if _HOLDER + name in self._copy["services"]:
@@ -202,8 +245,9 @@ class Holders:
                 api.remove_volume(volume["Name"])
 
         removals = (self.engine.remove(self.container(name)) for name in self._containers)
-        for error in filter(None, await asyncio.gather(*removals, return_exceptions=True)):
-            raise error
+        for result in await asyncio.gather(*removals, return_exceptions=True):
+            if isinstance(result, BaseException):
+                raise result
         await self.engine.call("remove the volumes of the copy", remove_volumes)
 
     def remove(self) -> None:
@@ -215,13 +259,13 @@ class Holders:
 
 
 @dataclass
-class _Kept:
+class _Cache:
     stacks: dict[object, Stack] = field(default_factory=dict)
     idle: list[Holders] = field(default_factory=list)
 
 
-# The open blocks of `keeping`. The first has all that is kept. A fork must not use its parent's holders.
-_BLOCKS: list[_Kept] = []
+# The cache of the outermost `keeping` block, or nothing if none is open. A fork must not use its parent's holders.
+_BLOCKS: list[_Cache] = []
 os.register_at_fork(after_in_child=_BLOCKS.clear)
 
 
@@ -231,7 +275,8 @@ def keeping() -> Iterator[None]:
     if _BLOCKS:
         yield
         return
-    _BLOCKS.append(kept := _Kept())
+    kept = _Cache()
+    _BLOCKS.append(kept)
     try:
         yield
     finally:
@@ -243,23 +288,24 @@ def keeping() -> Iterator[None]:
 
 def stack_of(system: Any, *, is_dry: bool = False) -> Stack:
     """Return the result of `read_stack` for a system. Within a `keeping` block, the result is cached."""
-    said = Description.of(system)
+    description = Description.of(system)
     stacks = _BLOCKS[0].stacks if _BLOCKS else {}
-    key = said.kind, repr((said.compose, said.services, said.may_reach, is_dry))
+    key = description.kind, repr((description.compose, description.services, description.may_reach, is_dry))
     if key not in stacks:
-        stacks[key] = read_stack(said, is_dry=is_dry)
-        if isinstance(said.source, HasEnclosure) and said.source.stubs:
-            stacks[key] = with_stubs(stacks[key], said.source.stubs)
+        stacks[key] = read_stack(description, is_dry=is_dry)
+        if isinstance(description.source, HasEnclosure) and description.source.stubs:
+            stacks[key] = with_stubs(stacks[key], description.source.stubs)
     return stacks[key]
 
 
 def take(stack: Stack) -> Holders:
     """Return the holder containers that `give_back` has kept for this stack, or else new ones."""
     idle = _BLOCKS[0].idle if _BLOCKS else []
-    kept = next((it for it in idle if it.stack is stack), None)
-    if kept:
-        idle.remove(kept)
-    return kept or Holders(stack)
+    for holders in idle:
+        if holders.stack is stack:
+            idle.remove(holders)
+            return holders
+    return Holders(stack)
 
 
 async def give_back(holders: Holders, *, are_sound: bool) -> None:

@@ -32,7 +32,7 @@ def remove_abandoned(engine: Engine) -> list[str]:
         project = f"{slots.PROJECT}{number}"
         slot = slots.lease_number(number) if project in projects else None
         if slot is None:
-            continue
+            continue  # The project does not exist, or a running test holds its slot.
         try:
             engine.remove_project(project)
             removed.append(project)

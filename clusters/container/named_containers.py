@@ -14,7 +14,7 @@ from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.facts import Facts
 from crosswind.clusters.netns.network import HasNetwork
 
-# What a user may have meant who names no container.
+# The hints for a user whose name matches no container, for faults of nodes and for faults of links.
 OF_NODES = "for a process say --process"
 OF_LINKS = "processes can be parted only if Crosswind starts them: see `crosswind new`"
 
@@ -31,28 +31,30 @@ class NamedContainers(HasNetwork):
     nodes: tuple[str, ...] = ()
 
     def __init__(self, words: Sequence[str], *, links: bool, seed: int = 0) -> None:
-        self._words = words
+        self._names = words
         self._needs_links = links
         self._engine = Engine()
-        self._found: dict[str, Facts] = {}  # as `docker inspect` shows them
-        self._containers = Containers(self._engine, lambda node: str(self._found[node]["Id"]), _note, _note)
+        self._inspections: dict[str, Facts] = {}  # as `docker inspect` shows them
+        self._containers = Containers(
+            self._engine, lambda node: str(self._inspections[node]["Id"]), _ignore, _ignore
+        )
         self._seed = seed
 
     async def start(self) -> None:
         """Find the containers. Raises ClusterError if one does not run, or if a fault on it would affect others too."""
-        everything = await self._engine.containers()
-        for word in self._words:
-            facts = _find(word, everything, OF_LINKS if self._needs_links else OF_NODES)
-            self._found[_name(facts)] = facts
-        self.nodes = tuple(self._found)
-        if len(self.nodes) < len(self._words):
-            raise ClusterError(f"{', '.join(self._words)}: a container is named twice")
+        all_containers = await self._engine.containers()
+        for name in self._names:
+            container = _find(name, all_containers, OF_LINKS if self._needs_links else OF_NODES)
+            self._inspections[_name(container)] = container
+        self.nodes = tuple(self._inspections)
+        if len(self.nodes) < len(self._names):
+            raise ClusterError(f"{', '.join(self._names)}: a container is named twice")
         if self._needs_links:
-            await self._reach(everything)
+            await self._start_shaper(all_containers)
 
-    async def _reach(self, everything: Sequence[Facts]) -> None:
-        for node, facts in self._found.items():
-            mode = facts["HostConfig"]["NetworkMode"]
+    async def _start_shaper(self, all_containers: Sequence[Facts]) -> None:
+        for node, container in self._inspections.items():
+            mode = container["HostConfig"]["NetworkMode"]
             if mode == "host" or mode.startswith("container:"):
                 raise ClusterError(
                     f"{node} shares its network ({mode}), so a network fault would also affect programs"
@@ -61,7 +63,8 @@ class NamedContainers(HasNetwork):
         python = run_command(f"crosswind-fault-{os.getpid()}", await asyncio.to_thread(image, self._engine))
         self._network = await start_shaper(python, self._seed, lambda error: None)  # the heal reports its end
         await self._network.move(
-            {node: end_of(facts) for node, facts in self._found.items()}, addresses_of(everything)
+            {node: end_of(container) for node, container in self._inspections.items()},
+            addresses_of(all_containers),
         )
 
     async def close(self) -> None:
@@ -70,19 +73,21 @@ class NamedContainers(HasNetwork):
         self._engine.close()
 
     async def still_harmed(self) -> list[str]:
-        harmed = await self._network.still_harmed() if self._network is not None else []
-        return [*harmed, *await self._containers.still_frozen(self.nodes)]
+        link_faults = await self._network.still_harmed() if self._network is not None else []
+        return [*link_faults, *await self._containers.still_frozen(self.nodes)]
 
     async def restarted(self) -> list[str]:
         """Return a message for each container that has restarted.
 
         A restart ends a network fault, because the container gets a new network namespace.
         """
-        now = await asyncio.gather(*(self._engine.condition(facts["Id"]) for facts in self._found.values()))
+        conditions = await asyncio.gather(
+            *(self._engine.condition(container["Id"]) for container in self._inspections.values())
+        )
         return [
             f"{node} was started again meanwhile, which ended the fault"
-            for (node, facts), condition in zip(self._found.items(), now, strict=True)
-            if condition.pid != facts["State"]["Pid"]
+            for (node, container), condition in zip(self._inspections.items(), conditions, strict=True)
+            if condition.pid != container["State"]["Pid"]
         ]
 
     @property
@@ -108,36 +113,40 @@ class NamedContainers(HasNetwork):
 
     def _check_that_they_stay(self, nodes: Sequence[str]) -> None:
         for node in nodes:
-            if self._found[node]["HostConfig"]["AutoRemove"]:
+            if self._inspections[node]["HostConfig"]["AutoRemove"]:
                 raise ClusterError(
                     f"{node} was started with --rm: this fault would remove the container,"
                     " so it could not be started again; start it without --rm"
                 )
 
 
-def _find(word: str, everything: Sequence[Facts], hint: str) -> Facts:
+def _find(name: str, all_containers: Sequence[Facts], hint: str) -> Facts:
     """Return the one running container that has this container name or service name. Raises ClusterError."""
-    found = [facts for facts in everything if word == _name(facts)]
-    found = found or [
-        facts for facts in everything if word == (facts["Config"]["Labels"] or {}).get(SERVICE_LABEL)
-    ]
-    if not found:
-        names = ", ".join(sorted(_name(facts) for facts in everything if facts["State"]["Running"]))
-        raise ClusterError(f"there is no container {word}; running: {names or 'none'}; {hint}")
-    if len(found) > 1:
-        raise ClusterError(
-            f"{word} is ambiguous: it may be {' or '.join(sorted(map(_name, found)))}; name one of them"
+    matches = [container for container in all_containers if name == _name(container)]
+    if not matches:
+        matches = [
+            container
+            for container in all_containers
+            if name == (container["Config"]["Labels"] or {}).get(SERVICE_LABEL)
+        ]
+    if not matches:
+        running = ", ".join(
+            sorted(_name(container) for container in all_containers if container["State"]["Running"])
         )
-    if found[0]["State"]["Status"] != "running":
+        raise ClusterError(f"there is no container {name}; running: {running or 'none'}; {hint}")
+    if len(matches) > 1:
         raise ClusterError(
-            f"{_name(found[0])} is {found[0]['State']['Status']}; expected a running container"
+            f"{name} is ambiguous: it may be {' or '.join(sorted(map(_name, matches)))}; name one of them"
         )
-    return found[0]
+    (match,) = matches
+    if match["State"]["Status"] != "running":
+        raise ClusterError(f"{_name(match)} is {match['State']['Status']}; expected a running container")
+    return match
 
 
-def _name(facts: Facts) -> str:
-    return str(facts["Name"]).removeprefix("/")
+def _name(container: Facts) -> str:
+    return str(container["Name"]).removeprefix("/")
 
 
-async def _note(*_: object) -> None:
+async def _ignore(*_: object) -> None:
     """Ignore the start or end of a container. This is the callback for `Containers`."""

@@ -45,129 +45,154 @@ class Copy:
     def entries(self) -> Iterator[tuple[Path, os.stat_result]]:
         """Yield the folders, files and links. Links are not followed. Raises ClusterError."""
         queue = [self.source]
-        size = 0
+        total_bytes = 0
         try:
-            for path in queue:
-                facts = path.lstat()
-                size += facts.st_size
-                if stat.S_ISDIR(facts.st_mode) and path not in self.left_out:
-                    queue += (it for it in path.iterdir() if it.name != ".git")
-                if size > MOST_MB * 1e6 or len(queue) > MOST_FILES:
+            for path in queue:  # The queue grows during the loop.
+                status = path.lstat()
+                total_bytes += status.st_size
+                if stat.S_ISDIR(status.st_mode) and path not in self.left_out:
+                    queue += (child for child in path.iterdir() if child.name != ".git")
+                if total_bytes > MOST_MB * 1e6 or len(queue) > MOST_FILES:
                     raise ClusterError(
                         f"{self.source} has more than {MOST_MB} MB or {MOST_FILES:,} files, too much for a private"
                         f" copy: mount it read-only ({self.target}:ro), or mount a smaller folder"
                     )
-                if stat.S_IFMT(facts.st_mode) in (stat.S_IFDIR, stat.S_IFREG, stat.S_IFLNK):
-                    yield path, facts
+                if stat.S_IFMT(status.st_mode) in (stat.S_IFDIR, stat.S_IFREG, stat.S_IFLNK):
+                    yield path, status
         except OSError as error:
             raise _unreadable(self, error) from None
 
 
-def replace_mounts(users: Facts, empty: Collection[Path]) -> dict[str, list[Copy]]:
+def replace_mounts(file: Facts, empty: Collection[Path]) -> dict[str, list[Copy]]:
     """Replace the writable bind mounts of a Compose file by volumes. Return {service: the files and folders to copy}.
 
     Services that mount the same folder share one volume. Raises ClusterError if a folder is too large.
     empty: the folders that are replaced by empty volumes
     """
-    binds = [
-        (name, service, mount, Path(mount["source"]).resolve())
-        for name, service in users["services"].items()
-        for mount in service.get("volumes", ())
-        if mount["type"] == "bind"
-    ]
-    written = {source for _, _, mount, source in binds if not mount.get("read_only")}
-    hidden: dict[Path, set[Path]] = {}
+    binds = []  # (service's name, service, mount, the mount's source on this machine)
+    for name, service in file["services"].items():
+        for mount in service.get("volumes", ()):
+            if mount["type"] == "bind":
+                binds.append((name, service, mount, Path(mount["source"]).resolve()))
+    written_sources = {source for _, _, mount, source in binds if not mount.get("read_only")}
+
+    # A subfolder need not be copied if other mounts cover it wherever its folder is mounted, as with node_modules.
+    covered_subfolders: dict[Path, set[Path]] = {}
     for _, service, mount, source in binds:
-        covered = {source / it for it in _mounted_below(service, mount["target"])}
-        hidden[source] = hidden.get(source, covered) & covered
-    copies: dict[str, list[Copy]] = {name: [] for name in users["services"]}
-    filled = set(empty)
+        covered_here = {source / subfolder for subfolder in _mounted_below(service, mount["target"])}
+        covered_subfolders[source] = covered_subfolders.get(source, covered_here) & covered_here
+
+    copies: dict[str, list[Copy]] = {name: [] for name in file["services"]}
+    filled_sources = set(empty)  # A shared volume is filled through only one of its containers.
     for name, service, mount, source in binds:
-        is_locked = bool(service.get("read_only"))
-        target = mount["target"]
-        if source.suffix == ".sock" or (source.exists() and not source.is_dir() and not source.is_file()):
-            continue  # the guard judges sockets and devices
+        if _is_socket_or_device(source):
+            continue  # compose_guard.py judges these.
         if source.is_file():
-            is_nested = any(_mounted_below({"volumes": [mount]}, it["target"]) for it in service["volumes"])
-            if is_locked or is_nested or mount.get("read_only"):
-                mount["read_only"] = True
-            else:
-                service["volumes"] = [it for it in service["volumes"] if it is not mount]
-                copies[name].append(Copy(source, target))
-        elif (
-            source in written or not source.exists()
-        ):  # the engine would make a missing folder on this machine
+            copies[name] += _replace_file_mount(service, mount, source)
+        elif source in written_sources or not source.exists():
+            # A missing folder is replaced too, because the engine would create it on this machine.
             volume = f"private-{hashlib.sha256(os.fsencode(source)).hexdigest()[:8]}"
-            users.setdefault("volumes", {})[volume] = {}
+            file.setdefault("volumes", {})[volume] = {}
             mount.pop("bind", None)
             mount.update(type="volume", source=volume, volume={"nocopy": source not in empty})
-            if source not in filled and source.exists() and not mount.get("read_only"):
-                filled.add(source)
-                copies[name].append(Copy(source, target, frozenset({*hidden[source], *empty}), is_locked))
-    for each in copies.values():
-        each.sort(key=lambda it: len(it.target))
-        for copy in each:
-            sum(1 for _ in copy.entries())  # refuses what is too large, before anything starts
+            if source not in filled_sources and source.exists() and not mount.get("read_only"):
+                filled_sources.add(source)
+                left_out = frozenset({*covered_subfolders[source], *empty})
+                copies[name].append(
+                    Copy(source, mount["target"], left_out, at_target=bool(service.get("read_only")))
+                )
+
+    for service_copies in copies.values():
+        service_copies.sort(key=lambda copy: len(copy.target))  # A folder comes before what is inside it.
+        for copy in service_copies:
+            list(copy.entries())  # This refuses a folder that is too large, before anything starts.
     return copies
 
 
-def replace_contents(users: Facts) -> dict[str, list[Copy]]:
+def _is_socket_or_device(path: Path) -> bool:
+    return path.suffix == ".sock" or (path.exists() and not path.is_dir() and not path.is_file())
+
+
+def _replace_file_mount(service: Facts, mount: Facts, source: Path) -> list[Copy]:
+    """Replace the mount of a single file by a copy, and return that. Where that cannot work, make it read-only."""
+    is_inside_another = any(
+        _mounted_below({"volumes": [mount]}, other["target"]) for other in service["volumes"]
+    )
+    if service.get("read_only") or is_inside_another or mount.get("read_only"):
+        mount["read_only"] = True
+        return []
+    service["volumes"] = [other for other in service["volumes"] if other is not mount]
+    return [Copy(source, mount["target"])]
+
+
+def replace_contents(file: Facts) -> dict[str, list[Copy]]:
     """Take the secrets and configs with a `content` out of a Compose file, and return them as {service: copies}.
 
     A current Compose puts them into a container only when it starts that container itself.
     """
-    copies: dict[str, list[Copy]] = {name: [] for name in users["services"]}
+    copies: dict[str, list[Copy]] = {name: [] for name in file["services"]}
     for kind, folder in (("secrets", "/run/secrets"), ("configs", "/")):
-        things = users.get(kind, {})
-        contents = {name: things.pop(name)["content"] for name in list(things) if "content" in things[name]}
-        for name, service in users["services"].items():
-            for use in [it for it in service.get(kind, ()) if it["source"] in contents]:
-                service[kind].remove(use)
-                target = str(PurePosixPath(folder, use.get("target") or use["source"]))
-                mode = use.get("mode", 0o444)
-                access = (
-                    int(mode, 8) if isinstance(mode, str) else mode,
-                    int(use.get("uid", 0)),
-                    int(use.get("gid", 0)),
-                )
-                content = contents[use["source"]].replace("$$", "$").encode()
-                copies[name].append(Copy(Path(use["source"]), target, content=content, access=access))
+        sources = file.get(kind, {})
+        contents = {
+            name: sources.pop(name)["content"] for name in list(sources) if "content" in sources[name]
+        }
+        for name, service in file["services"].items():
+            for reference in list(service.get(kind, ())):
+                if reference["source"] not in contents:
+                    continue
+                service[kind].remove(reference)
+                target = str(PurePosixPath(folder, reference.get("target") or reference["source"]))
+                mode = reference.get("mode", 0o444)
+                if isinstance(mode, str):
+                    mode = int(mode, 8)
+                access = (mode, int(reference.get("uid", 0)), int(reference.get("gid", 0)))
+                content = (
+                    contents[reference["source"]].replace("$$", "$").encode()
+                )  # Compose has escaped each `$`.
+                copies[name].append(Copy(Path(reference["source"]), target, content=content, access=access))
     return copies
 
 
 def fill(api: APIClient, container: str, copies: Sequence[Copy]) -> None:
     """Put the copies into a container that has been created. Raises ClusterError."""
     for copy in copies:
-        # The engine keeps the owner and mode of the folder that it unpacks into, so it gets the root if it can.
-        into = PurePosixPath(copy.target if copy.at_target else "/")
-        into = into if copy.content is None else into.parent
-        top = PurePosixPath(copy.target).relative_to(into)
+        # The engine keeps the owner and mode of the folder that it unpacks into. So the archive is unpacked at the
+        # container's root, unless only the target is writable.
+        unpack_into = PurePosixPath(copy.target if copy.at_target else "/")
+        if copy.content is not None:  # The target is then a file.
+            unpack_into = unpack_into.parent
         with tempfile.TemporaryFile() as archive:
             with tarfile.open(fileobj=archive, mode="w") as tar:
-                if copy.content is not None:
-                    entry = tarfile.TarInfo(str(top))
-                    entry.size = len(copy.content)
-                    (entry.mode, entry.uid, entry.gid) = copy.access
-                    tar.addfile(entry, io.BytesIO(copy.content))
-                for path, _ in copy.entries() if copy.content is None else ():
-                    try:
-                        tar.add(path, str(top / path.relative_to(copy.source).as_posix()), recursive=False)
-                    except OSError as error:
-                        raise _unreadable(copy, error) from None
+                _add_to_archive(tar, copy, PurePosixPath(copy.target).relative_to(unpack_into))
             archive.seek(0)
             try:
-                api.put_archive(container, str(into), archive)
+                api.put_archive(container, str(unpack_into), archive)
             except OSError as error:  # also the errors of the engine's client
-                said = getattr(error, "explanation", None) or error
+                explanation = getattr(error, "explanation", None) or error
                 raise ClusterError(
-                    f"cannot copy {copy.source} to {copy.target} in a container: {said}"
+                    f"cannot copy {copy.source} to {copy.target} in a container: {explanation}"
                 ) from None
+
+
+def _add_to_archive(tar: tarfile.TarFile, copy: Copy, name: PurePosixPath) -> None:
+    """Add a copy's file or folder to an archive, under this name. Raises ClusterError."""
+    if copy.content is not None:
+        entry = tarfile.TarInfo(str(name))
+        entry.size = len(copy.content)
+        entry.mode, entry.uid, entry.gid = copy.access
+        tar.addfile(entry, io.BytesIO(copy.content))
+        return
+    for path, _ in copy.entries():
+        try:
+            tar.add(path, str(name / path.relative_to(copy.source).as_posix()), recursive=False)
+        except OSError as error:
+            raise _unreadable(copy, error) from None
 
 
 def _mounted_below(service: Mapping[str, Sequence[Facts]], target: str) -> list[PurePosixPath]:
     """Return the relative paths of a service's mounts that are nested inside `target`, such as node_modules."""
     others = (PurePosixPath(mount["target"]) for mount in service["volumes"])
-    return [it.relative_to(target) for it in others if PurePosixPath(target) in it.parents]
+    return [other.relative_to(target) for other in others if PurePosixPath(target) in other.parents]
 
 
 def _unreadable(copy: Copy, error: OSError) -> ClusterError:

@@ -24,20 +24,23 @@ def remove_project(client: DockerClient, project: str) -> list[str]:
     Docker sometimes miscounts the endpoints of an empty network and refuses to remove it. That causes only a warning,
     because it is not an error of the run, and later runs use other subnets.
     """
-    of: Filters = {"label": f"{PROJECT_LABEL}={project}"}
-    names: dict[str, None] = {}
+    filters: Filters = {"label": f"{PROJECT_LABEL}={project}"}
+    names: dict[str, None] = {}  # an ordered set
     deadline_s = time.monotonic() + GONE_WITHIN_S
     while True:
-        containers = client.containers.list(all=True, filters=of, ignore_removed=True)
+        containers = client.containers.list(all=True, filters=filters, ignore_removed=True)
         names |= {str(container.name): None for container in containers}
-        refusals = _refusals(lambda each: each.remove(force=True, v=True), containers)
-        refusals += _refusals(lambda each: each.remove(), client.networks.list(filters=of))
-        refusals += _refusals(lambda each: each.remove(force=True), client.volumes.list(filters=of))
+        refusals = _remove_all(lambda container: container.remove(force=True, v=True), containers)
+        refusals += _remove_all(lambda network: network.remove(), client.networks.list(filters=filters))
+        refusals += _remove_all(
+            lambda volume: volume.remove(force=True), client.volumes.list(filters=filters)
+        )
         if not refusals:
             return list(names)
+
         if time.monotonic() > deadline_s:
-            miscounted = _miscounted(client, of)
-            if not miscounted or not all("has active endpoints" in str(each) for each in refusals):
+            miscounted = _miscounted_networks(client, filters)
+            if not miscounted or not all("has active endpoints" in str(refusal) for refusal in refusals):
                 raise refusals[-1]
             warnings.warn(
                 f"the Docker engine refuses to remove {', '.join(miscounted)}, although no container uses it"
@@ -49,15 +52,19 @@ def remove_project(client: DockerClient, project: str) -> list[str]:
         time.sleep(POLL_S)
 
 
-def _miscounted(client: DockerClient, of: Filters) -> list[str]:
+def _miscounted_networks(client: DockerClient, filters: Filters) -> list[str]:
     """Return a project's networks if they are all unused and the project has no containers or volumes; else []."""
-    if client.containers.list(all=True, filters=of, ignore_removed=True) or client.volumes.list(filters=of):
+    if client.containers.list(all=True, filters=filters, ignore_removed=True) or client.volumes.list(
+        filters=filters
+    ):
         return []
-    networks = client.networks.list(filters=of, greedy=True)
-    return [] if any(each.attrs["Containers"] for each in networks) else [str(each.name) for each in networks]
+    networks = client.networks.list(filters=filters, greedy=True)
+    if any(network.attrs["Containers"] for network in networks):
+        return []
+    return [str(network.name) for network in networks]
 
 
-def _refusals(remove: Callable[[Any], None], things: Iterable[Any]) -> list[Exception]:
+def _remove_all(remove: Callable[[Any], None], resources: Iterable[Any]) -> list[Exception]:
     """Call `remove` on each Docker object, one at a time, and return the errors that the engine reported.
 
     Docker 20.10 deadlocks if several containers leave their networks at the same time: libnetwork's
@@ -67,9 +74,9 @@ def _refusals(remove: Callable[[Any], None], things: Iterable[Any]) -> list[Exce
     import docker
 
     refusals: list[Exception] = []
-    for thing in things:
+    for resource in resources:
         try:
-            remove(thing)
+            remove(resource)
         except docker.errors.NotFound:
             pass
         except docker.errors.APIError as error:

@@ -15,13 +15,16 @@ def needs(stack: Stack, name: str) -> set[str]:
 
     Stores come first even if the Compose file does not say so. Otherwise timing would decide whether a start succeeds.
     """
-    said = stack.file["services"]
+    definitions = stack.file["services"]
     stores = [
         service.name
         for service in stack.services.values()
-        if service.login and not said[service.name].get("depends_on")
+        if service.login and not definitions[service.name].get("depends_on")
     ]
-    return {*said[name].get("depends_on", ()), *([] if name in stores else stores)}
+    needed = set(definitions[name].get("depends_on", ()))
+    if name not in stores:
+        needed.update(stores)
+    return needed
 
 
 def conditions(stack: Stack, name: str) -> set[str]:
@@ -33,15 +36,21 @@ def conditions(stack: Stack, name: str) -> set[str]:
 def restarts(service: Facts, code: int) -> bool:
     """Tell whether the engine would start a service again after it has ended with this code."""
     policy = service.get("deploy", {}).get("restart_policy")
-    said = policy.get("condition", "any") if policy else service.get("restart", "no")
-    return said in ("always", "unless-stopped", "any") or (said.startswith("on-failure") and code != 0)
+    condition = policy.get("condition", "any") if policy else service.get("restart", "no")
+    return condition in ("always", "unless-stopped", "any") or (
+        condition.startswith("on-failure") and code != 0
+    )
 
 
 def healthcheck(service: Facts, image: Mapping[str, Facts]) -> list[str]:
     """Return a service's healthcheck command, or [] if it has none. `image` is the `Config` of the service's image."""
-    said = service.get("healthcheck", {})
-    test = [it.replace("$$", "$") for it in said.get("test", ())] or (image.get("Healthcheck") or {}).get(
-        "Test"
-    )
-    kind, *words = ["NONE"] if said.get("disable") or not test else test
-    return {"CMD": words, "CMD-SHELL": ["/bin/sh", "-c", *words]}.get(kind, [])
+    settings = service.get("healthcheck", {})
+    test = [argument.replace("$$", "$") for argument in settings.get("test", ())]
+    if not test:
+        test = (image.get("Healthcheck") or {}).get("Test") or []
+    if settings.get("disable") or not test:
+        return []
+    kind, *arguments = test
+    if kind == "CMD-SHELL":
+        return ["/bin/sh", "-c", *arguments]
+    return arguments if kind == "CMD" else []

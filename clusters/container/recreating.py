@@ -18,23 +18,20 @@ _TARGET = "/crosswind-hooks"
 
 def recreate(api: APIClient, container: str, copies: Sequence[Copy], folder: Path, preload: Preload) -> None:
     """Replace a container by one with the same settings and named volumes, which also has a copy of `folder`."""
-    facts = api.inspect_container(container)
-    config = facts["Config"]
-    env = dict(it.split("=", 1) for it in config["Env"] or () if "=" in it)
-    config |= {
-        "Env": [f"{name}={value}" for name, value in (env | preload(env, _TARGET)).items()],
-        "Volumes": {**(config["Volumes"] or {}), _TARGET: {}},  # the rest may be read-only
-        "HostConfig": facts["HostConfig"],
-        # These belong to the container whose network it shares.
-        **dict.fromkeys(("Hostname", "Domainname", "ExposedPorts")),
-    }
+    inspection = api.inspect_container(container)
+    config = inspection["Config"]
+    env = dict(assignment.split("=", 1) for assignment in config["Env"] or () if "=" in assignment)
+    env |= preload(env, _TARGET)
+    config["Env"] = [f"{name}={value}" for name, value in env.items()]
+    # The folder gets a volume, since the rest of the container may be read-only.
+    config["Volumes"] = {**(config["Volumes"] or {}), _TARGET: {}}
+    config["HostConfig"] = inspection["HostConfig"]
+    # These settings belong to the container whose network it shares.
+    for setting in ("Hostname", "Domainname", "ExposedPorts"):
+        config[setting] = None
+
     api.remove_container(container, v=True, force=True)
     api.create_container_from_config(config, container)  # type: ignore[no-untyped-call]
-    fill(
-        api,
-        container,
-        [
-            *(copy for copy in copies if copy.content is not None or copy.source.is_file()),
-            Copy(folder, _TARGET, at_target=True),
-        ],
-    )
+    # The copies of folders have survived in their named volumes. Those of single files went with the old container.
+    file_copies = [copy for copy in copies if copy.content is not None or copy.source.is_file()]
+    fill(api, container, [*file_copies, Copy(folder, _TARGET, at_target=True)])

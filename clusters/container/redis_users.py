@@ -20,6 +20,7 @@ class _User:
         return self.is_on and (bool(self.passwords) or not self.needs_password)
 
     def apply(self, rule: str) -> None:
+        """Apply one rule of ACL SETUSER. ">password" adds a password, and "<password" removes one."""
         if rule in ("on", "off"):
             self.is_on = rule == "on"
         elif rule in ("nopass", "resetpass"):
@@ -52,7 +53,8 @@ def login(arguments: Sequence[str], requirepass: str) -> tuple[str, str]:
 
 
 def _users(arguments: Sequence[str]) -> dict[str, _User]:
-    options: list[list[str]] = [[]]
+    """Return {name: user} for the `--user NAME RULE…` options among a server's arguments."""
+    options: list[list[str]] = [[]]  # Each option is a list of its name and its values.
     for argument in arguments:
         if argument.startswith("--"):
             options.append(argument.split())  # an option may have its values in the same argument

@@ -80,7 +80,7 @@ def service(image: str) -> dict[str, Any]:
         "pid": "host",
         "network_mode": "none",
         "cap_drop": ["ALL"],
-        # The first two to enter another container's network, the others to change it and to send there.
+        # The first two are needed to enter another container's network, the others to change it and to send there.
         "cap_add": ["SYS_ADMIN", "SYS_PTRACE", "NET_ADMIN", "NET_RAW"],
         "security_opt": ["apparmor=unconfined"],
         "stop_grace_period": "0s",
@@ -102,12 +102,12 @@ def module_command(container: str, module: str) -> list[str]:
 
 def run_command(container: str, image: str) -> list[str]:
     """Return the command that runs Python in a new side container, which removes itself afterwards."""
-    how = service(image)
+    definition = service(image)
     return [
         *("docker", "run", "--rm", "-i", f"--name={container}", "--pid=host", "--network=none"),
-        *(f"--cap-drop={name}" for name in how["cap_drop"]),
-        *(f"--cap-add={name}" for name in how["cap_add"]),
-        *(f"--security-opt={option}" for option in how["security_opt"]),
+        *(f"--cap-drop={name}" for name in definition["cap_drop"]),
+        *(f"--cap-add={name}" for name in definition["cap_add"]),
+        *(f"--security-opt={option}" for option in definition["security_opt"]),
         *("--entrypoint=python3", image),
     ]
 
@@ -129,10 +129,10 @@ async def start_supervisor(
     if is_new:
         await engine.start(container)
         code = await asyncio.to_thread(supervisor_code)
-        done = await compose_command.execute(container, ["python3", "-ISc", _UNPACK], code, 120.0)
-        if done.returncode:
-            why = compose_command.reason(done.stderr or done.stdout)
-            raise ClusterError(f"the side container cannot run the proxies: {why}")
+        result = await compose_command.execute(container, ["python3", "-ISc", _UNPACK], code, 120.0)
+        if result.returncode:
+            reason = compose_command.reason(result.stderr or result.stdout)
+            raise ClusterError(f"the side container cannot run the proxies: {reason}")
     with log.open("ab") as errors:
         return await asyncio.create_subprocess_exec(
             *module_command(container, SUPERVISOR),
@@ -147,7 +147,8 @@ async def start_supervisor(
 def supervisor_code() -> bytes:
     """Return a ZIP archive with all that the supervisor imports."""
     return archive(
-        SUPERVISOR_SOURCES | {name: it for name, it in _OPTIONAL_SOURCES.items() if find_spec(name)}
+        SUPERVISOR_SOURCES
+        | {name: patterns for name, patterns in _OPTIONAL_SOURCES.items() if find_spec(name)}
     )
 
 

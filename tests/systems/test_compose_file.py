@@ -92,7 +92,7 @@ def test_a_cut_closes_every_way_wherever_the_nodes_are(tmp_path: Path) -> None:
             async with asyncio.timeout(60):  # a busy machine lengthens some round trips
                 while (await cluster.undelay([("a", "c")]))["a->c"]["rtt_ms"] >= 100:
                     await cluster.delay([("a", "c")], 100, 0)
-            docker("kill", f"{cluster._up.slot.project}-{SIDE}-1")
+            docker("kill", f"{cluster._project.slot.project}-{SIDE}-1")
             assert "shapes packets" in str(await asyncio.wait_for(cluster.failure(), 60))
         finally:
             await cluster.stop()
@@ -105,7 +105,7 @@ def homes(cluster: ComposeCluster) -> dict[str, IPv4Address]:
 
 
 def end(cluster, node):
-    return end_of(json.loads(docker("inspect", cluster._up.names[node]))[0])
+    return end_of(json.loads(docker("inspect", cluster._project.names[node]))[0])
 
 
 def ways_to(cluster: ComposeCluster, node: str) -> list[tuple[str, int]]:
@@ -122,7 +122,7 @@ async def open_ways(cluster: ComposeCluster, source: str, destination: str) -> l
     namespace = end(cluster, source).namespace
     connect = "nsenter --net={} timeout 1 bash -c ': </dev/tcp/{}/{}' </dev/null 2>/dev/null && echo {} &\n"
     commands = (connect.format(namespace, host, port, host) for host, port in ways_to(cluster, destination))
-    side = f"{cluster._up.slot.project}-{SIDE}-1"
+    side = f"{cluster._project.slot.project}-{SIDE}-1"
     return sorted(
         (await asyncio.to_thread(docker, "exec", side, "sh", "-c", "".join(commands) + "wait")).split()
     )

@@ -40,7 +40,7 @@ def system(tmp_path):
 
 
 def test_an_exploration_logs_in_with_the_secret(system, monkeypatch):
-    monkeypatch.setattr(compose_settings, "_inspected", lambda image: {})
+    monkeypatch.setattr(compose_settings, "_inspect_image", lambda image: {})
     assert read_stack(system).services["db"].login.password == "se$ame"
 
 

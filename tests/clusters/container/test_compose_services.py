@@ -16,7 +16,7 @@ from crosswind.clusters.user.backends.stack import StackCluster
 
 @pytest.fixture(autouse=True)
 def no_local_images(monkeypatch):
-    monkeypatch.setattr(compose_settings, "_inspected", lambda image: {})
+    monkeypatch.setattr(compose_settings, "_inspect_image", lambda image: {})
 
 
 def stack(corrections=None, may_reach=(), top=None, **services):

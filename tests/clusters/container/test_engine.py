@@ -116,7 +116,7 @@ def test_files_are_the_plain_ones_by_their_own_names() -> None:
     link = tarfile.TarInfo("data/link")
     link.type = tarfile.SYMTYPE
     link.linkname = "wal.jsonl"
-    found = engine._files(
+    found = engine._files_in_archive(
         archive(
             (folder("data"), b""),
             (tarfile.TarInfo("data/wal.jsonl"), b"one\n"),
@@ -148,7 +148,7 @@ def test_an_engine_that_has_locked_itself_up_is_told_from_one_that_refuses() -> 
     said = pytest.raises(
         ClusterError, match=r"cannot list networks: .* did not answer within 60 s; .* restart"
     )
-    with said, engine._explained("list networks"):
+    with said, engine._explaining_errors("list networks"):
         raise requests.ReadTimeout("HTTPConnectionPool: Read timed out.")
 
 
