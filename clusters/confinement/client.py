@@ -60,6 +60,8 @@ class Sandbox:
             stderr=subprocess.PIPE,
             start_new_session=True,
         )
+
+        # The warden prints one line when the view is ready.
         assert self._process.stdout
         line = self._process.stdout.readline()
         if not line:
@@ -71,9 +73,8 @@ class Sandbox:
         self._read_bytes = 0
         self.lacks: dict[str, str]
         self._directory, root, self.users, self.lacks = json.loads(line)
-        self.view = View(
-            Path(self._directory, TREE), Path(root), [str(project) for project in projects if project.name]
-        )
+        project_paths = [str(project) for project in projects if project.name]  # Only / has no name.
+        self.view = View(Path(self._directory, TREE), Path(root), project_paths)
 
     def unprotected(self) -> list[str]:
         """Return a phrase for each thing that this machine cannot confine."""
@@ -93,7 +94,10 @@ class Sandbox:
     def command(self, command: Sequence[object], policy: Policy) -> list[str]:
         """Return a command that runs the given one confined. That one must first change its directory."""
         launcher = [sys.executable, "-I", "-S", enter.__file__, self._directory, json.dumps(asdict(policy))]
-        return [*launcher, *(self.view.text(str(it)) if policy.has_view else str(it) for it in command)]
+        return [
+            *launcher,
+            *(self.view.text(str(argument)) if policy.has_view else str(argument) for argument in command),
+        ]
 
     def run(
         self,
@@ -115,14 +119,15 @@ class Sandbox:
             "directory": str(directory),
         }
         try:
-            with enter.dial(self._directory) as link:
-                socket.send_fds(link, [json.dumps(request).encode()], streams)
-                link.settimeout(timeout_s)
+            with enter.dial(self._directory) as connection:
+                socket.send_fds(connection, [json.dumps(request).encode()], streams)
+                connection.settimeout(timeout_s)
                 with contextlib.suppress(TimeoutError):
-                    return int(link.recv(16))
-                link.shutdown(socket.SHUT_WR)
-                link.settimeout(None)
-                link.recv(16)  # the warden hangs up when it has killed the command
+                    return int(connection.recv(16))  # the exit code
+                # The time is up. Closing our side tells the warden to kill the command.
+                connection.shutdown(socket.SHUT_WR)
+                connection.settimeout(None)
+                connection.recv(16)  # the warden hangs up when it has killed the command
                 return None
         except (OSError, ValueError) as error:
             reason = self.close() or (error if isinstance(error, OSError) else "it was killed")
@@ -139,5 +144,7 @@ class Sandbox:
 
     def close(self) -> str:
         """End the programs, and remove the view. Return the last line of the warden's errors."""
-        errors = self._process.communicate(b".")[1] if self._process.returncode is None else b""
+        errors = b""
+        if self._process.returncode is None:
+            _, errors = self._process.communicate(b".")  # Any input ends the warden.
         return errors.decode(errors="replace").strip().rpartition("\n")[2]

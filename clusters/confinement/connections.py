@@ -13,7 +13,7 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from crosswind.clusters.confinement.calls import Call
+from crosswind.clusters.confinement.calls import HeldCall
 from crosswind.clusters.machine.addresses import NETWORK
 from crosswind.clusters.machine.consent import Consent, canonical
 from crosswind.clusters.proxies.socket_watch import sockets
@@ -27,11 +27,20 @@ OF_THE_MACHINE = re.compile(
     r"(/var)?/(run|lib)/(systemd|nscd|dbus|sss|samba|avahi-daemon)/|/run/user/\d+/(bus|wayland-\d+)$|/dev/log$"
     r"|@?/tmp/\.X11-unix/"
 )
-# These are exact, because a SEARCH_INDEX_URL or a SCHEMA_REGISTRY is a server with the developer's data.
-_OF_INSTALLERS = re.compile(
+# These patterns are exact, because a SEARCH_INDEX_URL or a SCHEMA_REGISTRY is a server with the developer's data.
+_INSTALLER_SETTING = re.compile(
     r"(?i)((https?|all)_proxy|goproxy|(pip|pipenv|uv|poetry|pdm|conda|npm_config|yarn|corepack|bun_config|bundle"
     r"|composer|cargo|maven)_[^=]*(proxy|index|registr|mirror|repo|links|pypi|channel)[^=]*)=(?P<value>.*)"
 )
+_URL = re.compile(
+    r"(?:([\w+]+)://)?(?:[^\s/]*@)?([\w.-]+|\[[\w:]+\])(?::(\d+))?[^\s,|]*"
+)  # scheme, host, port
+# The fields of a `struct sockaddr`.
+_FAMILY = slice(0, 2)
+_UNIX_PATH = slice(2, None)
+_PORT = slice(2, 4)
+_IPV4_HOST = slice(4, 8)
+_IPV6_HOST = slice(8, 24)
 
 
 @dataclass(frozen=True)
@@ -58,9 +67,14 @@ class Policy:
 
 def indexes(settings: Collection[str]) -> list[str]:
     """Return "host:port" of the proxies and package indexes among settings such as "PIP_INDEX_URL=…"."""
-    values = " ".join(found["value"] for it in settings if (found := _OF_INSTALLERS.match(it)))
-    urls = re.findall(r"(?:([\w+]+)://)?(?:[^\s/]*@)?([\w.-]+|\[[\w:]+\])(?::(\d+))?[^\s,|]*", values)
-    return [f"{host}:{port or (80 if kind == 'http' else 443)}" for kind, host, port in urls if kind or port]
+    matches = map(_INSTALLER_SETTING.match, settings)
+    values = " ".join(match["value"] for match in matches if match)
+    servers = []
+    for scheme, host, port in _URL.findall(values):
+        if scheme or port:
+            default_port = 80 if scheme == "http" else 443
+            servers.append(f"{host}:{port or default_port}")
+    return servers
 
 
 class Connections:
@@ -75,78 +89,91 @@ class Connections:
     ) -> None:
         self._owners = Owners(lambda: dict.fromkeys(members(), ""))
         self._note = note
-        self._own: set[int] = set()
+        self._own_inodes: set[int] = set()
         self._consent = Consent()
-        self._began_s = time.time()
+        self._started_s = time.time()
 
-    def decide(self, call: Call, policy: Policy) -> int | None:
-        """Return the answer to a `connect`. Raises OSError, which is the answer too."""
+    def decide(self, call: HeldCall, policy: Policy) -> int | None:
+        """Return the answer to a `connect`: None to let it go on, 0 if it is done, or an errno.
+
+        Raises OSError, which is the answer too.
+        """
         try:
-            address = call.read(1, max(0, min(call.integer(2), 128))).ljust(2, b"\0")
+            address = call.socket_address().ljust(2, b"\0")
             protocol = os.getxattr(f"{call.caller}/fd/{call.integer(0)}", "system.sockprotoname")
         except PermissionError:
             self._note(policy.name, "", False)
             raise
-        family = int.from_bytes(address[:2], sys.byteorder)
+
+        family = int.from_bytes(address[_FAMILY], sys.byteorder)
         if family == socket.AF_UNIX:
-            return self._unix(call, policy, os.fsdecode(address[2:]))
+            return self._decide_unix(call, policy, os.fsdecode(address[_UNIX_PATH]))
         if family not in (socket.AF_INET, socket.AF_INET6) or protocol.startswith((b"UDP", b"PING", b"RAW")):
             return None
-        host = socket.inet_ntop(family, address[4:8] if family == socket.AF_INET else address[8:24])
+        host = socket.inet_ntop(family, address[_IPV4_HOST if family == socket.AF_INET else _IPV6_HOST])
+        # A connection to the unspecified address goes to the loopback.
         host = {"0.0.0.0": "127.0.0.1", "::": "::1"}.get(host, host.removeprefix("::ffff:"))
-        return self._tcp(call, policy, family, host, int.from_bytes(address[2:4]))
+        return self._decide_tcp(call, policy, family, host, int.from_bytes(address[_PORT]))
 
-    def _tcp(self, call: Call, policy: Policy, family: int, host: str, port: int) -> int | None:
+    def _decide_tcp(self, call: HeldCall, policy: Policy, family: int, host: str, port: int) -> int | None:
+        """Decide a TCP connection. The result is that of `decide`."""
+        # Calls to the cluster's own roles go on, and calls to their usual local ports are led to them.
         if f"{host}:{port}" in policy.leads.values() or port == _DNS_PORT:
             return None
         source = host if host.startswith("127.") or host == "::1" else _source_for(host)
-        if source == host and not host.startswith(f"{NETWORK}.") and str(port) in policy.leads:
+        is_this_machine = source == host
+        if is_this_machine and not host.startswith(f"{NETWORK}.") and str(port) in policy.leads:
             return call.connect_to(policy.leads[str(port)], family)
+
         # With --network=hosts, each service has a network of its own, without a way out.
         if policy.is_recorded or not Path(call.caller, "ns/net").samefile("/proc/self/ns/net"):
             return None
-
-        def listeners() -> set[int]:
-            found = sockets.tcp(sockets.LISTENING, local_port=port)
-            wildcards = ("::",) if ":" in host else WILDCARDS
-            exact = {it.inode for it in found if it.local[0] == host}
-            return exact or {it.inode for it in found if it.local[0] in wildcards}
-
-        if source == host and self._are_own(listeners()):
+        if is_this_machine and self._are_own(_tcp_listeners(host, port)):
             return None
         if policy.downloads:
-            named = indexes(Path(call.caller, "environ").read_text("latin-1").split("\0"))
-            if (source != host and port in _WEB_PORTS) or self._consent.covers(named, host, port):
+            package_indexes = indexes(Path(call.caller, "environ").read_text("latin-1").split("\0"))
+            is_web_server = not is_this_machine and port in _WEB_PORTS
+            if is_web_server or self._consent.covers(package_indexes, host, port):
                 return None
+
+        # Anything else needs the user's consent. It is noted only if it could have reached a server. Programs try
+        # closed ports, and IPv6 without a route, and fail there without confinement too.
         is_allowed = self._consent.covers(policy.may_reach, host, port)
-        # Programs try closed ports and IPv6 without a route, and fail there without confinement too.
-        if self._are_foreign(listeners()) if source == host else source or ":" not in host:
+        if is_this_machine:
+            could_reach_server = self._are_foreign(_tcp_listeners(host, port))
+        else:
+            could_reach_server = bool(source) or ":" not in host
+        if could_reach_server:
             self._note(policy.name, address_text((canonical(host), port)), is_allowed)
         return None if is_allowed else errno.ECONNREFUSED
 
-    def _unix(self, call: Call, policy: Policy, name: str) -> int | None:
-        lead = None
-        if name.startswith("\0"):
+    def _decide_unix(self, call: HeldCall, policy: Policy, name: str) -> int | None:
+        """Decide a connection to a Unix socket. The result is that of `decide`."""
+        role_address = None  # the "ip:port" of the role that this socket stands for, if any
+        if name.startswith("\0"):  # an abstract socket, which has no file
             name = name.rstrip("\0").replace("\0", "@")
             is_new = True
-            listeners = {it.inode for it in _unix_servers() if it.name == name}
+            listeners = {server.inode for server in _unix_servers() if server.name == name}
         else:
             path = call.absolute(name.partition("\0")[0])
-            lead = None if path.name.isdigit() else policy.leads.get(path.name)
+            if not path.name.isdigit():  # In `leads`, a number means a port.
+                role_address = policy.leads.get(path.name)
             try:
                 path, status = call.find(path)
             except OSError:
-                if not lead:
+                if not role_address:
                     raise
-                return call.connect_to(lead, socket.AF_UNIX)
+                return call.connect_to(role_address, socket.AF_UNIX)
             name = str(path)
-            is_new = status.st_ctime >= self._began_s
-            listeners = {it.inode for it in _unix_servers() if it.file == status.st_ino % 2**32}
+            is_new = status.st_ctime >= self._started_s
+            # The kernel reports only the low 32 bits of the file's inode number.
+            listeners = {server.inode for server in _unix_servers() if server.file == status.st_ino % 2**32}
+
         # The kernel does not list the sockets of other network namespaces, so an old file counts as foreign.
         if (is_new and self._are_own(listeners)) or OF_THE_MACHINE.match(name):
             return None
-        if lead:
-            return call.connect_to(lead, socket.AF_UNIX)
+        if role_address:
+            return call.connect_to(role_address, socket.AF_UNIX)
         is_allowed = policy.is_recorded or name in policy.may_reach
         if listeners or not is_new:
             self._note(policy.name, name, is_allowed)
@@ -156,12 +183,21 @@ class Connections:
         return bool(inodes) and not self._are_foreign(inodes)
 
     def _are_foreign(self, inodes: set[int]) -> bool:
-        self._own.update(self._owners.find(inodes - self._own))
-        return not inodes <= self._own
+        """Return whether any of these sockets belongs to a process outside the exploration."""
+        self._own_inodes.update(self._owners.find(inodes - self._own_inodes))
+        return not inodes <= self._own_inodes
+
+
+def _tcp_listeners(host: str, port: int) -> set[int]:
+    """Return the inodes of the local sockets that would accept a connection to this address."""
+    listeners = sockets.tcp(sockets.LISTENING, local_port=port)
+    wildcards = ("::",) if ":" in host else WILDCARDS
+    exact_matches = {listener.inode for listener in listeners if listener.local[0] == host}
+    return exact_matches or {listener.inode for listener in listeners if listener.local[0] in wildcards}
 
 
 def _unix_servers() -> list[sockets.Unix]:
-    return [it for it in sockets.unix() if it.listens or it.datagrams]
+    return [sock for sock in sockets.unix() if sock.listens or sock.datagrams]
 
 
 def _source_for(host: str) -> str:

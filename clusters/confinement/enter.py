@@ -38,12 +38,18 @@ _WAIT_KILLABLE = 32
 _NO_NEW_PRIVS = 38
 _SET_PTRACER = 0x59616D61
 _ANY_PTRACER = -1
+# The offsets in `struct seccomp_data`, from which a filter loads. Each argument has 8 bytes.
+_SYSCALL_OFFSET = 0
+_ARCHITECTURE_OFFSET = 4
+_ARGUMENTS_OFFSET = 16
 _LIBC = ctypes.CDLL(None, use_errno=True)
 
 
 def libc(name: str, *arguments: object) -> int:
     """Call a function of the C library. Raises OSError."""
-    result: int = _LIBC[name](*(ctypes.c_long(it) if isinstance(it, int) else it for it in arguments))
+    result: int = _LIBC[name](
+        *(ctypes.c_long(argument) if isinstance(argument, int) else argument for argument in arguments)
+    )
     if result < 0:
         raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
     return result
@@ -52,27 +58,54 @@ def libc(name: str, *arguments: object) -> int:
 def install_filter(held: "list[tuple[int, int | None]]") -> int:
     """Make these system calls wait for a decision, and return the descriptor that reports them. Raises OSError.
 
-    held: each call's number, and the place of its flags if it waits only when they ask for writing
+    held: each call's number, and the index of its flags if it waits only when they ask for writing
     """
-    allow = (_RETURN, 0, 0, _ALLOW)
-    missing = _FAIL | errno.ENOSYS
-    rules = [(call, flags, os.O_WRONLY | os.O_RDWR | os.O_CREAT, _NOTIFY) for call, flags in held]
-    # io_uring and TCP Fast Open connect without `connect`. They fail as on a kernel that has them turned off.
-    rules.append((_IO_URING_SETUP, None, 0, missing))
-    rules += [(*it, _MSG_FASTOPEN, _FAIL | errno.EOPNOTSUPP) for it in ((_SENDTO, 3), (_SENDMSG, 2))]
-    steps = [(_LOAD, 0, 0, 4), (_IF_EQUAL, 1, 0, _ARCHITECTURE), (_RETURN, 0, 0, missing), (_LOAD, 0, 0, 0)]
-    for call, flags, bits, action in rules:
-        then = [(_RETURN, 0, 0, action)]
-        if flags is not None:
-            then = [(_LOAD, 0, 0, 16 + 8 * flags), (_IF_ANY_BIT, 0, 1, bits), *then, allow]
-        steps += [(_IF_EQUAL, 0, len(then), call), *then]
-    code = ctypes.create_string_buffer(b"".join(struct.pack("HBBI", *it) for it in (*steps, allow)))
-    program = struct.pack("HP", len(steps) + 1, ctypes.addressof(code))
+    instructions = _filter_instructions(held)
+    code = ctypes.create_string_buffer(b"".join(struct.pack("HBBI", *fields) for fields in instructions))
+    program = struct.pack("HP", len(instructions), ctypes.addressof(code))  # struct sock_fprog
     libc("prctl", _NO_NEW_PRIVS, 1, 0, 0, 0)
     try:
         return libc("syscall", _SECCOMP, _SET_FILTER, _SPEC_ALLOW | _NEW_LISTENER | _WAIT_KILLABLE, program)
     except OSError:  # before Linux 5.19
         return libc("syscall", _SECCOMP, _SET_FILTER, _SPEC_ALLOW | _NEW_LISTENER, program)
+
+
+def _filter_instructions(held: "list[tuple[int, int | None]]") -> "list[tuple[int, int, int, int]]":
+    """Return the BPF program for `install_filter`.
+
+    An instruction is (opcode, instructions to skip if the test holds, instructions to skip if not, operand).
+    """
+    # A rule is (system call, index of its flags or None, the flags of which it must have any, action).
+    writing_flags = os.O_WRONLY | os.O_RDWR | os.O_CREAT
+    rules = [(syscall, flags_index, writing_flags, _NOTIFY) for syscall, flags_index in held]
+    # io_uring and TCP Fast Open connect without `connect`. They fail as on a kernel that has them turned off.
+    rules += [
+        (_IO_URING_SETUP, None, 0, _FAIL | errno.ENOSYS),
+        (_SENDTO, 3, _MSG_FASTOPEN, _FAIL | errno.EOPNOTSUPP),
+        (_SENDMSG, 2, _MSG_FASTOPEN, _FAIL | errno.EOPNOTSUPP),
+    ]
+
+    allow = (_RETURN, 0, 0, _ALLOW)
+    instructions = [
+        (_LOAD, 0, 0, _ARCHITECTURE_OFFSET),
+        (_IF_EQUAL, 1, 0, _ARCHITECTURE),
+        (_RETURN, 0, 0, _FAIL | errno.ENOSYS),  # Another architecture has other numbers for its calls.
+        (_LOAD, 0, 0, _SYSCALL_OFFSET),
+    ]
+    for syscall, flags_index, flags, action in rules:
+        act = (_RETURN, 0, 0, action)
+        if flags_index is None:
+            branch = [act]
+        else:
+            branch = [
+                (_LOAD, 0, 0, _ARGUMENTS_OFFSET + 8 * flags_index),
+                (_IF_ANY_BIT, 0, 1, flags),
+                act,
+                allow,
+            ]
+        instructions += [(_IF_EQUAL, 0, len(branch), syscall), *branch]
+    instructions.append(allow)
+    return instructions
 
 
 def dial(directory: str) -> socket.socket:
@@ -89,28 +122,39 @@ def dial(directory: str) -> socket.socket:
 def enter(directory: str, policy: str) -> None:
     """Confine this process, which must have one thread. It must then change its directory. Raises OSError."""
     with dial(directory) as warden:
+        # The warden sends the descriptors of the view: Landlock's rules for a copy, or else the view's namespaces.
         warden.send(json.dumps({"policy": policy}).encode())
-        reply, handles, _, _ = socket.recv_fds(warden, MESSAGE_BYTES, 2)
-        how = json.loads(reply)
+        reply, view_fds, _, _ = socket.recv_fds(warden, MESSAGE_BYTES, maxfds=2)
+        plan = json.loads(reply)
         libc("prctl", _NO_NEW_PRIVS, 1, 0, 0, 0)
-        for handle in handles:
-            if how["is_copy"]:
-                libc("syscall", _LANDLOCK_RESTRICT_SELF, handle, 0)
+        for view_fd in view_fds:
+            if plan["is_copy"]:
+                libc("syscall", _LANDLOCK_RESTRICT_SELF, view_fd, 0)
             else:
-                libc("setns", handle, 0)
-            os.close(handle)
-        if how["held"]:
+                libc("setns", view_fd, 0)
+            os.close(view_fd)
+
+        # Install the filter, send its descriptor to the warden, and wait until the warden traces this process.
+        if plan["held"]:
             # Where Yama is active, only ancestors may trace a process without its consent.
             _LIBC.prctl(_SET_PTRACER, ctypes.c_long(_ANY_PTRACER), 0, 0, 0)
-            socket.send_fds(warden, [json.dumps({"policy": policy}).encode()], [install_filter(how["held"])])
+            filter_fd = install_filter(plan["held"])
+            socket.send_fds(warden, [json.dumps({"policy": policy}).encode()], [filter_fd])
             warden.recv(1)
             _LIBC.prctl(_SET_PTRACER, ctypes.c_long(0), 0, 0, 0)
-    for number in (signal.SIGPIPE, signal.SIGXFSZ):  # Python ignores them
-        signal.signal(number, signal.SIG_DFL)
+    for signal_number in (signal.SIGPIPE, signal.SIGXFSZ):  # Python ignores them, but the command must not.
+        signal.signal(signal_number, signal.SIG_DFL)
+
+
+def _original_environment() -> "dict[bytes, bytes]":
+    """Return the environment that this process was started with. Python may have added a locale to os.environ."""
+    with open("/proc/self/environ", "rb") as file:  # noqa: PTH123
+        variables = [variable.partition(b"=") for variable in file.read().split(b"\0") if variable]
+    return {name: value for name, _, value in variables}
 
 
 if __name__ == "__main__":
-    with open("/proc/self/environ", "rb") as file:  # noqa: PTH123  Python may have added a locale to os.environ
-        env = dict(word.partition(b"=")[::2] for word in file.read().split(b"\0") if word)
-    enter(*sys.argv[1:3])
-    os.execvpe(sys.argv[3], sys.argv[3:], env)
+    _, warden_directory, policy_json, *command = sys.argv
+    env = _original_environment()
+    enter(warden_directory, policy_json)
+    os.execvpe(command[0], command, env)

@@ -11,7 +11,7 @@ from pathlib import Path
 
 from crosswind.clusters.machine import scratch
 
-_OF_THE_KERNEL = [Path(it) for it in ("/dev", "/proc", "/sys", "/run")]
+_OF_THE_KERNEL = [Path(path) for path in ("/dev", "/proc", "/sys", "/run")]
 MOST_SEARCHED = 10_000
 
 
@@ -33,39 +33,63 @@ class Folders:
         may_write: Sequence[str],
         sockets: Sequence[str] = (),
     ) -> None:
-        self.sockets = [real(it) for it in sockets]
+        self.sockets = [real(path) for path in sockets]
         self.may_write = [*map(real, may_write), real(scratch.own_directory())]
-        temporary = {real(it) for it in ("/tmp", "/var/tmp", "/dev", "/dev/shm", "/proc")}
-        given = [it for it in map(real, (*projects, *others)) if it.name and os.path.isdir(it)]  # noqa: PTH112
-        given = [it for it in given if not is_within(it, self.may_write)]
-        # An app.toml may lie directly in the home folder or in /tmp, which are too large to search and to copy.
-        wide = {above for it in (*temporary, real("~")) for above in (it, *it.parents)}
-        if real(projects[0]) == real("~") and not any(itertools.islice(walk(real("~")), MOST_SEARCHED, None)):
-            wide -= {real("~")} - temporary
-        self.projects = outermost(it for it in map(real, projects) if it in given and it not in wide)
-        self.private = {it for it in given if it not in temporary or it == real(projects[0])}
+        temporary = {real(path) for path in ("/tmp", "/var/tmp", "/dev", "/dev/shm", "/proc")}
+        main_project = real(projects[0])
+        too_large = _too_large(temporary, main_project)
+
+        given = [path for path in map(real, (*projects, *others)) if path.name and os.path.isdir(path)]  # noqa: PTH112
+        given = [path for path in given if not is_within(path, self.may_write)]
+        self.projects = outermost(
+            path for path in map(real, projects) if path in given and path not in too_large
+        )
+        self.private = {path for path in given if path not in temporary or path == main_project}
+
+        # Projects are searched for links in all their depth, and the other private folders only at their top.
+        listings = (*map(walk, self.projects), *map(entries, self.private - temporary))
+        link_targets = {real(entry.path) for entry in itertools.chain(*listings) if entry.is_symlink()}
         self.linked: set[Path] = set()
-        searched = (*map(walk, self.projects), *map(entries, self.private - temporary))
-        for target in sorted({real(it.path) for found in searched for it in found if it.is_symlink()}):
-            if target in wide or not os.access(target, os.W_OK):
-                continue
-            is_system = is_within(target, _OF_THE_KERNEL) and not target.is_relative_to("/dev/shm")
-            if is_system or is_within(target, self.may_write) or is_within(target, self.projects):
-                continue
-            folder = target if target.is_dir() else target.parent
-            if folder not in wide and (
-                target.is_dir() or (target.is_file() and not os.access(target, os.X_OK))
-            ):
-                self.private.add(folder)
-            elif not is_within(target, self.private):
-                self.linked.add(target)
+        for target in sorted(link_targets):
+            self._protect(target, too_large)
+
         temporary.add(real(tempfile.gettempdir()))
-        self.temporary = [it for it in temporary if it.is_dir() and not is_within(it, self.private)]
+        self.temporary = [path for path in temporary if path.is_dir() and not is_within(path, self.private)]
+
+    def _protect(self, target: Path, too_large: set[Path]) -> None:
+        """Add the target of a link to `private` or `linked`, if a program could change the user's files through it."""
+        if target in too_large or not os.access(target, os.W_OK):
+            return
+        is_system = is_within(target, _OF_THE_KERNEL) and not target.is_relative_to("/dev/shm")
+        if is_system or is_within(target, self.may_write) or is_within(target, self.projects):
+            return
+        folder = target if target.is_dir() else target.parent
+        may_hold_data = target.is_dir() or (target.is_file() and not os.access(target, os.X_OK))
+        if may_hold_data and folder not in too_large:
+            self.private.add(folder)
+        elif not is_within(target, self.private):
+            self.linked.add(target)
 
     def is_writable(self, path: Path) -> bool:
         """Tell whether programs may change the real file at this path."""
         is_protected = is_within(path, self.private | self.linked)
         return is_within(path, self.may_write) or (is_within(path, self.temporary) and not is_protected)
+
+
+def _too_large(temporary: set[Path], main_project: Path) -> set[Path]:
+    """Return the folders that are too large to search and to copy, although an app.toml may lie directly in them.
+
+    These are the temporary folders, the home folder, and all above them. A small home folder may be a project.
+    """
+    home = real("~")
+    folders: set[Path] = set()
+    for folder in (*temporary, home):
+        folders.update([folder, *folder.parents])
+    if main_project == home and home not in temporary:
+        entries_beyond_limit = itertools.islice(walk(home), MOST_SEARCHED, None)
+        if not any(entries_beyond_limit):
+            folders.remove(home)
+    return folders
 
 
 def real(path: str | Path) -> Path:
@@ -78,8 +102,9 @@ def is_within(path: Path, folders: Iterable[Path]) -> bool:
 
 
 def outermost(paths: Iterable[Path]) -> list[Path]:
+    """Return those of the paths that are not inside another one of them, sorted."""
     distinct = set(paths)
-    return sorted(it for it in distinct if distinct.isdisjoint(it.parents))
+    return sorted(path for path in distinct if distinct.isdisjoint(path.parents))
 
 
 def below(tree: Path, path: str | Path) -> Path:
@@ -89,16 +114,19 @@ def below(tree: Path, path: str | Path) -> Path:
 
 def entries(folder: str | Path) -> list[os.DirEntry[str]]:
     """Return what a folder holds, or nothing if it cannot be read."""
-    with contextlib.suppress(OSError), os.scandir(folder) as found:
-        return list(found)
+    with contextlib.suppress(OSError), os.scandir(folder) as iterator:
+        return list(iterator)
     return []
 
 
 def walk(folder: str | Path) -> Iterator[os.DirEntry[str]]:
-    """Yield all that is below a folder, each folder before it is read. Links are not followed."""
+    """Yield all that is below a folder, each folder before it is read.
+
+    Links are not followed, and Crosswind's own temporary folder is not entered.
+    """
     queue = [folder]
-    for each in queue:
-        for entry in entries(each):
+    for current in queue:
+        for entry in entries(current):
             yield entry
             if entry.is_dir(follow_symlinks=False) and entry.name != f"crosswind-{os.getuid()}":
                 queue.append(entry.path)

@@ -29,11 +29,12 @@ def as_owner_of(process: str) -> Iterator[None]:
     with contextlib.ExitStack() as stack:
         if owner.st_uid != 0:
             with contextlib.suppress(OSError):
-                bits = libc("prctl", _GET_SECUREBITS, 0, 0, 0, 0)
-                libc(
-                    "prctl", _SET_SECUREBITS, bits | _NO_SETUID_FIXUP, 0, 0, 0
-                )  # keeps root's access to files
-                stack.callback(libc, "prctl", _SET_SECUREBITS, bits, 0, 0, 0)
-                stack.callback(libc, "setfsgid", libc("setfsgid", owner.st_gid))
-                stack.callback(libc, "setfsuid", libc("setfsuid", owner.st_uid))
+                # With this bit, root keeps its access to files while it has another user's ids.
+                old_bits = libc("prctl", _GET_SECUREBITS, 0, 0, 0, 0)
+                libc("prctl", _SET_SECUREBITS, old_bits | _NO_SETUID_FIXUP, 0, 0, 0)
+                stack.callback(libc, "prctl", _SET_SECUREBITS, old_bits, 0, 0, 0)
+                old_gid = libc("setfsgid", owner.st_gid)
+                stack.callback(libc, "setfsgid", old_gid)
+                old_uid = libc("setfsuid", owner.st_uid)
+                stack.callback(libc, "setfsuid", old_uid)
         yield

@@ -27,11 +27,13 @@ class Mounts:
     def __init__(self) -> None:
         is_local: dict[Path, bool] = {}
         for line in Path("/proc/self/mountinfo").read_bytes().splitlines():
+            # See proc_pid_mountinfo(5). The type follows a "-", and some characters of a path are octal escapes.
             fields = line.split(b" ")
-            name = re.sub(rb"\\([0-7]{3})", lambda code: bytes([int(code[1], 8)]), fields[4])
-            point = Path(os.fsdecode(name))
+            _, _, _, _, escaped_path, options, *_ = fields
+            path = re.sub(rb"\\([0-7]{3})", lambda code: bytes([int(code[1], 8)]), escaped_path)
+            point = Path(os.fsdecode(path))
             kind = os.fsdecode(fields[fields.index(b"-") + 1])
-            is_local[point] = fields[5].startswith(b"rw") and (kind in _LOCAL_KINDS or point == ROOT)
+            is_local[point] = options.startswith(b"rw") and (kind in _LOCAL_KINDS or point == ROOT)
         self.points = set(is_local)
         self.local = {point for point in self.points if is_local[point]}
 
@@ -41,26 +43,29 @@ def writable_folders(mounts: Mounts, handled: Collection[Path]) -> list[Path]:
 
     handled: folders that need no search
     """
-    skipped = {str(it) for it in (*handled, *OF_THE_KERNEL, *(mounts.points - mounts.local))}
-    found: set[str] = set()
+    skipped = {str(path) for path in (*handled, *OF_THE_KERNEL, *(mounts.points - mounts.local))}
+    writable: set[str] = set()
     tops = entries(ROOT)
     for top in tops:
         if top.path in skipped or not top.is_dir(follow_symlinks=False):
             continue
         if os.access(top, os.W_OK):
-            found.add(top.path)
-        elif top.path in ("/usr", "/var"):
+            writable.add(top.path)
+        elif top.path in (
+            "/usr",
+            "/var",
+        ):  # Each folder in these gets a search of its own, later in this loop.
             tops += entries(top.path)
         else:
-            found.update(_search(top.path, skipped))
-    return [it for it in outermost(map(Path, found)) if not is_within(it, handled)]
+            writable.update(_search(top.path, skipped))
+    return [path for path in outermost(map(Path, writable)) if not is_within(path, handled)]
 
 
 def _search(top: str, skipped: Collection[str]) -> Iterator[str]:
     """Yield the writable folders below a read-only one, the nearest first."""
     queue = [top]
     read_count = 0
-    for folder in queue:
+    for folder in queue:  # The queue grows during the loop.
         for entry in entries(folder):
             read_count += 1
             if entry.path in skipped:

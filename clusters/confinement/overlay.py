@@ -45,32 +45,34 @@ _READ_ONLY = 1
 _NO_AUTOMOUNT = 0x800
 _EMPTY_PATH = 0x1000
 _MAKE_READ_ONLY = struct.pack("4Q", _READ_ONLY, 0, 0, 0)
-_MOST_COPIED_BYTES = 2**20
+_MAX_COPIED_BYTES = 2**20
 
 
 def build(folders: Folders, tree: Path) -> list[int]:
     """Move this process into a new view, whose changes go to `tree`. Return its namespaces. Raises OSError."""
     is_admin = os.geteuid() == 0 and namespaces.has("sys_admin")
     namespaces.unshare(namespaces.MOUNTS | (0 if is_admin else namespaces.USERS))
-    handles = [
-        os.open(f"/proc/self/ns/{it}", os.O_RDONLY) for it in (["mnt"] if is_admin else ["user", "mnt"])
-    ]
+    kinds = ["mnt"] if is_admin else ["user", "mnt"]
+    namespace_fds = [os.open(f"/proc/self/ns/{kind}", os.O_RDONLY) for kind in kinds]
     if ROOT in folders.may_write:
-        return handles
+        return namespace_fds
 
-    mounts = {it: _clone(it) for it in (*folders.temporary, *folders.may_write)}
+    # Prepare {path: a detached mount} for all that stays writable: real folders and sockets, and the overlays.
+    mounts = {path: _clone_mount(path) for path in (*folders.temporary, *folders.may_write)}
     kept_sockets = _sockets(folders)
     for path in kept_sockets:
         with contextlib.suppress(OSError):
-            mounts[path] = _clone(path)
+            mounts[path] = _clone_mount(path)
     overlays = _Overlays(folders, tree, kept_sockets)
     for folder in outermost(folders.private):
         overlays.cover(folder)
-        mounts[folder] = _clone(below(tree, folder))
+        mounts[folder] = _clone_mount(below(tree, folder))
     mounts = overlays.cover_machine() | mounts
 
+    # Make everything read-only, and attach those mounts on top, the outer ones first. Linked files in temporary
+    # folders are cloned only now, so that they stay read-only.
     _make_read_only(ROOT)
-    mounts |= {it: _clone(it) for it in folders.linked if is_within(it, folders.temporary)}
+    mounts |= {path: _clone_mount(path) for path in folders.linked if is_within(path, folders.temporary)}
     for path, mount in sorted(mounts.items()):
         try:
             libc("syscall", _MOVE_MOUNT, mount, b"", AT_FDCWD, bytes(path), _FROM_DESCRIPTOR)
@@ -81,7 +83,7 @@ def build(folders: Folders, tree: Path) -> list[int]:
             os.fchdir(mount)
             os.chroot(".")
         os.close(mount)
-    return handles
+    return namespace_fds
 
 
 def _sockets(folders: Folders) -> set[Path]:
@@ -91,10 +93,10 @@ def _sockets(folders: Folders) -> set[Path]:
     """
     paths = set(folders.sockets)
     with contextlib.suppress(OSError):
-        paths.update(real(it.name) for it in sockets.unix() if it.name.startswith("/"))
+        paths.update(real(sock.name) for sock in sockets.unix() if sock.name.startswith("/"))
     # The kernel does not list the sockets of other network namespaces.
     in_run = itertools.islice(walk("/run"), MOST_READ)
-    paths.update(Path(it) for it in in_run if OF_THE_MACHINE.match(it.path))
+    paths.update(Path(entry) for entry in in_run if OF_THE_MACHINE.match(entry.path))
     return {
         path
         for path in paths
@@ -116,6 +118,7 @@ class _Overlays:
         self._mounts = Mounts()
         self._kept_sockets = kept_sockets | self._mounts.points
         self._above_mounts = {above for point in self._mounts.points for above in point.parents}
+        # The real root has all user ids. The root of a user namespace does not.
         self._is_root = Path("/proc/self/uid_map").read_text().split() == ["0", "0", str(2**32 - 1)]
         self._expect_attributes()
         if not self._is_root:
@@ -144,7 +147,7 @@ class _Overlays:
             with contextlib.suppress(OSError):
                 self._copy_foreign(folder, MOST_READ)
                 self.cover(folder)
-                mounts[folder] = _clone(below(self._tree, folder))
+                mounts[folder] = _clone_mount(below(self._tree, folder))
         return mounts
 
     def _cover_file_systems(self) -> dict[Path, int]:
@@ -160,7 +163,7 @@ class _Overlays:
                 if point in self._mounts.local and point not in OF_THE_KERNEL and point.is_dir():
                     upper = self._make_upper(point)
                     self._mount(point, upper)
-                    mounts[point] = _clone(upper)
+                    mounts[point] = _clone_mount(upper)
             if point not in mounts and point != ROOT:
                 with contextlib.suppress(OSError):  # another mount hides it
                     mounts[point] = _clone_read_only(point)
@@ -168,9 +171,9 @@ class _Overlays:
 
     def _make_upper(self, folder: Path) -> Path:
         """Make a folder's place in the tree. Its parents get their modes too, since an outer overlay shows them."""
-        for each in (*reversed(folder.parents), folder):
-            upper = below(self._tree, each)
-            status = each.stat()
+        for ancestor in (*reversed(folder.parents), folder):
+            upper = below(self._tree, ancestor)
+            status = ancestor.stat()
             upper.mkdir(exist_ok=True)
             upper.chmod(status.st_mode | 0o700)
             if self._is_root:
@@ -178,24 +181,32 @@ class _Overlays:
         return upper
 
     def _copy_foreign(self, folder: Path, max_entries: int | None) -> None:
-        """Copy the files of other owners and groups, which an ordinary user's overlay cannot copy when it must."""
-        is_whole = max_entries is None
+        """Copy the files of other owners and groups into the tree in advance.
+
+        An overlay copies a file at its first change, but an ordinary user's overlay cannot do that for such files.
+        max_entries: how many entries to look at. With a limit, only small and writable files are copied
+        """
+        copies_all = max_entries is None
         for entry in itertools.islice(walk(folder), max_entries):
             with contextlib.suppress(PermissionError, FileNotFoundError):
                 status = entry.stat(follow_symlinks=False)
-                is_needed = is_whole or (status.st_size < _MOST_COPIED_BYTES and os.access(entry, os.W_OK))
-                if is_needed and (status.st_uid, status.st_gid) != (os.geteuid(), os.getegid()):
-                    copy = below(self._tree, entry.path)
-                    is_folder = entry.is_dir(follow_symlinks=False)
-                    (copy if is_folder else copy.parent).mkdir(parents=True, exist_ok=True)
-                    if (entry.is_symlink() or entry.is_file()) and not os.path.lexists(copy):
-                        shutil.copy2(entry, copy, follow_symlinks=False)
+                is_needed = copies_all or (status.st_size < _MAX_COPIED_BYTES and os.access(entry, os.W_OK))
+                is_foreign = (status.st_uid, status.st_gid) != (os.geteuid(), os.getegid())
+                if not (is_needed and is_foreign):
+                    continue
+                copy = below(self._tree, entry.path)
+                needed_folder = copy if entry.is_dir(follow_symlinks=False) else copy.parent
+                needed_folder.mkdir(parents=True, exist_ok=True)
+                if (entry.is_symlink() or entry.is_file()) and not os.path.lexists(copy):
+                    shutil.copy2(entry, copy, follow_symlinks=False)
 
     def cover(self, folder: Path) -> None:
+        """Make a private, writable version of a folder appear at its place in the tree. Raises OSError."""
         upper = self._make_upper(folder)
         if folder not in self._above_mounts:
             self._mount(folder, upper)
             return
+
         # An overlay cannot show the mounts below its folder, so each entry is covered by itself.
         is_private = is_within(folder, self._private)
         for entry in entries(folder):
@@ -212,6 +223,7 @@ class _Overlays:
                     copy.unlink()
 
     def _cover_entry(self, entry: os.DirEntry[str], copy: Path) -> None:
+        """Make one entry of a folder appear at `copy`: as an overlay, as a copy, or mounted read-only."""
         path = Path(entry)
         if not (entry.is_symlink() or os.access(path, os.R_OK)):
             return
@@ -219,35 +231,38 @@ class _Overlays:
             self.cover(path)
         elif os.path.lexists(copy) or (_is_socket(entry) and path not in self._kept_sockets):
             return
-        elif entry.is_symlink() or (
-            entry.is_file() and (is_within(path, self._projects) or entry.stat().st_size < _MOST_COPIED_BYTES)
-        ):
+        elif entry.is_symlink() or self._is_worth_copying(entry):
             shutil.copy2(path, copy, follow_symlinks=False)
         else:
             copy.touch()
-            _show(path, copy)
+            _bind_read_only(path, copy)
+
+    def _is_worth_copying(self, entry: os.DirEntry[str]) -> bool:
+        if not entry.is_file():
+            return False
+        return is_within(Path(entry), self._projects) or entry.stat().st_size < _MAX_COPIED_BYTES
 
     def _mount(self, folder: Path, upper: Path) -> None:
+        """Mount an overlay of `folder` on `upper`. If that fails for a folder of no project, show it read-only."""
         work = Path(tempfile.mkdtemp(dir=self._tree.parent))
         layers = {"lowerdir": folder, "upperdir": upper, "workdir": work}
         # Descriptors need no quoting. Without `volatile`, the end of the view would sync the whole disk.
-        opened = {name: os.open(it, os.O_PATH) for name, it in layers.items()}
-        options = [f"{name}=/proc/self/fd/{it}" for name, it in opened.items()]
+        layer_fds = {name: os.open(path, os.O_PATH) for name, path in layers.items()}
+        options = [f"{name}=/proc/self/fd/{descriptor}" for name, descriptor in layer_fds.items()]
         options += ["volatile", "redirect_dir=on" if self._is_root else "userxattr"]
         try:
             namespaces.mount("overlay", upper, options=",".join(options))
-            for entry in walk(
-                work
-            ):  # the kernel makes them without permissions, and nothing could remove them
+            # The kernel creates the work folder's entries without permissions, so nothing could remove them.
+            for entry in walk(work):
                 Path(entry).chmod(0o700)
         except OSError:
             if any(
                 project.is_relative_to(folder) or folder.is_relative_to(project) for project in self._projects
             ):
                 raise
-            _show(folder, upper)
+            _bind_read_only(folder, upper)
         finally:
-            for descriptor in opened.values():
+            for descriptor in layer_fds.values():
                 os.close(descriptor)
 
 
@@ -255,13 +270,14 @@ def _is_socket(entry: os.DirEntry[str]) -> bool:
     return stat.S_ISSOCK(entry.stat(follow_symlinks=False).st_mode)
 
 
-def _clone(path: Path) -> int:
+def _clone_mount(path: Path) -> int:
+    """Return a descriptor of a detached copy of the mounts at this path."""
     return libc("syscall", _OPEN_TREE, AT_FDCWD, bytes(path), _CLONE | _RECURSIVE | _NO_AUTOMOUNT)
 
 
-def _show(path: Path, at: Path) -> None:
-    namespaces.bind(path, at)
-    _make_read_only(at)
+def _bind_read_only(path: Path, target: Path) -> None:
+    namespaces.bind(path, target)
+    _make_read_only(target)
 
 
 def _make_read_only(path: Path) -> None:
@@ -269,7 +285,7 @@ def _make_read_only(path: Path) -> None:
 
 
 def _clone_read_only(path: Path) -> int:
-    mount = _clone(path)
+    mount = _clone_mount(path)
     libc(
         "syscall", _MOUNT_SETATTR, mount, b"", _RECURSIVE | _EMPTY_PATH, _MAKE_READ_ONLY, len(_MAKE_READ_ONLY)
     )

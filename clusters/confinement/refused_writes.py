@@ -9,11 +9,11 @@ import socket
 import sys
 from pathlib import Path
 
-from crosswind.clusters.confinement.calls import BIND, MKDIRS, WRITES, Call
+from crosswind.clusters.confinement.calls import BIND, MKDIRS, WRITES, HeldCall
 from crosswind.clusters.confinement.folders import Folders
 
-# {a system call that writes: the place of its flags, if it has any}
-WATCHED = {BIND: None} | {number: places.flags for number, places in (WRITES | MKDIRS).items()}
+# {a system call that writes: the index of its flags, if it has any}
+WATCHED = {BIND: None} | {number: indices.flags for number, indices in (WRITES | MKDIRS).items()}
 
 
 class RefusedWrites:
@@ -24,7 +24,7 @@ class RefusedWrites:
         self._log = log
         self._noted: set[Path] = set()
 
-    def inspect(self, call: Call, program: str) -> None:
+    def inspect(self, call: HeldCall, program: str) -> None:
         """Note one of the `WATCHED` calls if Landlock will refuse it."""
         with contextlib.suppress(OSError):  # the call fails for another reason
             path = _target(call)
@@ -45,16 +45,17 @@ class RefusedWrites:
                 log.write(json.dumps([program, str(path)]) + "\n")
 
 
-def _target(call: Call) -> Path | None:
+def _target(call: HeldCall) -> Path | None:
     """Return the real path that a call writes, or None if it binds a socket that has no file."""
     if call.number == BIND:
-        address = call.read(1, max(0, min(call.integer(2), 128)))
+        address = call.socket_address()
+        family = int.from_bytes(address[:2], sys.byteorder)
         name = address[2:].partition(b"\0")[0]
-        if int.from_bytes(address[:2], sys.byteorder) != socket.AF_UNIX or not name:
+        if family != socket.AF_UNIX or not name:
             return None
         path = call.absolute(os.fsdecode(name))
-        return call.find(path.parent)[0] / path.name
-    places = MKDIRS.get(call.number) or WRITES[call.number]
-    path = call.file(places, follows=False)
-    is_open = places.flags is not None
-    return call.find(path)[0] if is_open and path.is_symlink() else path
+        return call.resolve(path.parent) / path.name
+    indices = MKDIRS.get(call.number) or WRITES[call.number]
+    path = call.file(indices, follows=False)
+    is_open = indices.flags is not None  # Of these calls, only `open` has flags, and only it follows a link.
+    return call.resolve(path) if is_open and path.is_symlink() else path

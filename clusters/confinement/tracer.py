@@ -27,7 +27,7 @@ _EVENT_STOP = 128
 _ALL_THREADS = 0x40000000
 _ERESTARTSYS = -512
 _ERESTARTNOINTR = -513
-# The registers of x86-64: how many there are, and the places of a system call's result and number.
+# The registers of x86-64: how many there are, and the indices of a system call's result and number.
 _REGISTERS = 27
 _RESULT = 10
 _NUMBER = 15
@@ -46,22 +46,30 @@ def resume_all(held: Collection[int]) -> Iterator[tuple[int, int]]:
     """
     events = []
     with contextlib.suppress(ChildProcessError):
-        while (event := os.waitpid(-1, os.WNOHANG | _ALL_THREADS))[0]:
-            events.append(event)
+        while True:
+            pid, status = os.waitpid(-1, os.WNOHANG | _ALL_THREADS)
+            if pid == 0:
+                break
+            events.append((pid, status))
+
     for pid, status in events:
         if not os.WIFSTOPPED(status):
             yield pid, os.waitstatus_to_exitcode(status)
             continue
-        number = os.WSTOPSIG(status)
-        reason = status >> 16
+        signal_number = os.WSTOPSIG(status)
+        ptrace_event = status >> 16
         with contextlib.suppress(ProcessLookupError):  # it was killed meanwhile
-            if not reason:
+            if not ptrace_event:  # A signal is about to be delivered. Pass it on.
                 _repeat_interrupted(pid, held)
-            is_paused = reason == _EVENT_STOP and number != signal.SIGTRAP
-            libc("ptrace", _LISTEN if is_paused else _CONT, pid, 0, 0 if reason else number)
+                libc("ptrace", _CONT, pid, 0, signal_number)
+            elif ptrace_event == _EVENT_STOP and signal_number != signal.SIGTRAP:
+                libc("ptrace", _LISTEN, pid, 0, 0)  # The process was paused, as by SIGSTOP, and must stay so.
+            else:
+                libc("ptrace", _CONT, pid, 0, 0)
 
 
 def _repeat_interrupted(pid: int, held: Collection[int]) -> None:
+    """If a signal has interrupted a held call of this thread, make the kernel repeat the call afterwards."""
     if os.uname().machine == "x86_64":
         registers = (ctypes.c_long * _REGISTERS)()
         libc("ptrace", _GETREGS, pid, 0, registers)

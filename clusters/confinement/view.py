@@ -31,9 +31,8 @@ class View:
         self.tree = tree
         self.root = root
         self.is_copy = root == tree
-        self._project = re.compile(
-            rf"(?<![\w.-])(?:{'|'.join(map(re.escape, projects)) or '(?!)'})(?![\w.-])"
-        )
+        alternatives = "|".join(map(re.escape, projects)) or "(?!)"  # "(?!)" matches nothing.
+        self._project = re.compile(rf"(?<![\w.-])(?:{alternatives})(?![\w.-])")
         self._versions: dict[str, _Version] = {}
 
     def path(self, path: Path) -> Path:
@@ -42,28 +41,35 @@ class View:
 
     def text(self, text: str) -> str:
         """Return an argument or a setting in which the projects' paths lead into the view."""
-        return self._project.sub(lambda it: str(self.path(Path(it[0]))), text)
+        return self._project.sub(lambda match: str(self.path(Path(match[0]))), text)
 
     def environment(self, env: Mapping[str, str]) -> dict[str, str]:
         """Return an environment whose paths lead into the view."""
         if not self.is_copy:
             return dict(env)
-        homes = [it for it in env if re.fullmatch(r"(XDG_\w+_)?HOME", it) and env[it].startswith("/")]
-        moved = {it: str(self.path(Path(env[it]))) for it in homes} | {
-            "TMPDIR": str(self.tree.with_name("tmp"))
-        }
-        return {name: self.text(it) for name, it in env.items()} | moved
+        view_env = {name: self.text(value) for name, value in env.items()}
+        for name, value in env.items():
+            if re.fullmatch(r"(XDG_\w+_)?HOME", name) and value.startswith("/"):
+                view_env[name] = str(self.path(Path(value)))
+        view_env["TMPDIR"] = str(self.tree.with_name("tmp"))
+        return view_env
 
     def changes(self) -> dict[Path, bool]:
         """Return {file: whether it is new} for what was made, changed or deleted since the last call."""
-        before = self._versions
-        start = len(str(self.tree))
-        now = self._versions = {
-            it.path[start:]: found for it in walk(self.tree) if (found := _version(it.path))
-        }
-        # An overlay also copies a file that is only opened for writing, so a new one is compared with the user's.
-        changed = [it for it in before.keys() | now if now.get(it) != (before.get(it) or _version(it))]
-        return {Path(it): it not in before and not os.path.lexists(it) for it in sorted(changed)}
+        old_versions = self._versions
+        new_versions = {}
+        for entry in walk(self.tree):
+            if version := _version(entry.path):
+                new_versions[entry.path.removeprefix(str(self.tree))] = version
+        self._versions = new_versions
+
+        changes = {}
+        for path in sorted(old_versions.keys() | new_versions.keys()):
+            # An overlay also copies a file that is only opened for writing, so a new one is compared with the user's.
+            old_version = old_versions.get(path) or _version(path)
+            if new_versions.get(path) != old_version:
+                changes[Path(path)] = path not in old_versions and not os.path.lexists(path)
+        return changes
 
 
 def _version(path: str) -> _Version:
@@ -72,8 +78,7 @@ def _version(path: str) -> _Version:
         status = os.lstat(path)
         if not stat.S_ISDIR(status.st_mode):
             return status.st_mode, status.st_size, status.st_mtime_ns
-        if any(it.endswith(".overlay.opaque") for it in os.listxattr(path)) and os.path.lexists(
-            real_path(path)
-        ):
+        is_made_anew = any(name.endswith(".overlay.opaque") for name in os.listxattr(path))
+        if is_made_anew and os.path.lexists(real_path(path)):
             return (status.st_ino,)
     return ()

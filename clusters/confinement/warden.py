@@ -23,7 +23,7 @@ from pathlib import Path
 from typing import NoReturn
 
 from crosswind.clusters.confinement import copies, enter, overlay, tracer
-from crosswind.clusters.confinement.calls import AT_SYMLINK_NOFOLLOW, CHANGES, RENAMED, WRITES, Call
+from crosswind.clusters.confinement.calls import AT_SYMLINK_NOFOLLOW, CHANGES, RENAMED, WRITES, HeldCall
 from crosswind.clusters.confinement.connections import Connections, Policy
 from crosswind.clusters.confinement.folders import Folders, entries, walk
 from crosswind.clusters.confinement.identity import as_owner_of
@@ -35,12 +35,16 @@ from crosswind.clusters.proxies.socket_watch import sockets
 
 WRITTEN = "written"
 _SET_CHILD_SUBREAPER = 36
+# The value of SO_PEERCRED: pid, uid, gid.
+_PEER_CREDENTIALS = struct.Struct("3i")
 
 
 class Warden:
     """Serves the requests of client.py and enter.py.
 
     lacks: {"overlay", "landlock" or "seccomp": why this machine does not offer it}
+    root:  the path at which the view's root folder can be read
+    users: the path of the view's user namespace, or "" if it has none
     """
 
     def __init__(
@@ -55,56 +59,73 @@ class Warden:
         self._noted = set[str]()
         self._poll = select.poll()
         self._handlers = dict[int, Callable[[int], object]]()
-        self._commands: dict[int, socket.socket] = {}
-        self._held: set[int] = set()
+        self._command_clients: dict[
+            int, socket.socket
+        ] = {}  # {pid of a command: the client that waits for its exit code}
+        self._held_syscalls: set[int] = set()
         self._owner = os.getppid()
         self.lacks = dict[str, str]()
-        self._try("seccomp", _probe)
-        self.root = tree = directory / TREE
+        self._try_in_child("seccomp", _probe)
+
+        # Build the view from overlays if that is possible, and otherwise from copies.
+        tree = directory / TREE
+        self.root = tree
         self.users = ""
-        self._handles = self._try("overlay", lambda: [*overlay.build(folders, tree), os.open("/", os.O_PATH)])
-        if self._handles:
-            self.root = Path(f"/proc/{os.getpid()}/fd/{self._handles.pop()}")
-            self.users = f"/proc/{os.getpid()}/fd/{self._handles[0]}" if self._handles[1:] else ""
+        overlay_fds = self._try_in_child(
+            "overlay", lambda: [*overlay.build(folders, tree), os.open("/", os.O_PATH)]
+        )
+        if overlay_fds:
+            *namespace_fds, root_fd = overlay_fds
+            self._view_fds = namespace_fds
+            self.root = Path(f"/proc/{os.getpid()}/fd/{root_fd}")
+            if len(namespace_fds) > 1:  # A user namespace comes before the mount namespace.
+                self.users = f"/proc/{os.getpid()}/fd/{namespace_fds[0]}"
         else:
-            _empty(directory)
+            _remove_contents(directory)
             copies.Copier(folders, tree).copy()
             (directory / "tmp").mkdir()
-            self._handles = self._try("landlock", lambda: [copies.ruleset(folders)])
+            self._view_fds = self._try_in_child("landlock", lambda: [copies.ruleset(folders)])
+
         listener = socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         with contextlib.chdir(directory):
             listener.bind(enter.SOCKET)
         listener.listen()
         self._watch(listener.fileno(), partial(self._accept, listener))
 
-    def _try(self, ability: str, make: Callable[[], list[int]]) -> list[int]:
+    def _try_in_child(self, ability: str, make: Callable[[], list[int]]) -> list[int]:
         """Return the descriptors that `make` opens in a child process. If it fails, note the ability as lacking."""
-        ours, theirs = socket.socketpair()
+        parent_socket, child_socket = socket.socketpair()
         child = os.fork()
         if child == 0:
             try:
-                socket.send_fds(theirs, [b"."], make())
+                socket.send_fds(child_socket, [b"."], make())
             except OSError as error:
-                theirs.send(str(error.strerror).encode())
+                child_socket.send(str(error.strerror).encode())
             finally:
                 os._exit(0)
-        theirs.close()
-        with ours:
-            reason, handles, _, _ = socket.recv_fds(ours, 1024, 3)
+        child_socket.close()
+        with parent_socket:
+            reason, descriptors, _, _ = socket.recv_fds(parent_socket, bufsize=1024, maxfds=3)
         os.waitpid(child, 0)
-        if not handles:
+        if not descriptors:
             self.lacks[ability] = reason.decode() or "the attempt was ended"
-        return handles
+        return descriptors
 
     def serve(self) -> None:
         """Handle events until standard input has a byte or ends."""
         enter.libc("prctl", _SET_CHILD_SUBREAPER, 1, 0, 0, 0)
         # A handler for SIGCHLD would interrupt the warden's own system calls.
         signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGCHLD])
-        signals = enter.libc("signalfd", -1, struct.pack("Q120x", 1 << signal.SIGCHLD - 1), 0)
-        self._watch(signals, partial(self._resume, signals))
-        self._poll.register(0, select.POLLIN)
-        while 0 not in (ready := dict(self._poll.poll())):
+        signal_set = struct.pack("Q120x", 1 << (signal.SIGCHLD - 1))
+        signals = enter.libc("signalfd", -1, signal_set, 0)
+        self._watch(signals, partial(self._handle_children, signals))
+
+        stdin = 0
+        self._poll.register(stdin, select.POLLIN)
+        while True:
+            ready = dict(self._poll.poll())
+            if stdin in ready:
+                return
             for descriptor, events in ready.items():
                 self._handlers[descriptor](events)
 
@@ -113,48 +134,61 @@ class Warden:
         self._poll.register(descriptor, select.POLLIN)
 
     def _accept(self, listener: socket.socket, events: int) -> None:
-        peer = listener.accept()[0]
-        self._watch(peer.fileno(), partial(self._hear, peer))
+        peer, _ = listener.accept()
+        self._watch(peer.fileno(), partial(self._read_request, peer))
 
-    def _hear(self, peer: socket.socket, events: int) -> None:
+    def _read_request(self, peer: socket.socket, events: int) -> None:
+        """Answer a client's request. If the client has hung up instead, kill its command."""
         with contextlib.suppress(ConnectionError):
-            message, handles, _, _ = socket.recv_fds(peer, enter.MESSAGE_BYTES, 3)
+            message, descriptors, _, _ = socket.recv_fds(peer, enter.MESSAGE_BYTES, maxfds=3)
             if message:
-                self._answer(peer, json.loads(message), handles)
+                self._answer(peer, json.loads(message), descriptors)
                 return
-        for pid in [pid for pid, it in self._commands.items() if it is peer]:
+        for pid in [pid for pid, client in self._command_clients.items() if client is peer]:
             process_tree.send(process_tree.family([pid]), signal.SIGKILL)
         self._poll.unregister(peer)
         peer.close()
 
-    def _answer(self, peer: socket.socket, request: Facts, handles: list[int]) -> None:
+    def _answer(self, peer: socket.socket, request: Facts, descriptors: list[int]) -> None:
         """Start a command, adopt a process that has installed its filter, or tell one how to enter."""
         policy = Policy(**json.loads(request["policy"]))
-        is_copy = "overlay" in self.lacks
-        if "command" in request:
+        if "command" in request:  # The descriptors are the command's standard streams.
             pid = os.fork()
             if pid == 0:
-                self._execute(request, handles)
-            self._commands[pid] = peer
-            for handle in handles:
-                os.close(handle)
-        elif handles:
-            self._watch(handles[0], partial(self._decide, handles[0], policy))
-            tracer.trace(struct.unpack("i8x", peer.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 12))[0])
+                self._execute(request, descriptors)
+            self._command_clients[pid] = peer
+            for descriptor in descriptors:
+                os.close(descriptor)
+        elif descriptors:
+            filter_fd = descriptors[0]
+            self._watch(filter_fd, partial(self._answer_call, filter_fd, policy))
+            credentials = peer.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _PEER_CREDENTIALS.size)
+            peer_pid, _, _ = _PEER_CREDENTIALS.unpack(credentials)
+            tracer.trace(peer_pid)
             peer.send(b".")
         else:
-            held: dict[int, int | None] = dict.fromkeys(
-                [enter.CONNECT, *(CHANGES if is_copy and policy.has_view else ())]
-            )
-            if policy.notes_writes:
-                held |= {number: it.flags for number, it in WRITES.items()}
-            if is_copy and policy.has_view and self._handles:
-                held |= WATCHED
-            self._held.update(held)
-            how = {"is_copy": is_copy, "held": [] if "seccomp" in self.lacks else list(held.items())}
-            socket.send_fds(peer, [json.dumps(how).encode()], self._handles if policy.has_view else [])
+            held = self._syscalls_to_hold(policy)
+            self._held_syscalls.update(held)
+            plan = {
+                "is_copy": "overlay" in self.lacks,
+                "held": [] if "seccomp" in self.lacks else list(held.items()),
+            }
+            socket.send_fds(peer, [json.dumps(plan).encode()], self._view_fds if policy.has_view else [])
+
+    def _syscalls_to_hold(self, policy: Policy) -> dict[int, int | None]:
+        """Return {system call that must wait for the warden: the index of its flags, if those decide}."""
+        runs_in_copy = "overlay" in self.lacks and policy.has_view
+        held: dict[int, int | None] = {enter.CONNECT: None}
+        if runs_in_copy:
+            held |= dict.fromkeys(CHANGES)
+        if policy.notes_writes:
+            held |= {number: indices.flags for number, indices in WRITES.items()}
+        if runs_in_copy and self._view_fds:  # Landlock is active.
+            held |= WATCHED
+        return held
 
     def _execute(self, request: Facts, streams: list[int]) -> NoReturn:
+        """Confine this forked child, and replace it with the requested command."""
         try:
             os.setsid()
             for number, stream in enumerate(streams):
@@ -169,21 +203,23 @@ class Warden:
         finally:
             os._exit(127)
 
-    def _resume(self, signals: int, events: int) -> None:
+    def _handle_children(self, signals: int, events: int) -> None:
+        """Resume the traced threads after SIGCHLD, and report the exit codes of the commands that have ended."""
         os.read(signals, 4096)
-        for pid, code in tracer.resume_all(self._held):
-            if peer := self._commands.pop(pid, None):
-                process_tree.send([-pid], signal.SIGKILL)
+        for pid, code in tracer.resume_all(self._held_syscalls):
+            if peer := self._command_clients.pop(pid, None):
+                process_tree.send([-pid], signal.SIGKILL)  # the command's process group
                 with contextlib.suppress(OSError):
                     peer.send(b"%d" % code)
 
-    def _decide(self, reports: int, policy: Policy, events: int) -> None:
-        if events & select.POLLHUP:
+    def _answer_call(self, reports: int, policy: Policy, events: int) -> None:
+        """Answer the next call that a seccomp filter reports."""
+        if events & select.POLLHUP:  # All processes with this filter have ended.
             self._poll.unregister(reports)
             os.close(reports)
         elif events & select.POLLIN:
             with contextlib.suppress(FileNotFoundError):  # the caller was interrupted or killed
-                call = Call(reports)
+                call = HeldCall(reports)
                 try:
                     with as_owner_of(call.caller):
                         error = self._decision(call, policy)
@@ -193,26 +229,37 @@ class Warden:
                     error = errno.EINVAL
                 call.answer(error)
 
-    def _decision(self, call: Call, policy: Policy) -> int | None:
-        if call.number in WATCHED and "overlay" in self.lacks and self._handles:
+    def _decision(self, call: HeldCall, policy: Policy) -> int | None:
+        """Return None to let a held call go on, 0 if it is done, or the errno with which it fails."""
+        # Writes are only noted here. The view or Landlock keeps them from the user's files.
+        uses_landlock = "overlay" in self.lacks and self._view_fds
+        if call.number in WATCHED and uses_landlock:
             self._refused_writes.inspect(call, policy.name)
             if not (policy.notes_writes and call.number in WRITES):
                 return None
-        if places := WRITES.get(call.number):
-            with contextlib.suppress(OSError), (self._directory / WRITTEN).open("ab") as log:
-                for each in filter(None, (places, RENAMED.get(call.number))):
-                    log.write(os.fsencode(real_path(str(call.file(each, follows=False)))) + b"\0")
+        if call.number in WRITES:
+            self._log_written_paths(call)
             return None
-        if places := CHANGES.get(call.number):
-            flags = 0 if places.flags is None else call.integer(places.flags)
-            path = call.file(places, follows=not flags & AT_SYMLINK_NOFOLLOW)
+
+        # Landlock lets these calls pass, so the warden refuses them itself.
+        if indices := CHANGES.get(call.number):
+            flags = 0 if indices.flags is None else call.integer(indices.flags)
+            path = call.file(indices, follows=not flags & AT_SYMLINK_NOFOLLOW)
             if self._folders.is_writable(path) or not os.path.lexists(path):
                 return None
             self._refused_writes.note(path, policy.name)
             return errno.EACCES
         return self._connections.decide(call, policy)
 
+    def _log_written_paths(self, call: HeldCall) -> None:
+        """Append the path that a call writes to the log WRITTEN, and for a rename also the old path."""
+        with contextlib.suppress(OSError), (self._directory / WRITTEN).open("ab") as log:
+            for indices in filter(None, (WRITES[call.number], RENAMED.get(call.number))):
+                path = real_path(str(call.file(indices, follows=False)))
+                log.write(os.fsencode(path) + b"\0")
+
     def _members(self) -> set[int]:
+        """Return the processes of the exploration: its owner and the descendants, without the strangers' trees."""
         members = {self._owner}
         for pid, parent in process_tree.descendants(self._owner).items():
             if parent in members and pid not in self._strangers:
@@ -229,8 +276,11 @@ class Warden:
 
 def _probe() -> list[int]:
     """Try all that deciding a connection needs. Raises OSError."""
-    if enter.CONNECT < 0 or [int(it) for it in os.uname().release.split(".")[:2] if it.isdigit()] < [5, 9]:
+    linux_version = [int(part) for part in os.uname().release.split(".")[:2] if part.isdigit()]
+    if enter.CONNECT < 0 or linux_version < [5, 9]:
         raise OSError(errno.ENOSYS, "it needs Linux 5.9 on x86-64 or ARM64")
+
+    # The warden must be able to list sockets, and to read the memory of a child.
     sockets.tcp(sockets.LISTENING)
     child = os.fork()
     if child == 0:
@@ -240,6 +290,7 @@ def _probe() -> list[int]:
     finally:
         os.kill(child, signal.SIGKILL)
         os.waitpid(child, 0)
+
     try:
         return [enter.install_filter([])]
     except OSError as error:
@@ -253,7 +304,7 @@ def _probe() -> list[int]:
         ) from None
 
 
-def _empty(directory: Path) -> None:
+def _remove_contents(directory: Path) -> None:
     """Remove the folders in a directory, also read-only ones. TemporaryDirectory would chmod through their links."""
     for entry in walk(directory):
         if entry.is_dir(follow_symlinks=False):
@@ -274,7 +325,7 @@ def main(plan: Facts) -> None:
             warden.serve()
         finally:
             process_tree.send(process_tree.descendants(os.getpid()), signal.SIGKILL)
-            _empty(directory)
+            _remove_contents(directory)
 
 
 if __name__ == "__main__":
