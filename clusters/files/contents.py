@@ -15,15 +15,19 @@ class Contents:
     """An unnamed temporary file, which stays usable in any root folder and ends with its process."""
 
     def __init__(self) -> None:
-        self._file, self._size = tempfile.TemporaryFile(), 0  # noqa: SIM115
-        self._blocks: dict[bytes, tuple[int, int]] = {}
-        self._contents: dict[str, list[bytes]] = {}
+        self._file = tempfile.TemporaryFile()  # noqa: SIM115
+        self._size = 0
+        self._blocks: dict[
+            bytes, tuple[int, int]
+        ] = {}  # {hash of a block: (its length, its offset in the file)}
+        self._contents: dict[str, list[bytes]] = {}  # {digest of a content: the hashes of its blocks}
 
     def add(self, file: IO[bytes]) -> str:
         """Keep what a file holds, and return its digest."""
         keys = []
         while block := file.read(_BLOCK_BYTES):
-            keys.append(key := hashlib.sha256(block).digest())
+            key = hashlib.sha256(block).digest()
+            keys.append(key)
             if key not in self._blocks:
                 self._blocks[key] = len(block), self._size
                 self._size += self._file.write(block)
@@ -32,11 +36,12 @@ class Contents:
         return digest
 
     def size(self, digest: str) -> int:
-        return sum(self._blocks[it][0] for it in self._contents[digest])
+        blocks = (self._blocks[key] for key in self._contents[digest])
+        return sum(length for length, _ in blocks)
 
     def blocks(self, digest: str) -> Iterator[bytes]:
         self._file.flush()
-        return (os.pread(self._file.fileno(), *self._blocks[it]) for it in self._contents[digest])
+        return (os.pread(self._file.fileno(), *self._blocks[key]) for key in self._contents[digest])
 
     def read(self, digest: str) -> bytes:
         return b"".join(self.blocks(digest))

@@ -29,14 +29,14 @@ class FolderModes:
     def look(self, path: str, upper: str, lowers: Sequence[str]) -> None:
         """Read a path's mode again, if it is a folder."""
         self.changed.pop(path, None)
-        now = _mode(upper + path)
-        if now is None:
+        current_mode = _mode(upper + path)
+        if current_mode is None:
             return
         if path not in self._first:
             modes = (_mode(lower + path) for lower in lowers)
             self._first[path] = next((mode for mode in modes if mode is not None), None)
-        if self._first[path] not in (None, now):
-            self.changed[path] = now
+        if self._first[path] not in (None, current_mode):
+            self.changed[path] = current_mode
 
 
 def _mode(path: str) -> int | None:

@@ -18,13 +18,15 @@ from typing import Any
 
 from crosswind.clusters.files import databases
 from crosswind.clusters.files.contents import Contents
-from crosswind.clusters.files.tree import Place, Tree, Version
+from crosswind.clusters.files.tree import Layers, Tree, Version
 from crosswind.clusters.machine import namespaces, process_tree
 
-_MOST_TEXT_BYTES = 2**23
+_MAX_TEXT_BYTES = 2**23
 
 
 class Keeper:
+    """The trees whose files are tracked, by name. Each public method handles one kind of request."""
+
     def __init__(self) -> None:
         self._contents = Contents()
         self._trees = dict[str, Tree]()
@@ -35,25 +37,25 @@ class Keeper:
         descriptor = None if root == tree else os.open(root, os.O_PATH)
         if users:
             namespaces.join(users)
-        return self._open(name, Place(tree, [""], descriptor))
+        return self._open(name, Layers(tree, [""], descriptor))
 
     def open_volume(self, name: str, pid: int, source: str) -> bool:
         """Track a volume of the container with this pid. source: its folder as the engine sees it"""
         descriptor = os.open(self._engine_root(pid) + source, os.O_PATH)
-        return self._open(name, Place(f"/proc/self/fd/{descriptor}", (), descriptor))
+        return self._open(name, Layers(f"/proc/self/fd/{descriptor}", (), descriptor))
 
     def open_container(self, name: str, pid: int, layers: Mapping[str, str]) -> bool:
         """Track a container's own layer. layers: the engine's account of them, which containerd does not give"""
         root = os.open(f"/proc/{pid}/root", os.O_PATH)
         mounts = Path(f"/proc/{pid}/mountinfo").read_text()
-        found = re.search(r"(?m)^(?:\S+ ){4}/ .* overlay .*lowerdir=([^,]+),upperdir=([^,]+)", mounts)
-        if not found:
+        root_mount = re.search(r"(?m)^(?:\S+ ){4}/ .* overlay .*lowerdir=([^,]+),upperdir=([^,]+)", mounts)
+        if not root_mount:
             raise OSError("the engine does not use overlays")
         engine = self._engine_root(pid)
-        lowers = [engine + it for it in layers.get("LowerDir", found[1]).split(":")]
-        for lower in lowers:
+        lowers = [engine + folder for folder in layers.get("LowerDir", root_mount[1]).split(":")]
+        for lower in lowers:  # Fail now if a layer cannot be reached.
             Path(lower).stat()
-        return self._open(name, Place(engine + layers.get("UpperDir", found[2]), lowers, root))
+        return self._open(name, Layers(engine + layers.get("UpperDir", root_mount[2]), lowers, root))
 
     def _engine_root(self, pid: int) -> str:
         """Return the root folder of a container's parent process, which has the engine's paths."""
@@ -62,11 +64,11 @@ class Keeper:
             self._engine = f"/proc/self/fd/{root}"
         return self._engine
 
-    def _open(self, name: str, place: Place) -> bool:
+    def _open(self, name: str, location: Layers) -> bool:
         if name in self._trees:
-            self._trees[name].move(place)
+            self._trees[name].move(location)
         else:
-            self._trees[name] = Tree(place, self._contents)
+            self._trees[name] = Tree(location, self._contents)
         return self._trees[name].has_open_files
 
     def look(self, thoroughly: bool) -> tuple[list[object], list[object]]:
@@ -75,18 +77,17 @@ class Keeper:
         gaps = list[object]()
         for name, tree in self._trees.items():
             tree.look(thoroughly=thoroughly)
-            versions = ((path, tree.original(path), now) for path, now in tree.changed.items())
-            changed += [
-                (name, *version)
-                for version in versions
-                if version[1] != version[2] and version[0] not in tree.unreadable
-            ]
+            for path, current in tree.changed.items():
+                original = tree.original(path)
+                if original != current and path not in tree.unreadable:
+                    changed.append((name, path, original, current))
             changed += [(name, *folder) for folder in tree.changed_folders()]
-            gaps += [(name, *it) for it in tree.unreadable.items()]
+            gaps += [(name, path, reason) for path, reason in tree.unreadable.items()]
         return changed, gaps
 
     def restore(self, name: str, wanted: Mapping[str, Any]) -> list[str]:
-        return self._trees[name].restore({path: it and Version(*it) for path, it in wanted.items()})
+        versions = {path: Version(*fields) if fields else None for path, fields in wanted.items()}
+        return self._trees[name].restore(versions)
 
     def old_folder(self, name: str, path: str) -> str:
         return self._trees[name].old_folder(path)
@@ -94,21 +95,24 @@ class Keeper:
     def text(self, digest: str) -> tuple[str | None, int]:
         """Return a content if it is a text, and its size."""
         size = self._contents.size(digest)
-        if size <= _MOST_TEXT_BYTES:
+        if size <= _MAX_TEXT_BYTES:
             with contextlib.suppress(UnicodeError):
                 # A program that has kept its offset over a reset leaves a hole.
                 text = re.sub(r"(?m)^\0+(?=[^\0])", "", self._contents.read(digest).decode())
-                return None if "\0" in text else text, size
+                if "\0" not in text:
+                    return text, size
         return None, size
 
     def tables(self, old: str, new: str) -> list[object]:
-        return list(databases.differences(*(self._contents.read(it) if it else b"" for it in (old, new))))
+        """Return the differences between two databases, given by their digests. "" stands for an empty database."""
+        old_image = self._contents.read(old) if old else b""
+        new_image = self._contents.read(new) if new else b""
+        return list(databases.differences(old_image, new_image))
 
 
 def main() -> None:
-    signal.signal(
-        signal.SIGIO, signal.SIG_IGN
-    )  # it tells that a program wants a file on which we have a lease
+    # This signal tells that a program wants a file on which we have a lease.
+    signal.signal(signal.SIGIO, signal.SIG_IGN)
     keeper = Keeper()
     for line in sys.stdin:
         method, *arguments = json.loads(line)

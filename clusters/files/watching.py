@@ -14,9 +14,10 @@ from crosswind.clusters.confinement.folders import entries
 # Modified, changed in its attributes, closed after writing, moved, created or deleted; and lost events.
 _EVENTS = 0x3CE
 _OVERFLOW = 0x4000
+# watch, mask, cookie, length of the name; the name follows
 _EVENT = struct.Struct("iIII")
-# A folder with so few entries is searched each time, which also finds writes through mmap.
-_FEW = 200
+# A folder with fewer entries than this is searched each time, which also finds writes through mmap.
+_FEW_ENTRIES = 200
 
 
 class Watcher:
@@ -24,44 +25,54 @@ class Watcher:
 
     def __init__(self, folder: str) -> None:
         self._folder = folder
-        self._watched = dict[int, str]()
-        self._size = 0
-        self._events = -1
-        self._is_blind = False
+        self._folders_by_watch = dict[int, str]()
+        self._entry_count = 0
+        self._inotify_fd = -1
+        self._is_blind = False  # whether some folder could not be watched
         with contextlib.suppress(OSError):
-            self._events = libc("inotify_init1", os.O_NONBLOCK)
+            self._inotify_fd = libc("inotify_init1", os.O_NONBLOCK)
 
     def changed(self, *, thoroughly: bool) -> tuple[set[str], bool]:
         """Return the paths to look at, and whether they are all that exist."""
         paths = set()
         for watch, mask, name in self._read():
-            thoroughly |= bool(mask & _OVERFLOW)
-            if name and watch in self._watched:
-                paths.add(f"{self._watched[watch]}/{name}")
-        if thoroughly or self._is_blind or self._size < _FEW:
+            if mask & _OVERFLOW:
+                thoroughly = True
+            if name and watch in self._folders_by_watch:
+                paths.add(f"{self._folders_by_watch[watch]}/{name}")
+        if thoroughly or self._is_blind or self._entry_count < _FEW_ENTRIES:
             paths = set(self._search(""))
-            self._size = len(paths)
+            self._entry_count = len(paths)
             return paths, True
-        folders = [it for it in paths if (path := Path(self._folder + it)).is_dir() and not path.is_symlink()]
-        return paths.union(*(self._search(it, only_new=True) for it in folders)), False
+
+        # A new folder has no watch yet, so its content must be searched.
+        for path in list(paths):
+            full_path = Path(self._folder + path)
+            if full_path.is_dir() and not full_path.is_symlink():
+                paths.update(self._search(path, only_new=True))
+        return paths, False
 
     def _read(self) -> Iterator[tuple[int, int, str]]:
         with contextlib.suppress(OSError):  # there are no more
-            while events := os.read(self._events, 2**16):
-                at = 0
-                while at < len(events):
-                    watch, mask, _, size = _EVENT.unpack_from(events, at)
-                    at += _EVENT.size + size
-                    yield watch, mask, os.fsdecode(events[at - size : at].rstrip(b"\0"))
+            while events := os.read(self._inotify_fd, 2**16):
+                offset = 0
+                while offset < len(events):
+                    watch, mask, _, name_bytes = _EVENT.unpack_from(events, offset)
+                    name_start = offset + _EVENT.size
+                    offset = name_start + name_bytes
+                    yield watch, mask, os.fsdecode(events[name_start:offset].rstrip(b"\0"))
 
     def _search(self, top: str, *, only_new: bool = False) -> Iterator[str]:
+        """Yield the paths below `top`, and watch each folder. With `only_new`, skip the folders that are watched."""
         queue = [top]
-        for folder in queue:
+        for folder in queue:  # The queue grows during the loop.
             try:
-                watch = libc("inotify_add_watch", self._events, os.fsencode(self._folder + folder), _EVENTS)
-                if only_new and self._watched.get(watch) == folder:
+                watch = libc(
+                    "inotify_add_watch", self._inotify_fd, os.fsencode(self._folder + folder), _EVENTS
+                )
+                if only_new and self._folders_by_watch.get(watch) == folder:
                     continue
-                self._watched[watch] = folder
+                self._folders_by_watch[watch] = folder
             except (FileNotFoundError, PermissionError):
                 continue
             except OSError:  # the user's watches are used up

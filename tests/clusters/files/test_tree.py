@@ -7,7 +7,7 @@ from contextlib import closing
 import pytest
 
 from crosswind.clusters.files.contents import Contents
-from crosswind.clusters.files.tree import Place, Tree
+from crosswind.clusters.files.tree import Layers, Tree
 
 
 @pytest.fixture
@@ -18,7 +18,7 @@ def app(tmp_path):
 
 @pytest.fixture
 def track(app):
-    return lambda: Tree(Place(str(app)), Contents())
+    return lambda: Tree(Layers(str(app)), Contents())
 
 
 def reset(tree):
