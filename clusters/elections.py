@@ -19,8 +19,12 @@ async def elected(
     """
 
     async def elected_now() -> tuple[str, int] | None:
-        said = await statuses()
-        leaders = [(int(status["term"]), node) for node, status in said.items() if status["role"] == "leader"]
+        statuses_by_node = await statuses()
+        leaders = [
+            (int(status["term"]), node)
+            for node, status in statuses_by_node.items()
+            if status["role"] == "leader"
+        ]
         term, node = max(leaders, default=(0, ""))
         return (node, term) if term > after_term else None
 

@@ -42,12 +42,14 @@ class Relays:
         self._callers = {end.addresses[0]: name for name, end in ends.items()}
         self._connections: set[Connection] = set()
         self.direct = {
-            node: {name: self._open_direct(node, port) for name, port in of.items()}
-            for node, of in ports.items()
+            node: {name: self._open_direct(node, port) for name, port in node_ports.items()}
+            for node, node_ports in ports.items()
         }
+        if not taps:
+            return
         try:
-            for node, of in ports.items() if taps else ():
-                self._open(node, set(of.values()))
+            for node, node_ports in ports.items():
+                self._open(node, set(node_ports.values()))
         except OSError as error:
             raise ClusterError(
                 f"exchanges between hosts cannot be watched ({error}); use the proxies, or try"
@@ -64,14 +66,16 @@ class Relays:
     def _open(self, node: str, ports: set[int]) -> None:
         namespaces.join(self._ends[node].namespace)
         host = self._ends[node].addresses[0]
-        relays = dict(zip(ports, (port for port in RELAY_PORTS if port not in ports), strict=False))
-        for port, relay in relays.items():
-            listener = listen((host, relay))
+        free_ports = (port for port in RELAY_PORTS if port not in ports)
+        relays = dict(zip(ports, free_ports, strict=False))  # {server's port: its relay's port}
+        for port, relay_port in relays.items():
+            listener = listen((host, relay_port))
             asyncio.get_running_loop().add_reader(listener, self._accept, listener, node, (host, port))
         if relays:
             redirect(relays, self._callers)
 
     def _accept(self, listener: socket.socket, node: str, server: Address) -> None:
+        """Accept a connection for a node, and relay it to the node's server."""
         caller = accept(listener)
         if caller is None:
             return
@@ -80,9 +84,12 @@ class Relays:
         except OSError:  # it was reset
             caller.close()
             return
+
         prepare(caller)
-        pair = self._callers.get(address, address), node
-        link = Link(*pair, 0.0, Random(0), http2=False)
+        pair = (self._callers.get(address, address), node)
+        link = Link(
+            *pair, 0.0, Random(0), http2=False
+        )  # It has no delay and no faults. Those act on the packets.
         connection = Connection(
             caller,
             server,

@@ -42,8 +42,10 @@ RELAY_PORT = RELAY_PORTS[0]
 _HTTPS_PORT = 443
 # From linux/netfilter_ipv4.h.
 _SO_ORIGINAL_DST = 80
-# A program has finished its start when so many looks in a row find it waiting.
-_IDLE_LOOKS = 6
+# family, port, address, padding
+_SOCKADDR_IN = struct.Struct("!2xH4s8x")
+# A program has finished its start when this many samples in a row find it waiting.
+_IDLE_SAMPLES = 6
 _IDLE_PAUSE_S = 0.015
 
 
@@ -75,29 +77,37 @@ class SideSupervisor(Supervisor):
         self._loop = asyncio.get_running_loop()
         self._holders = holders
         self._nodes = nodes
-        self._own = os.open("/proc/self/ns/net", os.O_RDONLY)
-        self._owners = {address: name for name, it in holders.items() for address in it["addresses"]}
+        self._own_namespace_fd = os.open("/proc/self/ns/net", os.O_RDONLY)
+        self._owners: dict[str, str] = {}  # {address: its container}
+        for name, holder in holders.items():
+            self._owners |= dict.fromkeys(holder["addresses"], name)
+
+        # The links between the containers, and the watch for calls that bypass them.
         taps = self._open_taps(self._crash, links["seed"], naming=True)
         self._network = self._routes = Routes([CLIENT, *nodes], taps=taps, **links)
         self._routes.seen_within_s = 0.0  # a script causes its traffic only after a fault has begun
-        self._exits = {name: list(map(tuple, it["exits"])) for name, it in holders.items()}
+        self._exits = {name: list(map(tuple, holder["exits"])) for name, holder in holders.items()}
         self._escapes = Escapes(
             self._owners,
             Harmless(harmless, {name: {} for name in holders}),
             self._exits,
             (lambda *call: self._tell({"refused": call})) if tells_refusals else None,
         )
+
         self._tls = unwrapping.context_of(certificate) if certificate else None
         self._unwrapping: set[asyncio.Task[None]] = set()
         self._tunnel = Tunnel(lambda *message: self._tell({"tunnel": message}))
-        self._loopback = socket.create_server(("127.0.0.1", 0))
+        self._loopback = socket.create_server(("127.0.0.1", 0))  # It serves to make pairs of TCP sockets.
         self._pids: dict[str, int] = {}
-        self._starting: dict[str, list[Callable[[], None]]] = {}
-        self._called: dict[str, int] = {}
+        self._starting: dict[
+            str, list[Callable[[], None]]
+        ] = {}  # {a starting node: its connections that wait}
+        self._called: dict[str, int] = {}  # {node: the port at which it was last called}
         self._callers: set[str] = set()
+
         try:
             for name in holders:
-                with self._within(name):
+                with self._in_network_of(name):
                     self._open_relay(name, is_new=is_new)
         except OSError as error:
             raise ClusterError(
@@ -112,63 +122,76 @@ class SideSupervisor(Supervisor):
             https = listen(("0.0.0.0", _HTTPS_PORT))  # the rules lead only open ports to the relay
             self._loop.add_reader(https, self._accept, https, name)
         if is_new:
-            redirect({EVERY_PORT: RELAY_PORT}, [it for it in self._owners if ":" not in it])
-            enclose([*((it, None) for it in self._owners), *self._exits[name]])
+            ipv4_addresses = [address for address in self._owners if ":" not in address]
+            redirect({EVERY_PORT: RELAY_PORT}, ipv4_addresses)
+            containers = [(address, None) for address in self._owners]  # None stands for all ports.
+            enclose([*containers, *self._exits[name]])
         events = self._escapes.watch(name)
         self._loop.add_reader(events, self._escapes.hear, events, name, name in self._nodes)
 
     @contextlib.contextmanager
-    def _within(self, name: str) -> Iterator[None]:
+    def _in_network_of(self, name: str) -> Iterator[None]:
         """Enter a container's network namespace for a `with` block, so that new sockets are created there."""
         namespaces.join(f"/proc/{self._holders[name]['pid']}/ns/net")
         try:
             yield
         finally:
-            namespaces.join(f"/proc/self/fd/{self._own}")
+            namespaces.join(f"/proc/self/fd/{self._own_namespace_fd}")
 
     def _socket_in(self, name: str) -> socket.socket:
-        with self._within(name):
+        with self._in_network_of(name):
             return socket.socket()
 
     # Connections.
 
     def _accept(self, listener: socket.socket, node: str) -> None:
+        """Accept a connection that was redirected to a container's relay, and pass it on to its real destination."""
         caller = accept(listener)
         if caller is None:
             return
         try:
             address = caller.getpeername()[0]
-            port, host = struct.unpack("!2xH4s8x", caller.getsockopt(socket.SOL_IP, _SO_ORIGINAL_DST, 16))
+            original_destination = caller.getsockopt(socket.SOL_IP, _SO_ORIGINAL_DST, _SOCKADDR_IN.size)
         except OSError:  # it was reset
-            port = RELAY_PORT
-        if port == RELAY_PORT:  # else the relay would dial itself without end
             caller.close()
             return
-        source = self._owners.get(address, "")
-        if port == _HTTPS_PORT and (ports := self._nodes.get(node, {}).get("stub")):
-            near = socket.create_connection(self._loopback.getsockname())
-            self._unwrapping.add(task := self._loop.create_task(self._unwrap(caller, near, source, node)))
-            task.add_done_callback(self._unwrapping.discard)
-            caller = self._loopback.accept()[0]
-            port = ports[0]
-        self._carry(
-            caller, source, node, (socket.inet_ntoa(host), port), stand_in(address) if source else None
-        )
+        port, packed_host = _SOCKADDR_IN.unpack(original_destination)
+        if port == RELAY_PORT:  # Otherwise the relay would dial itself without end.
+            caller.close()
+            return
 
-    async def _unwrap(self, caller: socket.socket, near: socket.socket, source: str, stub: str) -> None:
+        source = self._owners.get(address, "")
+        stub_ports = self._nodes.get(node, {}).get("stub")
+        if port == _HTTPS_PORT and stub_ports:
+            # A task decrypts the connection into a socket pair, whose other end then calls the stub's HTTP port.
+            plain_socket = socket.create_connection(self._loopback.getsockname())
+            task = self._loop.create_task(self._unwrap(caller, plain_socket, source, node))
+            self._unwrapping.add(task)
+            task.add_done_callback(self._unwrapping.discard)
+            caller, _ = self._loopback.accept()
+            port = stub_ports[0]
+        source_host = stand_in(address) if source else None
+        self._carry(caller, source, node, (socket.inet_ntoa(packed_host), port), source_host)
+
+    async def _unwrap(
+        self, caller: socket.socket, plain_socket: socket.socket, source: str, stub: str
+    ) -> None:
         assert self._tls
         prepare(caller)
-        prepare(near)
-        if not await unwrapping.unwrap(caller, near, self._tls):
-            self._escapes.said[
-                f"{source} refuses the certificate of {stub}; make it trust $SSL_CERT_FILE"
-            ] = None
+        prepare(plain_socket)
+        if not await unwrapping.unwrap(caller, plain_socket, self._tls):
+            problem = f"{source} refuses the certificate of {stub}; make it trust $SSL_CERT_FILE"
+            self._escapes.said[problem] = None  # `said` is an ordered set.
 
     def _carry(
         self, caller: socket.socket, source: str, node: str, server: Address, host: str | None
     ) -> None:
-        for end in self._starting.keys() & {source, node}:  # a crash needs the pid
-            self._starting[end].append(partial(self._carry, caller, source, node, server, host))
+        """Relay a connection from `source` to a node's `server`, calling from the address `host`."""
+        # While one of its ends is starting, the connection waits. A trap could not crash a node without its pid.
+        if starting_ends := self._starting.keys() & {source, node}:
+            self._starting[starting_ends.pop()].append(
+                partial(self._carry, caller, source, node, server, host)
+            )
             return
         if source == CLIENT or source in self._nodes:
             self._called[node] = server[1]
@@ -182,12 +205,15 @@ class SideSupervisor(Supervisor):
 
         Inside the side container, the data passes through a pair of TCP sockets, since a Unix socket cannot be reset.
         """
-        near = socket.create_connection(self._loopback.getsockname())
-        end = self._tunnel.open(number)
-        host = next((it for it in self._holders[node]["addresses"] if ":" not in it), "127.0.0.1")
-        prepare(near)
-        self._carry(self._loopback.accept()[0], "" if direct else CLIENT, node, (host, port), None)
-        await self._loop.create_connection(lambda: end, sock=near)
+        tunnel_socket = socket.create_connection(self._loopback.getsockname())
+        tunnel_end = self._tunnel.open(number)
+        host = next(
+            (address for address in self._holders[node]["addresses"] if ":" not in address), "127.0.0.1"
+        )
+        prepare(tunnel_socket)
+        caller, _ = self._loopback.accept()
+        self._carry(caller, "" if direct else CLIENT, node, (host, port), None)
+        await self._loop.create_connection(lambda: tunnel_end, sock=tunnel_socket)
 
     async def tunnel(self, number: int, event: Event, data: str) -> None:
         self._tunnel.hear(number, event, data)
@@ -248,19 +274,23 @@ class SideSupervisor(Supervisor):
 
     async def listening(self, name: str) -> Facts:
         """Return {"ports": the ports on which a container listens for other containers}."""
-        with self._within(name):
-            bound = [it.local for it in sockets.tcp(sockets.LISTENING)]
+        with self._in_network_of(name):
+            addresses = [listener.local for listener in sockets.tcp(sockets.LISTENING)]
         return {
-            "ports": sorted({port for host, port in bound if not ip_address(host).is_loopback} - {RELAY_PORT})
+            "ports": sorted(
+                {port for host, port in addresses if not ip_address(host).is_loopback} - {RELAY_PORT}
+            )
         }
 
     async def is_idle(self, name: str) -> Facts:
         """Return {"idle": bool}. A node is idle if it is not using the CPU and not waiting for an SQL reply."""
         with contextlib.closing(Threads(self._pids[name])) as threads:
-            for _ in range(_IDLE_LOOKS):
-                asked = [tap.asked for tap in self._taps.open if tap.link[0] == name and tap.asked]
-                waits = any(it.protocol in ("postgres", "mysql") and not it.outcome for it in asked)
-                if waits or not threads.activity(()):
+            for _ in range(_IDLE_SAMPLES):
+                requests = [tap.asked for tap in self._taps.open if tap.link[0] == name and tap.asked]
+                waits_for_sql = any(
+                    request.protocol in ("postgres", "mysql") and not request.outcome for request in requests
+                )
+                if waits_for_sql or not threads.activity(()):  # `activity` is true only if all threads wait.
                     return {"idle": False}
                 await asyncio.sleep(_IDLE_PAUSE_S)
         return {"idle": True}
@@ -277,8 +307,8 @@ class SideSupervisor(Supervisor):
         The test's addresses and its pid mean nothing in the side container.
         """
         for name in self._nodes.keys() - self._lock_waits.keys():
-            likely = self._called.get(name) or min((await self.listening(name))["ports"], default=0)
-            port, user, password = self._nodes[name]["login"] or (likely, "", "")
+            likely_port = self._called.get(name) or min((await self.listening(name))["ports"], default=0)
+            port, user, password = self._nodes[name]["login"] or (likely_port, "", "")
             self._lock_waits[name] = LockWaits(
                 ("127.0.0.1", port), user, password, partial(self._socket_in, name)
             )

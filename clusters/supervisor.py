@@ -65,17 +65,20 @@ class Supervisor(Tapping, ProcessVerbs):
 
         Result: {"block", "grpc" and "http": {node: "ip:port"}, "links": [[source, destination, "ip:port"]]}.
         """
-        taken = lease(nodes, _pairs(dials), stores)
-        self._lock_fd = taken.lock_fd
-        self._store_block = taken.number if stores else None
-        self._processes = Processes(lambda facts: self._tell({"exit": facts}), [taken.lock_fd])
-        delays = {(a, b): delay_s for a, b, delay_s in delays_s}
-        self._network = Network(taken, taken.book.grpc, delays, seed)
+        block = lease(nodes, _pairs(dials), stores)
+        self._lock_fd = block.lock_fd
+        self._store_block = block.number if stores else None
+        self._processes = Processes(lambda event: self._tell({"exit": event}), [block.lock_fd])
+        delays = {(source, destination): delay_s for source, destination, delay_s in delays_s}
+        self._network = Network(block, block.book.grpc, delays, seed)
         return {
-            "block": taken.number,
-            "grpc": {node: _text(address) for node, address in taken.book.grpc.items()},
-            "http": {node: _text(address) for node, address in taken.book.http.items()},
-            "links": [[a, b, _text(address)] for (a, b), address in taken.book.links.items()],
+            "block": block.number,
+            "grpc": {node: _text(address) for node, address in block.book.grpc.items()},
+            "http": {node: _text(address) for node, address in block.book.http.items()},
+            "links": [
+                [source, destination, _text(address)]
+                for (source, destination), address in block.book.links.items()
+            ],
         }
 
     async def open_doors(
@@ -102,15 +105,15 @@ class Supervisor(Tapping, ProcessVerbs):
         external, anonymous, binds_all: see Doors
         Return {"real": addresses, "public": addresses}, where addresses is {node: {port name: "ip:port"}}.
         """
-        by_node = any(isinstance(of, dict) for of in ports.values())
-        of_nodes = {node: ports.get(node, {}) if by_node else ports for node in nodes}
-        allowed = Harmless(harmless, of_nodes)
+        is_by_node = any(isinstance(value, dict) for value in ports.values())
+        ports_by_node = {node: ports.get(node, {}) if is_by_node else ports for node in nodes}
+        allowed = Harmless(harmless, ports_by_node)
         taps = self._open_taps(self._crash, seed, naming=scripted)
 
-        def make(block: int) -> Doors:
+        def open_in_block(block: int) -> Doors:
             return Doors(
                 block,
-                of_nodes,
+                ports_by_node,
                 self._members,
                 allowed,
                 delay_s=delay_s,
@@ -122,8 +125,8 @@ class Supervisor(Tapping, ProcessVerbs):
                 binds_all=binds_all,
             )
 
-        self._lock_fd, doors = lease_doors(make)
-        self._processes = Processes(lambda facts: self._tell({"exit": facts}), [self._lock_fd])
+        self._lock_fd, doors = lease_doors(open_in_block)
+        self._processes = Processes(lambda event: self._tell({"exit": event}), [self._lock_fd])
         self._network = doors
         if scripted:
             doors.seen_within_s = 0.0
@@ -131,7 +134,7 @@ class Supervisor(Tapping, ProcessVerbs):
 
     async def open_processes(self) -> dict[str, Any]:
         """Prepare to run nodes without opening any links in this process."""
-        self._processes = Processes(lambda facts: self._tell({"exit": facts}), [])
+        self._processes = Processes(lambda event: self._tell({"exit": event}), [])
         return {}
 
     async def open_relays(
@@ -156,16 +159,19 @@ class Supervisor(Tapping, ProcessVerbs):
         from crosswind.clusters.proxies.lock_waits import LockWaits
         from crosswind.clusters.proxies.threads import Threads
 
-        threads = self._threads = Threads(*self._roots(pid))
+        threads = Threads(*self._roots(pid))
+        self._threads = threads
 
         def activity(left_out: Collection[str]) -> object:
-            skipped = [root for root, name in self._groups().items() if name in left_out]
-            return None if self.network.is_carrying() else threads.activity(skipped)
+            """Return the result of Threads.activity without these nodes, or None while data is in transit."""
+            skipped_roots = [root for root, name in self._groups().items() if name in left_out]
+            return None if self.network.is_carrying() else threads.activity(skipped_roots)
 
         for node, (host, port) in servers.items():
             self._lock_waits.setdefault(node, LockWaits((host, port)))
         self.network.skip_delays(skips=True)
-        self._gate = self._taps.gate = Gate(self._taps, workers, self._lock_waits, activity)
+        self._gate = Gate(self._taps, workers, self._lock_waits, activity)
+        self._taps.gate = self._gate
 
     async def advance(
         self, number: int | list[int] | None, keep_reply: bool, wait_s: float
@@ -179,7 +185,8 @@ class Supervisor(Tapping, ProcessVerbs):
         armed:  whether a fault is still waiting for the exchange that triggers it
         pushes: the result of Pushes.report
         """
-        for step in [number] if isinstance(number, int) else number or ():
+        step_numbers = [number] if isinstance(number, int) else number
+        for step in step_numbers or ():
             self._gate.release(step, keep_reply=keep_reply)
         is_quiet = await self._gate.rest(wait_s, 0.5)
         steps = self._gate.report()
@@ -206,7 +213,7 @@ class Supervisor(Tapping, ProcessVerbs):
         return {"since": self._taps.logged}
 
     def _crash(self, name: str) -> None:
-        if self._taps.gate:  # the requests of a node that starts again are no actor's
+        if self._taps.gate:  # Stop holding requests, because those of a restarting node belong to no actor.
             asyncio.get_running_loop().call_soon(self._taps.lift_gate)
         self._kill_now(name)
 
@@ -310,23 +317,25 @@ def _text(address: tuple[str, int]) -> str:
 
 
 async def main(project: str | None) -> None:
+    """Serve the harness, and then remove what it has left behind. `project` is its Compose project, if any."""
     check_limits()
     harness = os.getppid()
     serving = asyncio.create_task(serve(*await pipe.standard_streams()))
     pipe.cancel_on_error(serving)
     loop = asyncio.get_running_loop()
-    for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
-        loop.add_signal_handler(number, serving.cancel)
+    for signal_number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
+        loop.add_signal_handler(signal_number, serving.cancel)
     await asyncio.wait([serving])
     if serving.cancelled():
         return
-    os.chdir("/")  # what works in a directory that was left behind is killed
-    in_order = serving.result()
-    if project and not in_order:
-        # At the same time, since a killed `up` may take a while.
+
+    os.chdir("/")  # `scratch.clear` kills the processes that work in a directory that was left behind.
+    said_goodbye = serving.result()
+    if project and not said_goodbye:
+        # Clear the directories meanwhile, since the removal of the project may have to wait for a killed `up`.
         Thread(target=scratch.clear, args=(scratch.UNMOUNTED_WITHIN_S, harness)).start()
         remove_after_kill(project)
-    scratch.clear(0.0 if in_order else scratch.UNMOUNTED_WITHIN_S, harness)
+    scratch.clear(0.0 if said_goodbye else scratch.UNMOUNTED_WITHIN_S, harness)
 
 
 if __name__ == "__main__":

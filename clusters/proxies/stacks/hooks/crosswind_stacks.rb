@@ -15,8 +15,8 @@ module CrosswindStacks
     thread = id == Process.pid ? Thread.main : Thread.list.find { |each| each.native_thread_id == id }
     frames = thread&.backtrace_locations || []
     # A method written in C has its caller's line. The last frame with that line has the caller's name too.
-    frames.chunk { |at| [at.absolute_path || at.path, at.lineno] }.each do |place, same|
-      client.puts [*place, same.last.base_label].join("\t")
+    frames.chunk { |frame| [frame.absolute_path || frame.path, frame.lineno] }.each do |location, group|
+      client.puts [*location, group.last.base_label].join("\t")
     end
   rescue StandardError
     nil

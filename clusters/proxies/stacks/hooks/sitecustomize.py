@@ -18,13 +18,14 @@ from typing import Any
 
 # How many of the innermost frames may have the socket, and how many attributes may lead to it.
 _FRAMES = 3
-_STEPS = 3
+_ATTRIBUTE_HOPS = 3
 
 
 def listen() -> None:
     """Answer questions in a thread, unless this process does so already."""
     listener = socket(AF_UNIX)
     try:
+        # The name fills the whole address of a Unix socket.
         listener.bind(f"\0crosswind-stacks-{os.getpid()}".ljust(108, "-"))
         listener.listen()
         listener.settimeout(None)
@@ -38,7 +39,9 @@ def _serve(listener: Any) -> None:
         caller = socket(fileno=listener._accept()[0])
         with contextlib.closing(caller), contextlib.suppress(Exception):
             thread, descriptor = map(int, caller.recv(256).split()[:2])
-            for frame in _sender(thread, descriptor) if descriptor else ():
+            if not descriptor:
+                continue
+            for frame in _sender(thread, descriptor):
                 code = frame.f_code
                 file = code.co_filename if "<" in code.co_filename else os.path.realpath(code.co_filename)
                 caller.sendall(os.fsencode(f"{file}\t{frame.f_lineno or 0}\t{code.co_name}\n"))
@@ -48,29 +51,44 @@ def _sender(thread: int, descriptor: int) -> list[FrameType]:
     """Return the frames of the thread, or else of the task or greenlet whose innermost call has the socket."""
     import threading
 
-    running = sys._current_frames()
-    threads = {it.native_id: it.ident for it in threading.enumerate()}
-    threads[os.getpid()] = threading.main_thread().ident  # after a fork, it still reports its parent's id
-    if waiting := running.get(threads.get(thread) or 0):
-        return _callers(waiting)
-    kinds = {"asyncio": "Task", "greenlet": "greenlet"}
-    task, greenlet = (getattr(sys.modules.get(module), name, ()) for module, name in kinds.items())
-    units = [it for it in gc.get_objects() if issubclass(type(it), (task, greenlet))]
+    thread_frames = sys._current_frames()
+    idents = {each.native_id: each.ident for each in threading.enumerate()}
+    idents[os.getpid()] = threading.main_thread().ident  # after a fork, it still reports its parent's id
+    if waiting_frame := thread_frames.get(idents.get(thread) or 0):
+        return _callers(waiting_frame)
+
+    # No thread is known to wait. Collect the stacks of all tasks and greenlets, without importing their modules.
+    # The empty tuple stands for a class of which nothing is an instance.
+    task_class: Any = getattr(sys.modules.get("asyncio"), "Task", ())
+    greenlet_class: Any = getattr(sys.modules.get("greenlet"), "greenlet", ())
+    waiters = [value for value in gc.get_objects() if issubclass(type(value), (task_class, greenlet_class))]
     stacks = {
-        unit: _awaits(unit.get_coro()) if isinstance(unit, task) else _callers(unit.gr_frame)
-        for unit in units
+        waiter: _awaiting_frames(waiter.get_coro())
+        if isinstance(waiter, task_class)
+        else _callers(waiter.gr_frame)
+        for waiter in waiters
     }
     # A thread counts only within the modules that block on a socket. Elsewhere it may just have the connection.
-    blocking = ("socket", "ssl", "redis", "psycopg")
-    for ident, frame in running.items():
-        if frame.f_globals.get("__name__", "").partition(".")[0] in blocking:
+    blocking_packages = ("socket", "ssl", "redis", "psycopg")
+    for ident, frame in thread_frames.items():
+        if frame.f_globals.get("__name__", "").partition(".")[0] in blocking_packages:
             stacks[ident] = _callers(frame)
-    distances = {unit: near for unit, frames in stacks.items() if (near := _distance(frames, descriptor))}
-    found = [it for it in distances if distances[it] == min(distances.values())]
+
+    # The sender is the one that is nearest to the socket. If several are equally near, the answer is empty.
+    distances = {waiter: _distance(stack, descriptor) for waiter, stack in stacks.items()}
+    nearest = min((distance for distance in distances.values() if distance), default=None)
+    candidates = [waiter for waiter, distance in distances.items() if distance == nearest]
+
+    # `wait_for` and `gather` run a call in a task of its own, so add the frames of the tasks that wait for it.
     frames = []
-    while len(found) == 1:  # `wait_for` and `gather` run a call in a task of its own
-        frames += stacks.pop(found[0])
-        found = [it for it in stacks if isinstance(it, task) and _waits_for(it, stacks[it], found[0])]
+    while len(candidates) == 1:
+        child = candidates[0]
+        frames += stacks.pop(child)
+        candidates = [
+            waiter
+            for waiter, stack in stacks.items()
+            if isinstance(waiter, task_class) and _waits_for(waiter, stack, child)
+        ]
     return frames
 
 
@@ -82,43 +100,52 @@ def _callers(frame: FrameType | None) -> list[FrameType]:
     return frames
 
 
-def _awaits(step: Any) -> list[FrameType]:
+def _awaiting_frames(step: Any) -> list[FrameType]:
     """Return the frames of a suspended coroutine, the innermost first."""
     if type(step).__name__ in ("coroutine_wrapper", "async_generator_asend", "async_generator_athrow"):
         step = gc.get_referents(step)[0]
+    # A coroutine, an async generator and a generator have different names for their frame and for what they await.
     for kind, awaited in (("cr", "cr_await"), ("ag", "ag_await"), ("gi", "gi_yieldfrom")):
         inner = getattr(step, awaited, None)
         if inner is not None:
             frame = getattr(step, f"{kind}_frame")
-            return [*_awaits(inner), frame] if frame and frame.f_lasti > 0 else _awaits(inner)
+            return (
+                [*_awaiting_frames(inner), frame] if frame and frame.f_lasti > 0 else _awaiting_frames(inner)
+            )
     return []
 
 
 def _waits_for(task: Any, frames: list[FrameType], child: object) -> bool:
     awaited = [task._fut_waiter, *getattr(task._fut_waiter, "_children", ())]
     awaited += [frame.f_locals.get("fut") for frame in frames[:1] if frame.f_code.co_name == "wait_for"]
-    return any(it is child for it in awaited)
+    return any(future is child for future in awaited)
 
 
 def _distance(frames: list[FrameType], descriptor: int) -> int:
     """Return how many frames and attributes lie between a wait and the socket, or 0 if it is not near."""
     if frames and frames[0].f_code.co_name in ("sleep", "acquire"):
         return 0
-    values: list[Any] = []
-    for distance in range(_FRAMES + _STEPS - 1):
-        values = list(_attributes(values))
-        for frame in frames[:_FRAMES][distance : distance + 1]:
-            values += [frame.f_locals.get(name) for name in ("self", "sock")]
-            if frame.f_locals.get("fileno") == descriptor:
-                return distance + 1
-        if any(_descriptor(it) == descriptor for it in values):
-            return distance + 1
+    # Each round follows one more attribute from the objects so far, and adds the objects of the next outer frame.
+    objects: list[Any] = []
+    near_frames = frames[:_FRAMES]
+    for distance in range(1, _FRAMES + _ATTRIBUTE_HOPS):
+        objects = list(_attributes(objects))
+        if distance <= len(near_frames):
+            variables = near_frames[distance - 1].f_locals
+            objects += [variables.get("self"), variables.get("sock")]
+            if variables.get("fileno") == descriptor:
+                return distance
+        if any(_descriptor(value) == descriptor for value in objects):
+            return distance
     return 0
 
 
 def _attributes(owners: list[Any]) -> Iterator[object]:
+    """Yield those attributes of the objects that may lead to a socket."""
     for owner in owners:
-        for name in ("_sock", "_transport", "_connection", "pgconn") if owner is not None else ():
+        if owner is None:
+            continue
+        for name in ("_sock", "_transport", "_connection", "pgconn"):
             with contextlib.suppress(Exception):
                 yield object.__getattribute__(owner, name)
 
@@ -137,8 +164,8 @@ def _descriptor(value: Any) -> object:
 if __name__ == "sitecustomize":
     listen()
     os.register_at_fork(after_in_child=listen)
-    # This file hides the user's own of the same name.
-    sys.path[:] = [it for it in sys.path if it != __file__.rpartition("/")[0]]
+    # This file hides the user's own of the same name, so import that one now.
+    sys.path[:] = [folder for folder in sys.path if folder != __file__.rpartition("/")[0]]
     _own = sys.modules.pop(__name__)
     with contextlib.suppress(ImportError):
         __import__(__name__)

@@ -11,12 +11,12 @@ const writes = new Map();
 let isTracing = false;
 
 function trace(kind) {
-  const made = { kind, cause: traces.get(executionAsyncResource()) };
+  const newTrace = { kind, cause: traces.get(executionAsyncResource()) };
   const limit = Error.stackTraceLimit;
   Error.stackTraceLimit = 50;
-  Error.captureStackTrace(made);
+  Error.captureStackTrace(newTrace);
   Error.stackTraceLimit = limit;
-  return made;
+  return newTrace;
 }
 
 function begin() {
@@ -31,16 +31,16 @@ function begin() {
   const write = net.Socket.prototype.write;
   net.Socket.prototype.write = function (...parts) {
     if (this._handle && !this.server) {
-      const made = Object.assign(trace("socket"), { offset: this.bytesWritten });
-      writes.set(this, [made, ...(writes.get(this) || []).slice(0, 200)]);
-      traces.set(this._handle, made); // the reply to a login or a PREPARE causes the next write
+      const writeTrace = Object.assign(trace("socket"), { offset: this.bytesWritten });
+      writes.set(this, [writeTrace, ...(writes.get(this) || []).slice(0, 200)]);
+      traces.set(this._handle, writeTrace); // the reply to a login or a PREPARE causes the next write
     }
     return write.apply(this, parts);
   };
 }
 
-function framesOf(made) {
-  return [...String(made.stack).matchAll(FRAME)]
+function framesOf({ stack }) {
+  return [...String(stack).matchAll(FRAME)]
     .map(([, name, isUrl, file, line]) => [isUrl ? decodeURIComponent(file) : file, line, name || ""])
     .filter(([file]) => file !== __filename);
 }
@@ -49,29 +49,33 @@ function framesOf(made) {
 // A promise continues the code that awaited it. But a callback may drain a queue, so it stands for only one statement.
 function sender(write) {
   const frames = [];
-  let isAwaited = false, isAfterReply = false;
-  for (let made = write, count = 0; made && count < 100; made = made.cause, count++) {
-    isAwaited = isAwaited || made.kind === "PROMISE";
+  let isAwaited = false;
+  let isAfterReply = false;
+  for (let step = write, count = 0; step && count < 100; step = step.cause, count++) {
+    isAwaited = isAwaited || step.kind === "PROMISE";
     if (!isAwaited) {
-      if (made.isUsed && made !== write) return null;
-      made.isUsed = true;
-      isAfterReply = isAfterReply || (made.kind === "socket" && made !== write);
+      if (step.isUsed && step !== write) return null;
+      step.isUsed = true;
+      isAfterReply = isAfterReply || (step.kind === "socket" && step !== write);
     }
-    frames.push(...framesOf(made));
-    const own = frames.findIndex(([file]) => !file.includes("/node_modules/"));
-    if (own < 0) continue;
-    const called = own ? frames[own - 1][2] : "";
-    return /release/i.test(called) || (isAfterReply && !/query|exec|request/i.test(called)) ? null : frames;
+    frames.push(...framesOf(step));
+    const userIndex = frames.findIndex(([file]) => !file.includes("/node_modules/"));
+    if (userIndex < 0) continue;
+    // A frame is [file, line, name]. This is the name of the library's function that the user's code has called.
+    const calledName = userIndex > 0 ? frames[userIndex - 1][2] : "";
+    const isRelease = /release/i.test(calledName);
+    const isQuery = /query|exec|request/i.test(calledName);
+    return isRelease || (isAfterReply && !isQuery) ? null : frames;
   }
   return frames;
 }
 
 function answer(question) {
   if (!isTracing) begin();
-  const [, , port, sent] = String(question).split(" ").map(Number);
-  const socket = [...writes.keys()].find((it) => !it.destroyed && it.localPort === port);
-  const frames = sender(socket && writes.get(socket).find((it) => it.offset < sent));
-  return frames ? [...new Set(frames.map((it) => it.join("\t")))].join("\n") : "ambiguous";
+  const [, , port, sentBytes] = String(question).split(" ").map(Number);
+  const socket = [...writes.keys()].find((each) => !each.destroyed && each.localPort === port);
+  const frames = sender(socket && writes.get(socket).find((write) => write.offset < sentBytes));
+  return frames ? [...new Set(frames.map((frame) => frame.join("\t")))].join("\n") : "ambiguous";
 }
 
 if (require("worker_threads").isMainThread) {
