@@ -17,5 +17,9 @@ class HelperFailed(ClusterError):
     """Raised if a Crosswind helper process, such as the supervisor, fails with an unexpected error."""
 
 
+class RequestTimedOut(ClusterError):
+    """Raised if a Crosswind helper process does not answer a request in time."""
+
+
 class ClusterFailed(ClusterError):
     """Raised if a running cluster fails, and the cause appears to be neither a fault nor the system under test."""

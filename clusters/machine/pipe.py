@@ -14,7 +14,7 @@ from collections.abc import Awaitable, Callable
 from typing import Any
 
 from crosswind._log import log_command
-from crosswind.clusters.errors import ClusterError, HelperFailed
+from crosswind.clusters.errors import ClusterError, HelperFailed, RequestTimedOut
 
 LINE_BYTES = 2**22
 # The last line of a harness that ends in order.
@@ -74,7 +74,7 @@ class Pipe:
             async with asyncio.timeout(timeout_s):
                 return await answer
         except TimeoutError:
-            raise ClusterError(f"{self._who} did not answer `{verb}` within {timeout_s:g} s") from None
+            raise RequestTimedOut(f"{self._who} did not answer `{verb}` within {timeout_s:g} s") from None
         finally:
             del self._waiting[request_id]
 

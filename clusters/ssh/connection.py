@@ -16,7 +16,7 @@ from pathlib import Path
 from tempfile import TemporaryFile
 from typing import Any
 
-from crosswind.clusters.errors import ClusterError
+from crosswind.clusters.errors import ClusterError, RequestTimedOut
 from crosswind.clusters.facts import Facts
 from crosswind.clusters.machine import host, scratch
 from crosswind.clusters.machine.pipe import LINE_BYTES, Message, Pipe
@@ -198,11 +198,8 @@ class Connection:
             return await self._pipe.ask(verb, timeout_s=timeout_s, **arguments)
         except ClusterError as error:
             if verb == "beat":
-                self._lose(
-                    f"it has not answered for {timeout_s:g} s"
-                    if "did not answer" in str(error)
-                    else str(error)
-                )
+                timed_out = isinstance(error, RequestTimedOut)
+                self._lose(f"it has not answered for {timeout_s:g} s" if timed_out else str(error))
             raise ClusterError(f"{self.name}: {self.lost or error}") from None
 
     async def _keep_beating(self) -> None:
