@@ -80,6 +80,7 @@ def ask(file, request):
 
 # From here on: the system under test. Every node keeps every value with its stamp. A write goes to a
 # majority of the nodes, a read asks a majority for the newest value (Attiya, Bar-Noy and Dolev, 1995).
+# A stamp is [version, a random id that breaks ties], and an entry is [stamp, value].
 
 PEERS = sys.argv[2:]
 MAJORITY = (len(PEERS) + 1) // 2 + 1
@@ -99,18 +100,24 @@ class Connection(socketserver.StreamRequestHandler):
             print(error, file=sys.stderr)
 
     def answer(self, what, key, value=None):
+        """Answer a client's "read" or "write", or another node's "get" or "put" of this node's entry."""
         if what == "get":
             return get(key)
         if what == "put":
             return put(key, value)
-        stamp, newest = max(self.ask_majority(["get", key]), key=lambda found: found[0])
+
+        entries = self.ask_majority(["get", key])
+        stamp, newest = max(entries, key=lambda entry: entry[0])
         if what == "write":
-            stamp = [stamp[0] + 1, uuid.uuid4().hex]
+            version, _ = stamp
+            stamp = [version + 1, uuid.uuid4().hex]
             newest = value
+        # A read stores its value on a majority too, so that no later read returns an older one.
         self.ask_majority(["put", key, [stamp, newest]])
         return newest
 
     def ask_majority(self, request):
+        """Return the answers of a majority of the nodes, with this node's first."""
         answers = [self.answer(*request)]
         for peer in list(PEERS):
             if len(answers) == MAJORITY:
@@ -129,6 +136,7 @@ class Connection(socketserver.StreamRequestHandler):
 
 
 def get(key):
+    """Return this node's entry for a key."""
     try:
         return json.loads(Path(key).read_text())
     except (FileNotFoundError, ValueError):  # the next write replaces a damaged file
@@ -136,6 +144,7 @@ def get(key):
 
 
 def put(key, value):
+    """Store an entry, unless this node has one with a newer stamp."""
     with LOCK:
         if value[0] > get(key)[0]:
             Path(f"{key}.new").write_text(json.dumps(value))

@@ -9,14 +9,14 @@ from celery import Celery
 import crosswind
 
 # Workers that do not talk to each other start sooner and have fewer exchanges.
-ALONE = "--without-mingle --without-gossip --without-heartbeat"
+NO_WORKER_CHATTER = "--without-mingle --without-gossip --without-heartbeat"
 
 
 class Shop(crosswind.System):
     roles = {
         "redis": crosswind.Redis(),
         "worker": crosswind.Program(
-            "celery -b redis://{redis} -A tasks worker -c1 -linfo " + ALONE, ready="ready."
+            "celery -b redis://{redis} -A tasks worker -c1 -linfo " + NO_WORKER_CHATTER, ready="ready."
         ),
     }
 
@@ -29,6 +29,6 @@ def order(app, key):
 
 
 def test_one_lost_reply_loses_a_job():
-    with pytest.raises(AssertionError, match=r"FAIL +lose-reply +worker -> redis: BRPOP -> ok") as found:
+    with pytest.raises(AssertionError, match=r"FAIL +lose-reply +worker -> redis: BRPOP -> ok") as failure:
         crosswind.explore(Shop, order, "lose-reply", fail_fast=True)
-    print(found.value)
+    print(failure.value)

@@ -44,9 +44,11 @@ def pay(app, key):
 
 
 def test_a_retry_charges_twice():
-    with pytest.raises(AssertionError, match=r"FAIL .* COMMIT of INSERT charges .*charged 2 times") as found:
+    with pytest.raises(
+        AssertionError, match=r"FAIL .* COMMIT of INSERT charges .*charged 2 times"
+    ) as failure:
         crosswind.explore(Payments(idempotent=False), pay, "lose-reply")
-    print(found.value)
+    print(failure.value)
 
 
 def test_an_idempotency_key_charges_once():

@@ -15,8 +15,9 @@ async def redeem(request: web.Request) -> web.Response:
     db = await pool.get()
     try:
         async with db.transaction():
-            found = await db.execute("SELECT 1 FROM coupons WHERE code = %s AND NOT used" + LOCK, [code])
-            if is_valid := bool(found.rowcount):
+            unused = await db.execute("SELECT 1 FROM coupons WHERE code = %s AND NOT used" + LOCK, [code])
+            is_valid = bool(unused.rowcount)
+            if is_valid:
                 await db.execute("UPDATE coupons SET used = true WHERE code = %s", [code])
     finally:
         pool.put_nowait(db)

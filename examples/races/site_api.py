@@ -40,9 +40,9 @@ def sign_up(db: psycopg.Connection, name: str) -> object:
 
 class Handler(BaseHTTPRequestHandler):
     def answer(self) -> None:
-        work = {"GET": price, "PUT": raise_price, "POST": sign_up}[self.command]
+        handler = {"GET": price, "PUT": raise_price, "POST": sign_up}[self.command]
         with psycopg.connect(os.environ["DB_URL"], autocommit=True) as db:
-            text = str(work(db, self.path.rpartition("/")[2]))
+            text = str(handler(db, self.path.rpartition("/")[2]))
         self.send_response(200)
         self.end_headers()
         self.wfile.write(text.encode())

@@ -50,9 +50,9 @@ def read_with_a_lock(app, key):
 
 
 def test_the_cache_keeps_an_old_price():
-    with pytest.raises(AssertionError, match="the cache keeps the old price") as found:
+    with pytest.raises(AssertionError, match="the cache keeps the old price") as failure:
         crosswind.explore(Catalogue, read_during_a_change, "race")
-    print(found.value)
+    print(failure.value)
 
 
 def test_a_lock_keeps_the_cache_fresh():

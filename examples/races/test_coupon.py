@@ -27,9 +27,9 @@ def redeem_twice(app, key):
 
 
 def test_a_coupon_works_twice():
-    with pytest.raises(AssertionError, match=r"the answers are \['yes', 'yes'\]") as found:
+    with pytest.raises(AssertionError, match=r"the answers are \['yes', 'yes'\]") as failure:
         crosswind.explore(Shop(locks=False), redeem_twice, "race")
-    print(found.value)
+    print(failure.value)
 
 
 def test_a_locked_coupon_works_once():

@@ -27,9 +27,9 @@ def tag_twice(app, key):
 
 
 def test_get_or_create_makes_two_rows():
-    with pytest.raises(AssertionError, match="the tag has 2 rows") as found:
+    with pytest.raises(AssertionError, match="the tag has 2 rows") as failure:
         crosswind.explore(Blog(unique=False), tag_twice, "race")
-    print(found.value)
+    print(failure.value)
 
 
 def test_a_unique_constraint_leaves_one_row():

@@ -45,9 +45,9 @@ def sign_up_and_then_enqueue(app, key):
 
 
 def test_the_job_runs_before_the_commit():
-    with pytest.raises(AssertionError, match="the job ended with: no such user") as found:
+    with pytest.raises(AssertionError, match="the job ended with: no such user") as failure:
         crosswind.explore(Site, sign_up, "race")
-    print(found.value)
+    print(failure.value)
 
 
 def test_a_job_after_the_commit_finds_its_user():

@@ -31,9 +31,9 @@ def book_twice(app, key):
 
 
 def test_a_seat_is_booked_twice():
-    with pytest.raises(AssertionError, match=r"the answers are \['booked', 'booked'\]") as found:
+    with pytest.raises(AssertionError, match=r"the answers are \['booked', 'booked'\]") as failure:
         crosswind.explore(Theatre(atomic=False), book_twice, "race")
-    print(found.value)
+    print(failure.value)
 
 
 def test_an_atomic_set_books_it_once():

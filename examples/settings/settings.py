@@ -7,17 +7,17 @@ from contextlib import closing
 from pathlib import Path
 
 FILE = Path("setting")
-NEW = Path("setting.tmp")
+TEMPORARY_FILE = Path("setting.tmp")
 
 
 def in_file(value: str | None, *, syncs: bool) -> str:
     if value is not None:
-        with NEW.open("w") as file:
+        with TEMPORARY_FILE.open("w") as file:
             file.write(value)
             if syncs:
                 file.flush()
                 os.fsync(file)  # or the name may reach the disk before the bytes
-        NEW.replace(FILE)
+        TEMPORARY_FILE.replace(FILE)
         if syncs:
             os.fsync(os.open(".", os.O_RDONLY))  # or the old file may come back
     return FILE.read_text()
@@ -33,6 +33,9 @@ def in_sqlite(value: str | None) -> str:
 
 
 if __name__ == "__main__":
-    way = sys.argv[1]
-    new = next(iter(sys.argv[2:]), None)
-    print(in_sqlite(new) if way == "sqlite" else in_file(new, syncs=way == "careful"))
+    mode = sys.argv[1]
+    new_value = sys.argv[2] if len(sys.argv) > 2 else None
+    if mode == "sqlite":
+        print(in_sqlite(new_value))
+    else:
+        print(in_file(new_value, syncs=mode == "careful"))

@@ -8,8 +8,8 @@ import pytest
 import crosswind
 
 
-def settings(way):
-    command = "{python} -S {here}/settings.py " + way
+def settings(mode):
+    command = "{python} -S {here}/settings.py " + mode
     return crosswind.Program(command, setup=command + " old")
 
 
@@ -26,6 +26,6 @@ def test_a_file_replaced_without_fsync_is_lost():
         crosswind.explore(settings("hasty"), save, check=is_old_or_new)
 
 
-@pytest.mark.parametrize("way", ["careful", "sqlite"])
-def test_the_setting_survives_every_crash(way):
-    assert crosswind.explore(settings(way), save, check=is_old_or_new, repeats=20).complete
+@pytest.mark.parametrize("mode", ["careful", "sqlite"])
+def test_the_setting_survives_every_crash(mode):
+    assert crosswind.explore(settings(mode), save, check=is_old_or_new, repeats=20).complete

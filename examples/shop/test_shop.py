@@ -38,7 +38,8 @@ class Shop(crosswind.System):
         def ask(self, method, path):
             self.http.request(method, path)
             answer = self.http.getresponse()
-            if answer.status != 200 or not (body := answer.read()):  # a kill may cut the answer short
+            body = answer.read() if answer.status == 200 else b""
+            if not body:  # a kill may cut the answer short
                 raise ConnectionError(answer.reason)  # the payment may have been made
             return json.loads(body)
 
@@ -55,7 +56,7 @@ class Payments:
         return [("charges", None)]
 
     def check(self, history):
-        """An order is charged once."""
+        """Check that no order is charged twice, and that each paid order is charged."""
         for read in history.final("charges"):
             charged = Counter(read.result)
             for pay in history.all("pay"):
@@ -70,7 +71,9 @@ class HoldWrites:
 
     def inject(self, node, rng):
         with redis.Redis(node.host, node.port) as db:
-            return db.client_pause(rng.randint(50, 200), all=False) and "Redis confirmed the pause"
+            is_paused = db.client_pause(rng.randint(50, 200), all=False)
+        # The text is the evidence that the fault had an effect.
+        return "Redis confirmed the pause" if is_paused else False
 
 
 FAULTS = ["kill:api", "partition", "lose-reply", HoldWrites()]

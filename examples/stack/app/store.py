@@ -46,11 +46,8 @@ def redeem(code: str) -> int:
     if not FIXED and not sql("SELECT 1 FROM coupons WHERE code = %s AND NOT used", code):
         return 409
     use = f"UPDATE coupons SET used = true WHERE code = %s {'AND NOT used' if FIXED else ''} RETURNING code"
-    return (
-        200
-        if sql(f"WITH coupon AS ({use}) INSERT INTO credits (code) SELECT code FROM coupon", code)
-        else 409
-    )
+    credit = f"WITH coupon AS ({use}) INSERT INTO credits (code) SELECT code FROM coupon"
+    return 200 if sql(credit, code) else 409
 
 
 class Handler(BaseHTTPRequestHandler):
@@ -76,12 +73,14 @@ def invoice(item: str) -> None:
 def worker() -> None:
     while True:
         try:
-            if not FIXED and (job := queue.brpop("jobs", 1)):
-                invoice(job[1])
-            # Moving a job to the place where it is leaves it in the queue until it is done.
-            elif FIXED and (item := queue.blmove("jobs", "jobs", 1, "RIGHT", "RIGHT")):
+            if FIXED:
+                # Moving a job to the place where it is leaves it in the queue until it is done.
+                if item := queue.blmove("jobs", "jobs", 1, "RIGHT", "RIGHT"):
+                    invoice(item)
+                    queue.lrem("jobs", 0, item)
+            elif job := queue.brpop("jobs", 1):
+                _queue_name, item = job
                 invoice(item)
-                queue.lrem("jobs", 0, item)
         except (psycopg.OperationalError, redis.RedisError):
             time.sleep(0.1)
 
