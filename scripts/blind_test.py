@@ -30,21 +30,26 @@ def main() -> None:
     seed = SystemRandom().randrange(1_000_000) if options.seed is None else options.seed
     print(f"seed {seed}")
     options.into.mkdir(parents=True)
-    drawn = Random(f"{seed}/blind").sample(list(MUTANTS), options.bugs)
-    key = []
-    for number, name in enumerate(drawn, 1):
+
+    bug_names = Random(f"{seed}/blind").sample(list(MUTANTS), options.bugs)
+    answer_key = []
+    for number, name in enumerate(bug_names, 1):
         with processes(1) as (executor, at_a_time):
-            found = sweep(Campaign(seed, 500, mutant=name), executor, at_a_time).found
-        if not found:
+            failing_runs = sweep(Campaign(seed, 500, mutant=name), executor, at_a_time).found
+        if not failing_runs:
             print(f"{number:02}: not found within 500 seeds")
             continue
-        saved = run_plan(found[0].plan, options.into / "runs").directory
-        path = saved.rename(options.into / f"{number:02}")
+
+        run_directory = run_plan(failing_runs[0].plan, options.into / "runs").directory
+        path = run_directory.rename(options.into / f"{number:02}")
         hide(path / "run.json", name)
         print(write_report(path))
-        key.append(f"{number:02}  {name}: {MUTANTS[name].summary}\n    {found[0].plan.command}\n")
+        answer_key.append(
+            f"{number:02}  {name}: {MUTANTS[name].summary}\n    {failing_runs[0].plan.command}\n"
+        )
+
     shutil.rmtree(options.into / "runs")
-    (options.into / "key.txt").write_text("".join(key), encoding="utf-8")
+    (options.into / "key.txt").write_text("".join(answer_key), encoding="utf-8")
 
 
 def hide(file: Path, name: str) -> None:

@@ -46,14 +46,14 @@ CALLS = 25
 NAMES = [f"{folder}{name}" for folder in ("", "d/", "e/") for name in "abc"]
 BLOCK_BYTES = 4096
 # commit: the journal is written only for a sync. noauto_da_alloc: a rename or truncation saves no data by itself.
-OPTIONS = "loop,noatime,commit=3600,noauto_da_alloc"
+MOUNT_OPTIONS = "loop,noatime,commit=3600,noauto_da_alloc"
 # EXT4_IOC_SHUTDOWN, and EXT4_GOING_FLAGS_NOLOGFLUSH: not even the journal is written.
 SHUTDOWN = 0x8004587D
 NO_LOG_FLUSH = 2
-MEMORY = Path("/dev/shm")
+MEMORY_FOLDER = Path("/dev/shm")
 
 SAME = "left the same files, byte for byte"
-MORE = "left the same, but for bytes that ext4 had kept although they were never synced"
+EXT4_KEPT_MORE = "left the same, but for bytes that ext4 had kept although they were never synced"
 DIFFERENT = "left something else"
 
 
@@ -83,10 +83,12 @@ class Ext4:
         _run("umount", str(self.path))
 
     def _mount(self) -> None:
-        _run("mount", "-o", OPTIONS, str(self._image), str(self.path))
+        _run("mount", "-o", MOUNT_OPTIONS, str(self._image), str(self.path))
 
 
 class Call(NamedTuple):
+    """A file call. Each action uses only some of the fields: `other` is the new name in a rename or a link."""
+
     what: str
     name: str
     other: str
@@ -105,15 +107,15 @@ def write(root: Path, call: Call, flags: int = 0) -> None:
             offset = 0
             size = max(size, os.fstat(file).st_size)
         if flags & os.O_DIRECT:  # takes only whole blocks
-            size = -(-size // BLOCK_BYTES) * BLOCK_BYTES
+            size += -size % BLOCK_BYTES
         with mmap.mmap(-1, size) as data:
             data[:] = call.byte.encode() * size
             os.pwrite(file, data, offset)
 
 
-def sync(path: Path, how: Callable[[int], None] = os.fsync) -> None:
+def sync(path: Path, sync_call: Callable[[int], None] = os.fsync) -> None:
     with _opened(path) as descriptor:
-        how(descriptor)
+        sync_call(descriptor)
 
 
 SYNCS: dict[str, Callable[[Path, Call], Any]] = {
@@ -123,7 +125,7 @@ SYNCS: dict[str, Callable[[Path, Call], Any]] = {
     "write O_DSYNC": lambda root, call: write(root, call, os.O_DSYNC),
     "write O_DIRECT O_DSYNC": lambda root, call: write(root, call, os.O_DIRECT | os.O_DSYNC),
 }
-ACTS = SYNCS | {
+ACTIONS = SYNCS | {
     "write": write,
     "append": lambda root, call: write(root, call, os.O_APPEND),
     "truncate": lambda root, call: os.truncate(root / call.name, call.offset),
@@ -136,81 +138,92 @@ ACTS = SYNCS | {
 }
 
 
-def draw_history(draw: Random) -> list[Call]:
+def draw_history(rng: Random) -> list[Call]:
     def call() -> Call:
-        what = draw.choice([*ACTS, "write", "write", "append", "rename", "fsync"])
-        size = draw.randrange(1, 9000)
-        byte = draw.choice("abcdefghijklmnopqrstuvwxyz")
-        return Call(what, draw.choice(NAMES), draw.choice(NAMES), draw.randrange(9000), size, byte)
+        what = rng.choice([*ACTIONS, "write", "write", "append", "rename", "fsync"])
+        size = rng.randrange(1, 9000)
+        byte = rng.choice("abcdefghijklmnopqrstuvwxyz")
+        return Call(what, rng.choice(NAMES), rng.choice(NAMES), rng.randrange(9000), size, byte)
 
     return [call() for _ in range(CALLS)]
 
 
-class Played(NamedTuple):
-    """answers: the calls' errors. left: {path: its bytes, or None for a directory} after the power failure.
-    versions: what was in each file when it was synced last, and then after each change."""
+class Outcome(NamedTuple):
+    """What a history of calls, followed by a power failure, did on one disk."""
 
-    answers: list[int | None]
-    left: dict[str, bytes | None]
+    errnos: list[int | None]
+    """The error of each call, or None if it succeeded."""
+    files: dict[str, bytes | None]
+    """The bytes at each path after the power failure, or None for a directory."""
     versions: dict[str, list[bytes]]
+    """The bytes of each file at its last sync, and then after each change."""
 
 
-def play(disk: Disk | Ext4, history: list[Call]) -> Played:
+def play(disk: Disk | Ext4, history: list[Call]) -> Outcome:
+    """Make the calls on a disk, cut its power, and return what is left."""
     root = disk.path / "root"
     for folder in ("d", "e"):
         (root / folder).mkdir(parents=True)
     disk.sync()
-    answers: list[int | None] = []
-    versions: dict[int, list[bytes]] = {}
+
+    errnos: list[int | None] = []
+    versions_by_inode: dict[int, list[bytes]] = {}
     for call in history:
         try:
-            ACTS[call.what](root, call)
-            answers.append(None)
+            ACTIONS[call.what](root, call)
+            errnos.append(None)
         except OSError as error:
-            answers.append(error.errno)
+            errnos.append(error.errno)
         path = root / call.name
-        if (
-            path.is_file()
-        ):  # to ask for its status also makes the kernel note the exact time of the next change
-            since = versions.setdefault(path.stat().st_ino, [b""])
+        # Asking for the file's status also makes the kernel note the exact time of the next change.
+        if path.is_file():
+            versions_since_sync = versions_by_inode.setdefault(path.stat().st_ino, [b""])
             if call.what in SYNCS:
-                since.clear()
-            since.append(path.read_bytes())
+                versions_since_sync.clear()
+            versions_since_sync.append(path.read_bytes())
+
     if isinstance(disk, Ext4):
         disk.lose_power()
     else:
         disk.off()
         disk.on()
+
     paths = {str(path.relative_to(root)): path for path in sorted(root.rglob("*"))}
-    left = {name: path.read_bytes() if path.is_file() else None for name, path in paths.items()}
-    of_files = {name: versions[path.stat().st_ino] for name, path in paths.items() if path.is_file()}
+    files = {name: path.read_bytes() if path.is_file() else None for name, path in paths.items()}
+    versions = {name: versions_by_inode[path.stat().st_ino] for name, path in paths.items() if path.is_file()}
     shutil.rmtree(root)
-    return Played(answers, left, of_files)
+    return Outcome(errnos, files, versions)
 
 
 def compare(disk: Disk, ext4: Ext4, history: list[Call]) -> str:
-    """Return SAME, MORE or DIFFERENT."""
+    """Play a history on both disks, and return SAME, EXT4_KEPT_MORE or DIFFERENT."""
     ours = play(disk, history)
     real = play(ext4, history)
-    if (ours.answers, ours.left) == (real.answers, real.left):
+    if ours.errnos == real.errnos and ours.files == real.files:
         return SAME
-    if ours.answers != real.answers or ours.left.keys() != real.left.keys():
+    if ours.errnos != real.errnos or ours.files.keys() != real.files.keys():
         return DIFFERENT
-    places = (
-        place
-        for name, versions in ours.versions.items()
-        for place in zip_longest(ours.left[name] or b"", real.left[name] or b"", *versions)
-    )
-    more = all(mine == its or (its != synced and its in later) for mine, its, synced, *later in places)
-    return MORE if more else DIFFERENT
+
+    # A byte may differ only if ext4 has kept a value that was written after the last sync.
+    for name, versions in ours.versions.items():
+        bytes_by_offset = zip_longest(ours.files[name] or b"", real.files[name] or b"", *versions)
+        for our_byte, real_byte, synced_byte, *later_bytes in bytes_by_offset:
+            ext4_kept_unsynced = real_byte != synced_byte and real_byte in later_bytes
+            if our_byte != real_byte and not ext4_kept_unsynced:
+                return DIFFERENT
+    return EXT4_KEPT_MORE
 
 
 def shorten(history: list[Call], fails: Callable[[list[Call]], bool]) -> list[Call]:
-    """Leave out calls as long as it still fails."""
-    place = 0
-    while place < len(history):
-        shorter = history[:place] + history[place + 1 :]
-        history, place = (shorter, 0) if fails(shorter) else (history, place + 1)
+    """Leave out calls as long as the history still fails."""
+    index = 0
+    while index < len(history):
+        shorter = history[:index] + history[index + 1 :]
+        if fails(shorter):
+            history = shorter
+            index = 0
+        else:
+            index += 1
     return history
 
 
@@ -234,32 +247,36 @@ def main() -> int:
     options = parser.parse_args()
     if os.geteuid() != 0:
         parser.error("only root can mount an ext4")
+
     enter_new_namespaces()  # the mounts end with this process, and no other can hold them
-    count: Counter[str] = Counter()
-    with tempfile.TemporaryDirectory(prefix="crosswind-", dir=MEMORY if MEMORY.is_dir() else None) as scratch:
-        ours = Path(scratch, "ours")
-        ours.mkdir()
+    counts: Counter[str] = Counter()
+    with tempfile.TemporaryDirectory(
+        prefix="crosswind-", dir=MEMORY_FOLDER if MEMORY_FOLDER.is_dir() else None
+    ) as scratch:
+        our_folder = Path(scratch, "ours")
+        our_folder.mkdir()
         try:
             ext4 = Ext4(Path(scratch))
         except (OSError, subprocess.CalledProcessError) as error:
             parser.error(f"no ext4 can be mounted here: {error}")
         try:
-            with Disk(ours) as disk:
+            with Disk(our_folder) as disk:
                 for seed in range(options.seed, options.seed + options.histories):
                     history = draw_history(Random(seed))
                     result = compare(disk, ext4, history)
-                    count[result] += 1
-                    if count[DIFFERENT]:
+                    counts[result] += 1
+                    if counts[DIFFERENT]:
                         print(f"seed {seed}:")
                         for call in shorten(history, lambda calls: compare(disk, ext4, calls) == DIFFERENT):
                             print("   ", *call)
                         break
         finally:
             ext4.unmount()
-    print(f"{count.total()} histories of {CALLS} calls and a power failure:")
-    for result in (SAME, MORE, DIFFERENT):
-        print(f"{count[result]:5}  {result}")
-    return 1 if count[DIFFERENT] else 0
+
+    print(f"{counts.total()} histories of {CALLS} calls and a power failure:")
+    for result in (SAME, EXT4_KEPT_MORE, DIFFERENT):
+        print(f"{counts[result]:5}  {result}")
+    return 1 if counts[DIFFERENT] else 0
 
 
 if __name__ == "__main__":

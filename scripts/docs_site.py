@@ -40,27 +40,31 @@ def api_page() -> str:
             f"TASKS and crosswind.__all__ differ in {sorted(set(names) ^ set(crosswind.__all__))}"
         )
     lines = ["# API reference", "Each of these names is imported from `crosswind`."]
-    for task, listed in TASKS.items():
-        lines += [f"## {task}", *(f"::: crosswind.{name}" for name in listed.split())]
+    for task, task_names in TASKS.items():
+        lines += [f"## {task}", *(f"::: crosswind.{name}" for name in task_names.split())]
     return "\n\n".join(lines) + "\n"
 
 
 def on_files(files: Files, config: MkDocsConfig) -> Files:
     """Return the theme's files, the pages, the files that they link to, and the API reference."""
     pages = [*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md")]
-    linked = {
+    linked_paths = {
         Path(os.path.normpath(page.parent / link))
         for page in pages
         for link in re.findall(r"\]\((?!http)([^)#]+)", page.read_text(encoding="utf-8"))
     }
-    ours = [
+    repository_files = [
         File(str(path.relative_to(ROOT)), str(ROOT), config.site_dir, config.use_directory_urls)
-        for path in sorted({*pages, *filter(Path.is_file, linked)})
+        for path in sorted({*pages, *filter(Path.is_file, linked_paths)})
     ]
-    theme = [file for file in files if file.src_dir != config.docs_dir]
-    made = {"api.md": api_page(), "site.css": _STYLE}
+    theme_files = [file for file in files if file.src_dir != config.docs_dir]
+    generated_texts = {"api.md": api_page(), "site.css": _STYLE}
     return Files(
-        [*theme, *ours, *(File.generated(config, name, content=text) for name, text in made.items())]
+        [
+            *theme_files,
+            *repository_files,
+            *(File.generated(config, name, content=text) for name, text in generated_texts.items()),
+        ]
     )
 
 
@@ -69,7 +73,14 @@ class ListArguments(griffe.Extension):
 
     def on_instance(self, *, obj: griffe.Object, **_: Any) -> None:
         if obj.docstring:
+            # The pattern has one group, so prose and examples alternate in the result of the split.
             parts = _EXAMPLE.split(obj.docstring.value + "\n")
-            parts[::2] = [_ARGUMENT.sub(r"\n- `\1`: ", re.sub(r"\n {4,}", " ", it)) for it in parts[::2]]
-            parts[1::2] = [f"```python\n{dedent(it).strip()}\n```\n\n" for it in parts[1::2]]
+            parts[::2] = [_with_argument_list(prose) for prose in parts[::2]]
+            parts[1::2] = [f"```python\n{dedent(example).strip()}\n```\n\n" for example in parts[1::2]]
             obj.docstring.value = "".join(parts)
+
+
+def _with_argument_list(prose: str) -> str:
+    """Turn each line that explains an argument, with its indented continuation, into an item of a list."""
+    unwrapped = re.sub(r"\n {4,}", " ", prose)
+    return _ARGUMENT.sub(r"\n- `\1`: ", unwrapped)

@@ -22,17 +22,19 @@ with atheris.instrument_imports(include=["crosswind"]):
         watch(talk)  # loads the parser
 
 # In an input, this separates the chunks. They come from the caller and from the server in turn.
-TURN = b"~#~"
+CHUNK_SEPARATOR = b"~#~"
 
 
 def check(data: bytes) -> None:
     watcher = Watcher()
-    for at, chunk in enumerate(data.split(TURN)):
-        pieces = watcher.replied(chunk) if at % 2 else watcher.sent(chunk)
+    for index, chunk in enumerate(data.split(CHUNK_SEPARATOR)):
+        is_reply = index % 2 == 1
+        pieces = watcher.replied(chunk) if is_reply else watcher.sent(chunk)
         assert b"".join(piece.data for piece in pieces) == chunk
         for piece in pieces:
             assert "raised" not in piece.exchange.problem, piece.exchange.problem
             assert piece.label is None or (piece.label.isprintable() and len(piece.label) < 600), piece.label
+            # The chunk's length serves as a coin, so that the fuzzer tries it with and without the error.
             if piece.error and len(chunk) % 2:
                 watcher.give_error(piece)
             watcher.forward(piece)
@@ -40,6 +42,8 @@ def check(data: bytes) -> None:
 
 with TemporaryDirectory() as corpus:
     for number, talk in enumerate(CHOSEN):
-        Path(corpus, str(number)).write_bytes(TURN.join(side for step in talk for side in step[:2]))
+        Path(corpus, str(number)).write_bytes(
+            CHUNK_SEPARATOR.join(side for step in talk for side in step[:2])
+        )
     atheris.Setup([sys.argv[0], corpus, f"-max_total_time={sys.argv[2]}", "-timeout=20"], check)
     atheris.Fuzz()

@@ -41,7 +41,7 @@ def _create(client: str, prefix: Path, platform: str | None, timeout_s: float) -
         env["CONDA_SUBDIR"] = platform
     command = [client, "create", "-y", "-q", "-p", str(prefix), "--override-channels", "-c", "conda-forge"]
     try:
-        done = subprocess.run(
+        result = subprocess.run(
             [*command, PACKAGE],
             env=env,
             stdin=subprocess.DEVNULL,
@@ -53,9 +53,9 @@ def _create(client: str, prefix: Path, platform: str | None, timeout_s: float) -
         )
     except subprocess.TimeoutExpired:
         raise Unavailable(f"{client} did not get MinIO from conda-forge within {timeout_s:g} s") from None
-    if done.returncode != 0:
-        said = (done.stdout + done.stderr).strip().splitlines() or ["it gave no reason"]
-        raise Unavailable(f"{client} cannot get MinIO from conda-forge: {said[-1].strip()}")
+    if result.returncode != 0:
+        output_lines = (result.stdout + result.stderr).strip().splitlines() or ["it gave no reason"]
+        raise Unavailable(f"{client} cannot get MinIO from conda-forge: {output_lines[-1].strip()}")
 
 
 def main() -> None:
@@ -66,8 +66,8 @@ def main() -> None:
     options = parser.parse_args()
     try:
         install(options.directory, options.platform, options.timeout)
-    except Unavailable as why:
-        sys.exit(str(why))
+    except Unavailable as error:
+        sys.exit(str(error))
     except OSError as error:
         sys.exit(f"MinIO cannot be installed: {error}")
 

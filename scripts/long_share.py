@@ -30,9 +30,9 @@ def run(test: str, within_s: float) -> int | None:
         except subprocess.TimeoutExpired:
             return None
         finally:
-            for number in (signal.SIGINT, signal.SIGKILL):
+            for signal_number in (signal.SIGINT, signal.SIGKILL):
                 if process.poll() is None:
-                    os.killpg(process.pid, number)
+                    os.killpg(process.pid, signal_number)
                     with contextlib.suppress(subprocess.TimeoutExpired):
                         process.wait(CLEAN_UP_S)
 
@@ -45,20 +45,22 @@ def main(arguments: Sequence[str] | None = None) -> int:
     options = parser.parse_args(arguments)
     # A shell's background jobs ignore SIGINT, and the tests would inherit that.
     signal.signal(signal.SIGINT, signal.default_int_handler)
-    listed = subprocess.run([*PYTEST, "--collect-only"], stdout=subprocess.PIPE, text=True, check=False)
-    tests = [line for line in listed.stdout.partition("\n\n")[0].splitlines() if "::" in line]
-    if listed.returncode or not tests:
-        print(f"{listed.stdout}the long tests could not be listed")
+
+    collection = subprocess.run([*PYTEST, "--collect-only"], stdout=subprocess.PIPE, text=True, check=False)
+    tests = [line for line in collection.stdout.partition("\n\n")[0].splitlines() if "::" in line]
+    if collection.returncode or not tests:
+        print(f"{collection.stdout}the long tests could not be listed")
         return 1
-    began_s = time.monotonic()
+
+    started_s = time.monotonic()
     has_failed = False
     for number, test in enumerate(shuffled(tests, options.commit), 1):
         print(f"long test {number} of {len(tests)} for {options.commit}: {test}", flush=True)
-        code = run(test, began_s + options.end_s - time.monotonic())
-        has_failed |= bool(code)
-        if code is None:
+        exit_code = run(test, started_s + options.end_s - time.monotonic())
+        has_failed |= bool(exit_code)
+        if exit_code is None:
             print(f"NOT JUDGED, since the share's {options.end_s:g} s are over: {test}")
-        if code is None or time.monotonic() - began_s >= options.start_s:
+        if exit_code is None or time.monotonic() - started_s >= options.start_s:
             break
     return int(has_failed)
 

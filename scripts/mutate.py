@@ -65,20 +65,21 @@ def mutants(tree: ast.Module) -> Iterator[tuple[int, str, str]]:
     """Yield (line, what changed, source of the mutant) for every place that can be changed."""
     for parent in ast.walk(tree):
         for field, value in ast.iter_fields(parent):
-            for at, node in enumerate(value if isinstance(value, list) else [value]):
-                new = changed(node) if isinstance(node, ast.AST) else None
-                if new is None:
+            for index, node in enumerate(value if isinstance(value, list) else [value]):
+                mutated = changed(node) if isinstance(node, ast.AST) else None
+                if mutated is None:
                     continue
-                _put(parent, field, at, new)
-                text = ast.unparse(ast.fix_missing_locations(tree))
-                yield getattr(node, "lineno", 0), f"{ast.unparse(node)}  ->  {ast.unparse(new)}", text
-                _put(parent, field, at, node)
+                # The tree is changed in place, and restored after the yield.
+                _put(parent, field, index, mutated)
+                source = ast.unparse(ast.fix_missing_locations(tree))
+                yield getattr(node, "lineno", 0), f"{ast.unparse(node)}  ->  {ast.unparse(mutated)}", source
+                _put(parent, field, index, node)
 
 
-def _put(parent: ast.AST, field: str, at: int, node: ast.AST) -> None:
+def _put(parent: ast.AST, field: str, index: int, node: ast.AST) -> None:
     value = getattr(parent, field)
     if isinstance(value, list):
-        value[at] = node
+        value[index] = node
     else:
         setattr(parent, field, node)
 
@@ -86,7 +87,7 @@ def _put(parent: ast.AST, field: str, at: int, node: ast.AST) -> None:
 def passes(tree: Path, tests: list[str]) -> bool:
     command = [sys.executable, "-m", "pytest", "-x", "-q", "-n", "0", "-p", "no:cacheprovider", *tests]
     try:
-        done = subprocess.run(
+        result = subprocess.run(
             command,
             cwd=tree,
             env=os.environ | {"PYTHONPATH": str(tree)},
@@ -96,7 +97,7 @@ def passes(tree: Path, tests: list[str]) -> bool:
         )
     except subprocess.TimeoutExpired:
         return False
-    return done.returncode == 0
+    return result.returncode == 0
 
 
 def main() -> int:
@@ -108,22 +109,24 @@ def main() -> int:
     )
     parser.add_argument("--seed", type=int, default=1, help="decides which (default 1)")
     options = parser.parse_args()
+
     source = (ROOT / options.file).read_text(encoding="utf-8")
-    found = list(mutants(ast.parse(source)))
-    chosen = Random(options.seed).sample(found, min(options.count, len(found)))
+    all_mutants = list(mutants(ast.parse(source)))
+    sample = Random(options.seed).sample(all_mutants, min(options.count, len(all_mutants)))
     with tempfile.TemporaryDirectory(prefix="crosswind-mutants-") as folder:
         tree = Path(folder) / "tree"
         shutil.copytree(ROOT, tree, symlinks=True, ignore=shutil.ignore_patterns(".git", ".venv", "runs"))
         if not passes(tree, options.tests):
             sys.exit("mutate: the tests fail without any change; mend them first")
-        survived = 0
-        for line, change, text in sorted(chosen):
-            (tree / options.file).write_text(text, encoding="utf-8")
+        survivor_count = 0
+        for line, change, mutant_source in sorted(sample):
+            (tree / options.file).write_text(mutant_source, encoding="utf-8")
             if passes(tree, options.tests):
-                survived += 1
+                survivor_count += 1
                 print(f"SURVIVED  {options.file}:{line}  {change}", flush=True)
-    noticed = f"{len(chosen) - survived} of {len(chosen)} mutants noticed"
-    print(f"{noticed} (seed {options.seed}, {len(found)} possible)")
+
+    summary = f"{len(sample) - survivor_count} of {len(sample)} mutants noticed"
+    print(f"{summary} (seed {options.seed}, {len(all_mutants)} possible)")
     return 0
 
 

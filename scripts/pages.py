@@ -40,11 +40,11 @@ from scripts.tables import MARKER, refreshed
 
 DOCS = Path(__file__).resolve().parents[1] / "docs"
 FOUND = DOCS / "found"
-READS = ("read", "generate", "poll")
-ABOUT = (
+READ_OPERATIONS = ("read", "generate", "poll")
+NEW_PAGE_TEMPLATE = (
     "# SYSTEM VERSION: what broke\n<!-- unclear: {} -->\n\nWhat the system promises, and where it says so.\n"
 )
-SAVED = "\n## The saved run\n"
+SAVED_RUN_HEADING = "\n## The saved run\n"
 FOUND_INTRO = """\
 # Found with Crosswind
 
@@ -70,9 +70,9 @@ HEADINGS = {
 
 
 def judged(run: Run) -> tuple[Measured, Finding]:
-    """Judge a run, and return what it found first. Raises ValueError if the verdict is not a no."""
-    wrong = tuple(verdict for verdict in judge(run) if verdict.valid is Validity.NO)
-    measured, findings = findings_of(replace(run, verdicts=wrong))
+    """Judge a run, and return its measurements and its first finding. Raises ValueError if it has none."""
+    failed_verdicts = tuple(verdict for verdict in judge(run) if verdict.valid is Validity.NO)
+    measured, findings = findings_of(replace(run, verdicts=failed_verdicts))
     if not findings:
         raise ValueError(f"{run.path}: the checkers find nothing wrong")
     return measured, findings[0]
@@ -82,55 +82,82 @@ def add(source: Path, name: str) -> Path:
     """Save in docs/found/<name> what the verdict on a run rests on, and return the finding's page."""
     run = load(source)
     folder = FOUND / name
-    ops = sorted(_kept(run, frozenset(judged(run)[1].anomaly.ops)), key=lambda op: (op.time_ns, op.index))
-    lines = [{k: value for k, value in asdict(op).items() if value is not None or k == "value"} for op in ops]
+    _, finding = judged(run)
+    ops = sorted(_relevant_ops(run, frozenset(finding.anomaly.ops)), key=lambda op: (op.time_ns, op.index))
+    history_text = "".join(_json_line(op) for op in ops)
     folder.mkdir(parents=True)
+
     command = "pytest " + run.meta["command"].partition(" ")[2]
     plan = run.meta["plan"]
     if "--schedule=" in command:  # the command then finds that file here
         shutil.copy(source / SCHEDULE, folder)
-        here = str(folder.relative_to(DOCS.parent))
-        command = re.sub(r"(?<=--schedule=)\S+", here, command)
-        plan["schedule"] = plan.get("schedule") and here
-    (folder / "history.jsonl").write_text(
-        "".join(json.dumps(line, separators=(",", ":")) + "\n" for line in lines)
-    )
+        relative_folder = str(folder.relative_to(DOCS.parent))
+        command = re.sub(r"(?<=--schedule=)\S+", relative_folder, command)
+        plan["schedule"] = relative_folder if plan.get("schedule") else plan.get("schedule")
+
+    (folder / "history.jsonl").write_text(history_text)
     meta = {key: run.meta[key] for key in ("status", "id", "seed", "plan", "time_zero", "facts")}
-    meta["facts"].pop("failover_s", None)  # what is kept does not show who led
+    meta["facts"].pop("failover_s", None)  # the saved operations do not show which node led
     (folder / "run.json").write_text(
         json.dumps({"schema": SCHEMA, "command": command} | meta, indent=1) + "\n"
     )
-    judged(load(folder))
+    judged(load(folder))  # raises if the saved part no longer shows an anomaly
+
     page = FOUND / f"{name}.md"
-    page.write_text(ABOUT.format(", ".join(plan["nemeses"])))
+    page.write_text(NEW_PAGE_TEMPLATE.format(", ".join(plan["nemeses"])))
     return page
 
 
-def _kept(run: Run, named: frozenset[int]) -> Iterator[Op]:
-    """Yield the operations on the same object until the last that is named. Left out are failures and other reads:
-    they change nothing, so what is impossible without them is impossible with them. A log keeps its polls, since a
-    record that none returns is lost."""
+def _json_line(op: Op) -> str:
+    """Return an operation as a line of history.jsonl. Of the fields that are None, only `value` is written."""
+    fields = {name: value for name, value in asdict(op).items() if value is not None or name == "value"}
+    return json.dumps(fields, separators=(",", ":")) + "\n"
+
+
+def _relevant_ops(run: Run, anomaly_indices: frozenset[int]) -> Iterator[Op]:
+    """Yield the operations on the anomaly's keys, up to the anomaly's last operation, and then the faults.
+
+    Failed calls and other reads are left out. They change nothing, so what is impossible without them is impossible
+    with them. A log keeps its polls, because a record that no poll returns counts as lost.
+    """
+    workload = run.meta["plan"]["workload"]
     calls = list(run.history.calls())
-    told = [call for call in calls if named & _indices(call)]
-    until_ns = max((call.completion or call.invoke).time_ns for call in told)
-    if run.meta["plan"]["workload"] == "queue":
-        elements = {element for call in told for element in _elements(call)}
-        calls = [call for call in calls if call in told or call.type == "info" or elements & _elements(call)]
-    has_keys = not WORKLOADS[run.meta["plan"]["workload"]].model
-    keys = {call.invoke.value[0] for call in told} if has_keys else set()
-    reads = () if run.meta["plan"]["workload"] == "log" else READS
+    anomaly_calls = [call for call in calls if anomaly_indices & _indices(call)]
+    until_ns = max((call.completion or call.invoke).time_ns for call in anomaly_calls)
+    if workload == "queue":
+        elements = {element for call in anomaly_calls for element in _elements(call)}
+        calls = [
+            call
+            for call in calls
+            if call in anomaly_calls or call.type == "info" or elements & _elements(call)
+        ]
+
+    # If a workload has keys, the value of each operation begins with its key.
+    has_keys = not WORKLOADS[workload].model
+    keys = {call.invoke.value[0] for call in anomaly_calls} if has_keys else set()
+    needless_reads = () if workload == "log" else READ_OPERATIONS
     for call in calls:
-        if call not in told and (call.type == "fail" or call.invoke.f in reads):
+        changes_nothing = call.type == "fail" or call.invoke.f in needless_reads
+        if changes_nothing and call not in anomaly_calls:
             continue
         if call.invoke.time_ns <= until_ns and (not has_keys or call.invoke.value[0] in keys):
             yield call.invoke
             if call.completion is not None and call.completion.time_ns <= until_ns:
                 yield call.completion
-    faults = [op for op in run.history.ops if op.process == NEMESIS]
-    begun = {op.value.get("step") for op in faults if op.time_ns <= until_ns}
-    for op in faults:
-        if op.value.get("step") in begun:  # with its end, or it would seem to last for the whole run
-            yield replace(op, value=op.value | {"evidence": {}} if "evidence" in op.value else op.value)
+    yield from _fault_ops(run, until_ns)
+
+
+def _fault_ops(run: Run, until_ns: int) -> Iterator[Op]:
+    """Yield the operations of the faults that began by `until_ns`, without their evidence.
+
+    A fault keeps its end even if that is later, or it would seem to last for the whole run.
+    """
+    fault_ops = [op for op in run.history.ops if op.process == NEMESIS]
+    started_steps = {op.value.get("step") for op in fault_ops if op.time_ns <= until_ns}
+    for op in fault_ops:
+        if op.value.get("step") in started_steps:
+            value = op.value | {"evidence": {}} if "evidence" in op.value else op.value
+            yield replace(op, value=value)
 
 
 def _elements(call: Call) -> set[object]:
@@ -158,27 +185,29 @@ def found_page() -> str:
     """Return the page, with a table for each kind of finding."""
     rows: dict[str, list[str]] = {kind: [] for kind in FOUND_HEADINGS}
     for page in FOUND.glob("*.md"):
-        head = re.match(r"# (.+?): (.+)\n<!-- (\w+): (.+) -->\n", page.read_text(encoding="utf-8"))
-        if not head or head[3] not in rows:
+        header = re.match(r"# (.+?): (.+)\n<!-- (\w+): (.+) -->\n", page.read_text(encoding="utf-8"))
+        if not header or header[3] not in rows:
             raise ValueError(f"{page}: expected '# SYSTEM: what broke', and below it '<!-- bug: crash -->'")
-        system, broke, kind, fault = head.groups()
-        rows[kind].append(f"| {system} | [{broke}](found/{page.name}) | {fault} |\n")
-    return FOUND_INTRO + "".join(
-        f"\n{heading}\n\n| system | what broke | fault |\n|---|---|---|\n{''.join(sorted(rows[kind], key=str.lower))}"
-        for kind, heading in FOUND_HEADINGS.items()
-    )
+        system, what_broke, kind, fault = header.groups()
+        rows[kind].append(f"| {system} | [{what_broke}](found/{page.name}) | {fault} |\n")
+
+    text = FOUND_INTRO
+    for kind, heading in FOUND_HEADINGS.items():
+        text += f"\n{heading}\n\n| system | what broke | fault |\n|---|---|---|\n"
+        text += "".join(sorted(rows[kind], key=str.lower))
+    return text
 
 
 def finding_page(name: str) -> str:
     """Return a finding's page. It ends with the anomaly of its saved run, and the command that repeats the run."""
     run = load(FOUND / name)
     measured, finding = judged(run)
-    told = "\n".join([*story(finding, room=9), *list(_faults(measured, finding))[-6:]])
-    text = (FOUND / f"{name}.md").read_text(encoding="utf-8").partition(SAVED)[0]
+    description = "\n".join([*story(finding, room=9), *list(_faults(measured, finding))[-6:]])
+    text = (FOUND / f"{name}.md").read_text(encoding="utf-8").partition(SAVED_RUN_HEADING)[0]
     return (
-        f"{text}{SAVED}\n<!-- Written by scripts/pages.py. -->\n"
+        f"{text}{SAVED_RUN_HEADING}\n<!-- Written by scripts/pages.py. -->\n"
         f"It is cut down to what the verdict rests on. `crosswind judge docs/found/{name}` judges it again.\n"
-        f"\n```text\n{told}\n```\n\nThis command repeats the run. Timing differs, so it may take several tries.\n"
+        f"\n```text\n{description}\n```\n\nThis command repeats the run. Timing differs, so it may take several tries.\n"
         f"\n    {run.meta['command']}\n"
     )
 
@@ -193,27 +222,34 @@ def _faults(measured: Measured, finding: Finding) -> Iterator[str]:
 
 def workloads_page() -> str:
     """Return the page with its first table as it should be."""
-    rows = [f"| `{name}` | {one.use} | {one.finds} | {one.proves} |\n" for name, one in WORKLOADS.items()]
+    rows = [
+        f"| `{name}` | {workload.use} | {workload.finds} | {workload.proves} |\n"
+        for name, workload in WORKLOADS.items()
+    ]
     table = "| `--workload` | for | finds | a PASS means |\n|---|---|---|---|\n" + "".join(rows)
     text = (DOCS / "workloads.md").read_text(encoding="utf-8")
     return re.sub(r"(^\|.*\n)+", lambda _: table, text, count=1, flags=re.MULTILINE)
 
 
 def faults_table() -> str:
-    """Return a table with one row for all faults that work in the same ways."""
+    """Return the table of faults and backends. Faults that the same backends support share a row."""
     rows: dict[tuple[str, ...], list[str]] = {}
     for name in NEMESES:
-        cells = tuple(_support(way, name) for way in WAYS)
+        cells = tuple(_support(backend, name) for backend in WAYS)
         if any(cells):
             rows.setdefault(cells, []).append(f"`{name}`")
-    lines = [["fault", *(HEADINGS[way] for way in WAYS)], ["---"] * (1 + len(WAYS))]
+    lines = [["fault", *(HEADINGS[backend] for backend in WAYS)], ["---"] * (1 + len(WAYS))]
     lines += [[" ".join(names), *cells] for cells, names in rows.items()]
     return "".join(f"| {' | '.join(line)} |\n" for line in lines)
 
 
-def _support(way: str, name: str) -> str:
-    answers = {"yes": Least, "with `leads`": Led, "with methods": Most}
-    return next((answer for answer, system in answers.items() if name in faults(way, system)), "")
+def _support(backend: str, fault_name: str) -> str:
+    """Return the table's cell: what a system needs for the fault on this backend, or "" if nothing helps."""
+    systems = {"yes": Least, "with `leads`": Led, "with methods": Most}
+    for cell, system in systems.items():
+        if fault_name in faults(backend, system):
+            return cell
+    return ""
 
 
 def faults_page() -> str:

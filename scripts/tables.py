@@ -30,26 +30,41 @@ class _Described(Protocol):
 
 def refreshed(page: str) -> str:
     """Return a page with each of its generated tables as it should be."""
-    return MARKER.sub(lambda it: it[1] + _markdown(TABLES[it[2]](it[3])), page)
+
+    def with_new_table(match: re.Match[str]) -> str:
+        marker, table_name, argument = match.groups()
+        return marker + _markdown(TABLES[table_name](argument))
+
+    return MARKER.sub(with_new_table, page)
 
 
 def _markdown(rows: Iterable[Sequence[str]]) -> str:
-    head, *body = ([" ".join(cell.split()).replace("|", r"\|") for cell in row] for row in rows)
-    lines = [f"| {' | '.join(row)} |\n" for row in (head, *body)]
-    return lines[0] + "|---" * len(head) + "|\n" + "".join(lines[1:])
+    """Return a Markdown table. The first row is its header."""
+    header, *body = rows
+    separator = "|---" * len(header) + "|\n"
+    return _markdown_row(header) + separator + "".join(_markdown_row(row) for row in body)
+
+
+def _markdown_row(row: Sequence[str]) -> str:
+    cells = [" ".join(cell.split()).replace("|", r"\|") for cell in row]
+    return f"| {' | '.join(cells)} |\n"
 
 
 def flags(name: str) -> Iterator[Sequence[str]]:
     """Yield the flags of a command, as its --help explains them."""
-    [command] = [it for it in COMMANDS if it.name == name]
+    [command] = [command for command in COMMANDS if command.name == name]
     parser = argparse.ArgumentParser(add_help=False)
-    vars(import_module(command.module))[command.add](parser)
+    add_arguments = getattr(import_module(command.module), command.add)
+    add_arguments(parser)
+
     yield "flag", "meaning"
-    for action in (it for group in parser._action_groups for it in group._group_actions):
-        if action.option_strings and action.help != argparse.SUPPRESS:
-            flag = next(it for it in action.option_strings if it.startswith("--"))
-            takes = f" {action.metavar}" if action.metavar else ""
-            yield f"`{flag}{takes}`", _LIST.sub(r"\1…", (action.help or "").replace("%%", "%"))
+    for group in parser._action_groups:
+        for action in group._group_actions:
+            if action.option_strings and action.help != argparse.SUPPRESS:
+                flag = next(option for option in action.option_strings if option.startswith("--"))
+                placeholder = f" {action.metavar}" if action.metavar else ""
+                help_text = (action.help or "").replace("%%", "%")
+                yield f"`{flag}{placeholder}`", _LIST.sub(r"\1…", help_text)
 
 
 def arguments(name: str) -> Iterator[Sequence[str]]:
@@ -58,27 +73,30 @@ def arguments(name: str) -> Iterator[Sequence[str]]:
     parameters = dict(inspect.signature(exported).parameters)
     yield "argument", "meaning"
     for names, text in _ARGUMENT.findall(inspect.getdoc(exported) or ""):
-        shown = []
+        labels = []
         for parameter in map(parameters.pop, names.split(", ")):
             default = parameter.default
             has_default = default is not parameter.empty and default not in (None, "", (), False)
-            shown.append(f"`{parameter.name}={default!r}`" if has_default else f"`{parameter.name}`")
-        yield ", ".join(shown), text
+            labels.append(f"`{parameter.name}={default!r}`" if has_default else f"`{parameter.name}`")
+        yield ", ".join(labels), text
     if parameters:
         raise ValueError(f"the docstring of {name} does not explain {', '.join(parameters)}")
 
 
 def attributes(_: str) -> Iterator[Sequence[str]]:
     """Yield what a system's class may have, as `crosswind.System` declares it."""
-    [kind] = ast.parse(inspect.getsource(crosswind.System)).body
-    assert isinstance(kind, ast.ClassDef)
+    [system_class] = ast.parse(inspect.getsource(crosswind.System)).body
+    assert isinstance(system_class, ast.ClassDef)
     yield "attribute", "meaning"
-    for declared, doc in itertools.pairwise(kind.body):
-        if isinstance(declared, ast.AnnAssign) and isinstance(doc, ast.Expr):
-            yield f"`{ast.unparse(declared.target)}`", ast.literal_eval(doc.value)
-    for method in (it for it in ast.walk(kind) if isinstance(it, ast.FunctionDef)):
-        taken = ", ".join(it.arg for it in [*method.args.posonlyargs, *method.args.args][1:])
-        yield f"`{method.name}({taken})`", ast.get_docstring(method) or ""
+    # An attribute's docstring is the statement that follows it.
+    for statement, next_statement in itertools.pairwise(system_class.body):
+        if isinstance(statement, ast.AnnAssign) and isinstance(next_statement, ast.Expr):
+            yield f"`{ast.unparse(statement.target)}`", ast.literal_eval(next_statement.value)
+    for node in ast.walk(system_class):
+        if isinstance(node, ast.FunctionDef):
+            after_self = [*node.args.posonlyargs, *node.args.args][1:]
+            parameters = ", ".join(parameter.arg for parameter in after_self)
+            yield f"`{node.name}({parameters})`", ast.get_docstring(node) or ""
 
 
 def faults(package: str) -> Iterator[Sequence[str]]:
@@ -92,5 +110,5 @@ def faults(package: str) -> Iterator[Sequence[str]]:
 
 
 TABLES: dict[str, Callable[[str], Iterable[Sequence[str]]]] = {
-    it.__name__: it for it in (flags, arguments, attributes, faults)
+    table.__name__: table for table in (flags, arguments, attributes, faults)
 }

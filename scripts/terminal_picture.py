@@ -30,8 +30,8 @@ PICTURES = {
 }
 COLUMNS = 126
 LINES = 40
-WIDTH = 9
-HEIGHT = 20
+CELL_WIDTH = 9
+CELL_HEIGHT = 20
 MARGIN = 16
 COLOURS = {"green": "#a6e22e", "red": "#ff6188", "brown": "#ffd866"}
 FONTS = {
@@ -40,32 +40,34 @@ FONTS = {
 }
 
 
-def output(command: str, code: int, folder: str) -> Iterator[bytes]:
+def output(command: str, exit_code: int, folder: str) -> Iterator[bytes]:
     """Run a command in a terminal, and yield what it writes. Raises CalledProcessError for another exit code."""
     yield f"$ {command}\r\n".encode()
-    ours, theirs = pty.openpty()
+    reader, terminal = pty.openpty()
     env = os.environ | {
         "PATH": os.pathsep.join((str(Path(sys.executable).parent), os.environ["PATH"])),
         "TERM": "xterm",
         "COLUMNS": str(COLUMNS),
         "PYTEST_ADDOPTS": "--no-header",
     }
-    with subprocess.Popen(command.split(), cwd=folder, env=env, stdout=theirs, stderr=theirs) as process:
-        os.close(theirs)
+    with subprocess.Popen(command.split(), cwd=folder, env=env, stdout=terminal, stderr=terminal) as process:
+        os.close(terminal)
         with contextlib.suppress(OSError):  # Linux ends a terminal's output with EIO
-            while data := os.read(ours, 65536):
+            while data := os.read(reader, 65536):
                 yield data.replace(folder.encode(), b".")
-    if process.returncode != code:
+    if process.returncode != exit_code:
         raise subprocess.CalledProcessError(process.returncode, command)
 
 
-def drawn(screen: pyte.Screen) -> Image.Image:
-    picture = Image.new("RGB", (COLUMNS * WIDTH + 2 * MARGIN, LINES * HEIGHT + 2 * MARGIN), "#272822")
+def render(screen: pyte.Screen) -> Image.Image:
+    picture = Image.new(
+        "RGB", (COLUMNS * CELL_WIDTH + 2 * MARGIN, LINES * CELL_HEIGHT + 2 * MARGIN), "#272822"
+    )
     pen = ImageDraw.Draw(picture)
     for row, cells in screen.buffer.items():
         for column, cell in cells.items():
-            place = MARGIN + column * WIDTH, MARGIN + row * HEIGHT
-            pen.text(place, cell.data, COLOURS.get(cell.fg, "#f8f8f2"), FONTS[cell.bold])
+            position = MARGIN + column * CELL_WIDTH, MARGIN + row * CELL_HEIGHT
+            pen.text(position, cell.data, COLOURS.get(cell.fg, "#f8f8f2"), FONTS[cell.bold])
     return picture
 
 
@@ -81,17 +83,21 @@ def draw(name: str) -> None:
             for command, code in PICTURES[name].items()
             for data in output(command, code, folder)
         ]
+
+    # Output that comes within a tenth of a second replaces the last frame.
     for data, time_s in chunks:
         stream.feed(data)
         if times_s and time_s - times_s[-1] < 0.1:
             frames.pop()
         else:
             times_s.append(time_s)
-        frames.append(drawn(screen))
-    box = 0, 0, frames[-1].width, screen.cursor.y * HEIGHT + 2 * MARGIN
+        frames.append(render(screen))
+
+    # Cut off the empty lines below the cursor.
+    box = 0, 0, frames[-1].width, screen.cursor.y * CELL_HEIGHT + 2 * MARGIN
     frames = [frame.crop(box) for frame in frames]
     if name.endswith(".gif"):
-        pauses_ms = [1000 * min(b - a, 1) for a, b in itertools.pairwise(times_s)]
+        pauses_ms = [1000 * min(later_s - earlier_s, 1) for earlier_s, later_s in itertools.pairwise(times_s)]
         frames[0].save(
             DOCS / name, save_all=True, append_images=frames[1:], duration=[*pauses_ms, 10_000], loop=0
         )
@@ -100,5 +106,5 @@ def draw(name: str) -> None:
 
 
 if __name__ == "__main__":
-    for each in sys.argv[1:] or PICTURES:
-        draw(each)
+    for picture_name in sys.argv[1:] or PICTURES:
+        draw(picture_name)
