@@ -207,7 +207,8 @@ def finding_page(name: str) -> str:
     return (
         f"{text}{SAVED_RUN_HEADING}\n<!-- Written by scripts/pages.py. -->\n"
         f"It is cut down to what the verdict rests on. `crosswind judge docs/found/{name}` judges it again.\n"
-        f"\n```text\n{description}\n```\n\nThis command repeats the run. Timing differs, so it may take several tries.\n"
+        f"\n```text\n{description}\n```\n"
+        "\nThis command repeats the run. Timing differs, so it may take several tries.\n"
         f"\n    {run.meta['command']}\n"
     )
 
