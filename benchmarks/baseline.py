@@ -54,13 +54,15 @@ class Bench:
 
     def __init__(self, cluster: Cluster) -> None:
         self._cluster = cluster
-        self._clients = 0
+        self._client_count = 0
 
     async def replication(self, load_s: float) -> tuple[list[float], Histogram]:
         """Append at a steady rate; return (the clients' latencies, the leader's histogram) in seconds."""
         for _ in range(ATTEMPTS):
             leader = await self.settled()
-            clients = await asyncio.gather(*(self._opened(leader, pinned=leader) for _ in range(CLIENTS)))
+            clients = await asyncio.gather(
+                *(self._open_client(leader, pinned=leader) for _ in range(CLIENTS))
+            )
             before = await self._histogram(leader, REPLICATION)
             latencies_s = await self._load(clients, load_s)
             after = await self._histogram(leader, REPLICATION)
@@ -73,48 +75,50 @@ class Bench:
         """Kill the leader and start it again. Return None if it was no longer the leader."""
         leader = await self.settled()
         others = [node for node in self._cluster.nodes if node != leader]
-        clients = await asyncio.gather(*(self._opened(node, pinned=node) for node in others))
+        clients = await asyncio.gather(*(self._open_client(node, pinned=node) for node in others))
         before = {node: await self._elections(node) for node in others}
-        first: asyncio.Future[tuple[str, float]] = asyncio.get_running_loop().create_future()
-        asked_s = time.monotonic()
-        killing = asyncio.create_task(self._timed(self._cluster.kill([leader], lose_unsynced=False)))
-        insisting = [
-            asyncio.create_task(self._insist(client, node, first))
+
+        # Each survivor gets commands from the moment of the kill, until one of them acknowledges a command.
+        first_ack: asyncio.Future[tuple[str, float]] = asyncio.get_running_loop().create_future()
+        requested_s = time.monotonic()
+        kill_task = asyncio.create_task(self._timed(self._cluster.kill([leader], lose_unsynced=False)))
+        client_tasks = [
+            asyncio.create_task(self._retry_until_acknowledged(client, node, first_ack))
             for client, node in zip(clients, others, strict=True)
         ]
         try:
-            winner, acknowledged_s = await asyncio.wait_for(first, SETTLED_WITHIN_S)
+            winner, acknowledged_s = await asyncio.wait_for(first_ack, SETTLED_WITHIN_S)
         except TimeoutError:
             problem = f"no command was acknowledged in {SETTLED_WITHIN_S:g} s after {leader} died"
             raise ClusterError(problem) from None
         finally:
-            await asyncio.gather(*insisting)
-        killed_s = await killing
-        election, silence = (
-            now.since(then) for now, then in zip(await self._elections(winner), before[winner], strict=True)
-        )
+            await asyncio.gather(*client_tasks)
+        killed_s = await kill_task
+
+        election_before, silence_before = before[winner]
+        election_after, silence_after = await self._elections(winner)
+        election = election_after.since(election_before)
+        silence = silence_after.since(silence_before)
         await self._cluster.start_nodes([leader])
-        return (
-            Kill(killed_s, acknowledged_s - asked_s, silence.total, election.total)
-            if election.count
-            else None
-        )
+        if not election.count:
+            return None
+        return Kill(killed_s, acknowledged_s - requested_s, silence.total, election.total)
 
     async def settled(self) -> str:
         """Wait until all nodes agree on the leader, and return it."""
         deadline_s = time.monotonic() + SETTLED_WITHIN_S
         while True:
             statuses = await asyncio.gather(*map(self._cluster.status, self._cluster.nodes))
-            said = {
+            leader_by_node = {
                 node: status["leader"] if status else "no answer"
                 for node, status in zip(self._cluster.nodes, statuses, strict=True)
             }
-            leaders = set(said.values())
-            if len(leaders) == 1 and leaders <= said.keys():
+            leaders = set(leader_by_node.values())
+            if len(leaders) == 1 and leaders <= leader_by_node.keys():
                 return str(leaders.pop())
             if time.monotonic() > deadline_s:
                 raise ClusterError(
-                    f"the nodes did not agree on a leader within {SETTLED_WITHIN_S:g} s: {said}"
+                    f"the nodes did not agree on a leader within {SETTLED_WITHIN_S:g} s: {leader_by_node}"
                 )
             await asyncio.sleep(0.05)
 
@@ -122,11 +126,11 @@ class Bench:
         """Return the latencies; None if a node refused an append, since then the leader has changed."""
         latencies_s: list[float] = []
         period_s = len(clients) / RATE
-        began_s = time.monotonic()
+        started_s = time.monotonic()
 
         async def append(number: int, client: Carrier) -> bool:
             for turn in range(round(load_s / period_s)):
-                due_s = began_s + number / RATE + turn * period_s
+                due_s = started_s + number / RATE + turn * period_s
                 await asyncio.sleep(max(0.0, due_s - time.monotonic()))
                 sent_s = time.monotonic()
                 try:
@@ -139,28 +143,30 @@ class Bench:
         loads = (append(number, client) for number, client in enumerate(clients))
         return latencies_s if all(await asyncio.gather(*loads)) else None
 
-    async def _insist(self, client: Carrier, node: str, first: asyncio.Future[tuple[str, float]]) -> None:
-        """Send commands to a node until `first` has a result: the node that acknowledged one, and when."""
-        while not first.done():
+    async def _retry_until_acknowledged(
+        self, client: Carrier, node: str, first_ack: asyncio.Future[tuple[str, float]]
+    ) -> None:
+        """Send commands to a node until `first_ack` has a result: the node that acknowledged one, and when."""
+        while not first_ack.done():
             try:
                 await client.submit(Append("baseline", "x"))
             except Refused:
                 await asyncio.sleep(ASK_AGAIN_S)
             except Unresolved:
                 await client.close()
-                client = await self._opened(node, pinned=node)
+                client = await self._open_client(node, pinned=node)
             else:
-                if not first.done():
-                    first.set_result((node, time.monotonic()))
+                if not first_ack.done():
+                    first_ack.set_result((node, time.monotonic()))
         await client.close()
 
-    async def _opened(self, near: str, *, pinned: str) -> Carrier:
+    async def _open_client(self, near: str, *, pinned: str) -> Carrier:
         """Return a client with an open session, in the cloud of `near`."""
         cloud = near.split("-")[1]
         site = next(site for site in self._cluster.client_sites if site.endswith(f"-{cloud}"))
         while True:
-            self._clients += 1
-            client = self._cluster.client(site, client_id=f"b{self._clients}", pinned=pinned)
+            self._client_count += 1
+            client = self._cluster.client(site, client_id=f"b{self._client_count}", pinned=pinned)
             try:
                 await client.open(SETTLED_WITHIN_S)
             except (Refused, Unresolved):
@@ -188,8 +194,9 @@ class Bench:
 
 
 async def measure(name: str, round_trip_ms: float, seed: int, sizes: Sizes) -> Setting:
+    """Start a cluster with this distance between its clouds, and measure its replication and its elections."""
     with tempfile.TemporaryDirectory(prefix="crosswind-baseline-") as folder:
-        cluster = make(name, round_trip_ms, seed, Path(folder))
+        cluster = make_cluster(name, round_trip_ms, seed, Path(folder))
         bench = Bench(cluster)
         try:
             await cluster.start()
@@ -201,6 +208,7 @@ async def measure(name: str, round_trip_ms: float, seed: int, sizes: Sizes) -> S
                     kills.append(kill)
         finally:
             await cluster.stop()
+
     append_ms = 1e3 * quantile(clients_s, 0.5)
     election_s = quantile([kill.acknowledged_s for kill in kills], 0.5)
     print(
@@ -211,7 +219,7 @@ async def measure(name: str, round_trip_ms: float, seed: int, sizes: Sizes) -> S
     return Setting(round_trip_ms, kills, clients_s, nodes_s)
 
 
-def make(name: str, round_trip_ms: float, seed: int, folder: Path) -> Cluster:
+def make_cluster(name: str, round_trip_ms: float, seed: int, folder: Path) -> Cluster:
     if name == LocalCluster.name:
         return LocalCluster(seed, workers=False, cross_cloud_ms=round_trip_ms / 2, data_dir=folder)
     return DockerCluster(seed, cross_cloud_ms=round_trip_ms / 2, data_dir=folder)
@@ -240,14 +248,14 @@ async def run(names: list[str], sizes: Sizes, output: Path) -> bool:
     return len(measured) == len(names)
 
 
-def available(wanted: str | None) -> list[str]:
-    """Return the clusters to measure. Raises ClusterError if the wanted one cannot run here."""
-    names = [wanted] if wanted else [LocalCluster.name, DockerCluster.name]
+def available(requested_name: str | None) -> list[str]:
+    """Return the clusters to measure. Raises ClusterError if the requested one cannot run here."""
+    names = [requested_name] if requested_name else [LocalCluster.name, DockerCluster.name]
     if DockerCluster.name in names:
         try:
             DockerCluster.check()
         except ClusterError as error:
-            if wanted:
+            if requested_name:
                 raise
             print(f"skipped the Docker cluster: {error}", flush=True)
             names.remove(DockerCluster.name)
@@ -274,10 +282,10 @@ def arguments() -> argparse.Namespace:
 
 
 def main() -> int:
-    asked = arguments()
-    sizes = Sizes(tuple(asked.round_trips_ms), asked.kills, asked.load_s)
+    options = arguments()
+    sizes = Sizes(tuple(options.round_trips_ms), options.kills, options.load_s)
     try:
-        complete = asyncio.run(run(available(asked.cluster), sizes, asked.output))
+        complete = asyncio.run(run(available(options.cluster), sizes, options.output))
     except (ClusterError, OSError) as error:
         print(f"baseline: {error}", file=sys.stderr)
         return 1

@@ -13,28 +13,31 @@ from pathlib import Path
 from benchmarks.histogram import Histogram, quantile
 
 QUANTILES = (0.5, 0.9, 0.99)
-ROWS = 10
-BAR = 24
+MAX_ROWS = 10
+BAR_WIDTH = 24
 # An election's histogram, seconds.
 _ELECTION_BOUNDS_S = (*(i / 10 for i in range(1, 31)), math.inf)
 
-_ABOUT = Path(__file__).with_name("baseline_template.md")
+_TEMPLATE = Path(__file__).with_name("baseline_template.md")
 
 
 @dataclass(frozen=True, slots=True)
 class Kill:
-    """One failover, seconds. killed_s, acknowledged_s: from the request to kill until the kill was confirmed,
-    and until a command was acknowledged. silence_s, election_s: the winner's metrics"""
+    """The durations of one failover, in seconds."""
 
     killed_s: float
+    """From the request to kill until the kill was confirmed."""
     acknowledged_s: float
+    """From the request to kill until a command was acknowledged."""
     silence_s: float
+    """How long there was no leader, according to the winner's metrics."""
     election_s: float
+    """How long the election took, according to the winner's metrics."""
 
 
 @dataclass(frozen=True, slots=True)
 class Setting:
-    """The results at one distance. clients_s, nodes_s: latencies of appends"""
+    """The results at one distance. `clients_s` and `nodes_s` are the latencies of appends, as each side sees them."""
 
     round_trip_ms: float
     kills: Sequence[Kill]
@@ -79,28 +82,28 @@ class Conditions:
 
 
 def page(conditions: Conditions, method: Method, measured: Sequence[Measured], took_s: float) -> str:
-    about = _ABOUT.read_text(encoding="utf-8").format(
+    introduction = _TEMPLATE.read_text(encoding="utf-8").format(
         date=conditions.date,
         minutes=took_s / 60,
         cpus=conditions.cpus,
         kernel=conditions.kernel,
         python=conditions.python,
         load=conditions.load,
-        names=", ".join(one.cluster for one in measured),
+        names=", ".join(result.cluster for result in measured),
         rate=method.rate,
         clients=method.clients,
         kills=method.kills,
         ask_again_ms=1e3 * method.ask_again_s,
         linger_ms=1e3 * method.linger_s,
     )
-    return "\n".join([about, *(line for one in measured for line in _cluster(one))])
+    return "\n".join([introduction, *(line for result in measured for line in _cluster(result))])
 
 
 def write(path: Path, text: str) -> None:
     """Replace the file in one step, so that an error leaves the old one."""
-    whole = path.with_name(f".{path.name}.new")
-    whole.write_text(text, encoding="utf-8")
-    whole.replace(path)
+    temporary = path.with_name(f".{path.name}.new")
+    temporary.write_text(text, encoding="utf-8")
+    temporary.replace(path)
 
 
 def _cluster(measured: Measured) -> list[str]:
@@ -149,17 +152,17 @@ def _replication(setting: Setting) -> list[str]:
 
 def _election(setting: Setting) -> list[str]:
     kills = setting.kills
-    what = {
+    samples_by_name = {
         "clients: until a command is acknowledged": [kill.acknowledged_s for kill in kills],
         "harness: until the kill was confirmed": [kill.killed_s for kill in kills],
         "nodes: silence until there is a leader": [kill.silence_s for kill in kills],
         "of that: until the winner noticed": [kill.silence_s - kill.election_s for kill in kills],
         "of that: the election": [kill.election_s for kill in kills],
     }
-    where = [f"{setting.round_trip_ms:g} ms", *[""] * (len(what) - 1)]
+    distance_cells = [f"{setting.round_trip_ms:g} ms", *[""] * (len(samples_by_name) - 1)]
     return [
-        _row([at, name, str(len(kills)), *(_ms(quantile(samples_s, q), 0) for q in QUANTILES)])
-        for at, (name, samples_s) in zip(where, what.items(), strict=True)
+        _row([distance_cell, name, str(len(kills)), *(_ms(quantile(samples_s, q), 0) for q in QUANTILES)])
+        for distance_cell, (name, samples_s) in zip(distance_cells, samples_by_name.items(), strict=True)
     ]
 
 
@@ -181,37 +184,43 @@ def bars(histograms: Mapping[str, Histogram]) -> list[str]:
     """Draw histograms with the same bounds (seconds) side by side, in milliseconds.
 
     histograms: {label: histogram}
-    The rows go from the lowest bucket in use to the one with the p95, at most ROWS of them (neighbouring
+    The rows go from the lowest bucket in use to the one with the p95, at most MAX_ROWS of them (neighbouring
     buckets are joined), and one row for everything above.
     """
     bounds = next(iter(histograms.values())).bounds
-    first = min(_bucket(histogram, 0.0) for histogram in histograms.values())
-    last = max(_bucket(histogram, 0.95) for histogram in histograms.values())
-    together = math.ceil((last + 1 - first) / ROWS)
-    rows = [range(i, min(i + together, last + 1)) for i in range(first, last + 1, together)]
-    if any(any(histogram.counts[last + 1 :]) for histogram in histograms.values()):
-        rows.append(range(last + 1, len(bounds)))
-    most = {
+    first_bucket = min(_bucket(histogram, 0.0) for histogram in histograms.values())
+    last_bucket = max(_bucket(histogram, 0.95) for histogram in histograms.values())
+    buckets_per_row = math.ceil((last_bucket + 1 - first_bucket) / MAX_ROWS)
+    # A row is a range of bucket indices.
+    rows = [
+        range(i, min(i + buckets_per_row, last_bucket + 1))
+        for i in range(first_bucket, last_bucket + 1, buckets_per_row)
+    ]
+    if any(any(histogram.counts[last_bucket + 1 :]) for histogram in histograms.values()):
+        rows.append(range(last_bucket + 1, len(bounds)))
+
+    # Each histogram is scaled so that its fullest row has a bar of the full width.
+    max_counts = {
         label: max(sum(histogram.counts[i] for i in row) for row in rows)
         for label, histogram in histograms.items()
     }
-    lines = [f"{'':>15}" + "".join(f"{label:<{BAR + 6}}" for label in histograms)]
+    lines = [f"{'':>15}" + "".join(f"{label:<{BAR_WIDTH + 6}}" for label in histograms)]
     for row in rows:
         line = f"{_span(bounds, row):>13}  "
         for label, histogram in histograms.items():
             count = sum(histogram.counts[i] for i in row)
-            line += f"{count:>4} {'█' * math.ceil(BAR * count / most[label]):<{BAR + 1}}"
+            line += f"{count:>4} {'█' * math.ceil(BAR_WIDTH * count / max_counts[label]):<{BAR_WIDTH + 1}}"
         lines.append(line.rstrip())
     return [line.rstrip() for line in lines]
 
 
 def _bucket(histogram: Histogram, q: float) -> int:
     """Return the index of the bucket that holds the quantile."""
-    wanted = max(1, math.ceil(q * histogram.count))
-    below = 0
+    rank = max(1, math.ceil(q * histogram.count))
+    cumulative_count = 0
     for i, count in enumerate(histogram.counts):
-        below += count
-        if below >= wanted:
+        cumulative_count += count
+        if cumulative_count >= rank:
             return i
     raise ValueError("no observations, no quantiles")
 

@@ -19,7 +19,7 @@ from crosswind.checkers.history import Op
 
 
 def recorded(count: int) -> list[Op]:
-    """An append workload's operations: 10 clients, an invocation and its completion in turn."""
+    """Return operations of an append workload with 10 clients. Each invocation is followed by its completion."""
     return [
         Op(
             index=number,
@@ -36,7 +36,7 @@ def recorded(count: int) -> list[Op]:
 
 
 def load_and_touch(folder: Path) -> int:
-    """Every number of every column passes through the processor once."""
+    """Load the columns and sum them, so that every number passes through the processor once."""
     columns = load_columns(folder)
     arrays = (columns.index, columns.time_ns, columns.process, columns.type, columns.f, columns.node)
     return sum(int(array.sum()) for array in (*arrays, columns.witness))
@@ -46,9 +46,9 @@ def measure(name: str, count: int, repeats: int, read: Callable[[], object]) -> 
     read()
     rates = []
     for _ in range(repeats):
-        began = time.perf_counter()
+        started_s = time.perf_counter()
         read()
-        rates.append(count / (time.perf_counter() - began) / 1e6)
+        rates.append(count / (time.perf_counter() - started_s) / 1e6)
     print(
         f"{name:<40} {statistics.median(rates):8.2f} M records/s"
         f"  ({min(rates):.2f} to {max(rates):.2f}, {repeats} repeats)"
@@ -60,18 +60,18 @@ def main() -> None:
     parser.add_argument("--records", type=int, default=1_000_000)
     parser.add_argument("--repeats", type=int, default=7)
     options = parser.parse_args()
-    with tempfile.TemporaryDirectory() as name:
-        folder = Path(name) / "columns"
-        lines = Path(name) / "history.jsonl"
+    with tempfile.TemporaryDirectory() as scratch:
+        folder = Path(scratch) / "columns"
+        jsonl_path = Path(scratch) / "history.jsonl"
         ops = recorded(options.records)
         write_columns(folder, ops)
-        write_ops(lines, ops)
+        write_ops(jsonl_path, ops)
         del ops
         for title, read in (
             ("columns: the numbers, as arrays", lambda: load_columns(folder)),
             ("columns: the same, each looked at", lambda: load_and_touch(folder)),
             ("columns: as operations, with values", lambda: read_columns(folder)),
-            ("JSON lines: as operations, with values", lambda: read_ops(lines)),
+            ("JSON lines: as operations, with values", lambda: read_ops(jsonl_path)),
         ):
             measure(title, options.records, options.repeats, read)
 

@@ -43,7 +43,7 @@ def clusters_s() -> list[float]:
 
 def trials_s(faults: str, only: str) -> list[float]:
     """Return how much longer each passing trial takes than two runs of its scenario, with the fault and after it."""
-    took_s: list[float] = []
+    scenario_times_s: list[float] = []
 
     def order(app: App, key: str) -> None:
         began_s = time.monotonic()
@@ -54,11 +54,13 @@ def trials_s(faults: str, only: str) -> list[float]:
         except OSError:
             pass
         api.close()
-        took_s.append(time.monotonic() - began_s)
+        scenario_times_s.append(time.monotonic() - began_s)
 
     with warnings.catch_warnings(action="ignore"):  # `only` leaves trials out
         result = crosswind.explore(Shop, order, faults, only=re.compile(only))
-    return [trial.seconds - 2 * min(took_s[:3]) for trial in result.trials]
+    # The first three runs come before the trials, and have no fault.
+    fault_free_s = min(scenario_times_s[:3])
+    return [trial.seconds - 2 * fault_free_s for trial in result.trials]
 
 
 def show(what: str, seconds: list[float], target_s: float | None = None) -> bool:
@@ -71,21 +73,21 @@ def show(what: str, seconds: list[float], target_s: float | None = None) -> bool
 
 def main() -> int:
     os.environ.update(
-        {f"{it.upper()}_IMAGE": stand_in(it) for it in ("postgres", "redis", "python")}, FIXED="True"
+        {f"{image.upper()}_IMAGE": stand_in(image) for image in ("postgres", "redis", "python")}, FIXED="True"
     )
     with tempfile.TemporaryDirectory() as reports, chdir(reports), holders.keeping():
         first_s, *fresh_s = clusters_s()
         lost_s = trials_s("lose-request,lose-reply,close", "client -> api|api -> db: INSERT")
         crashes_s = trials_s("crash", "api -> db: INSERT")
         ended_s = time.monotonic()
-    met = [
+    targets_met = [
         show("the first cluster", [first_s]),
         show("a fresh cluster, with the end of the last", fresh_s, FRESH_CLUSTER_S),
         show("a trial that loses a message, on top", lost_s, TRIAL_S),
         show("a trial with a crash, on top", crashes_s),
         show("removing the holders", [time.monotonic() - ended_s]),
     ]
-    return 0 if all(met) else 1
+    return 0 if all(targets_met) else 1
 
 
 if __name__ == "__main__":

@@ -27,18 +27,19 @@ SHOP = Path(__file__).resolve().parents[1] / "examples" / "shop" / "app.toml"
 # The other faults wait for timeouts, which would hide the cost.
 FAULTS = "lose-request,lose-reply,crash"
 ROUNDS = 3
-MOST_COST = 0.1
+MAX_COST = 0.1
 
 
 def trials_per_s(*, is_confined: bool) -> float:
+    """Explore the shop once, and return the trials per second."""
     file = read(SHOP)
     began_s = time.monotonic()
     with closing(Confinement(file, [], is_recorded=False)) as confinement, redirect_stdout(io.StringIO()):
-        used = confinement if is_confined else None
-        shell = Shell(file, used)
+        active_confinement = confinement if is_confined else None
+        shell = Shell(file, active_confinement)
         pay = shell.action("pay")
         rules = replace(file.rules, prepare=shell.prepare)
-        system = roles.system(file, "", used)
+        system = roles.system(file, "", active_confinement)
         cases = [Case((pay,)), Case((pay, pay))]
         result = explore_cases(
             system, cases, rules, FAULTS, title="shop", command=str, seed=1, watch=confinement.watch
@@ -52,10 +53,12 @@ def trials_per_s(*, is_confined: bool) -> float:
 def main() -> int:
     os.environ["FIXED"] = "True"
     with tempfile.TemporaryDirectory() as reports, chdir(reports):
-        shares = [trials_per_s(is_confined=True) / trials_per_s(is_confined=False) for _ in range(ROUNDS)]
-    cost = 1 - statistics.median(shares)
-    print(f"confinement costs {cost:.1%} of the trials per second; the target is {MOST_COST:.0%}")
-    return int(cost > MOST_COST)
+        speed_ratios = [
+            trials_per_s(is_confined=True) / trials_per_s(is_confined=False) for _ in range(ROUNDS)
+        ]
+    cost = 1 - statistics.median(speed_ratios)
+    print(f"confinement costs {cost:.1%} of the trials per second; the target is {MAX_COST:.0%}")
+    return int(cost > MAX_COST)
 
 
 if __name__ == "__main__":

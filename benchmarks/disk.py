@@ -56,12 +56,12 @@ def rate(folder: Path, work: Callable[[int, int], None]) -> float:
     try:
         os.write(file, bytes(100 * 4096))
         os.fsync(file)
-        began = time.perf_counter()
+        started_s = time.perf_counter()
         count = 0
-        while (now := time.perf_counter()) < began + SECONDS:
+        while (now_s := time.perf_counter()) < started_s + SECONDS:
             work(file, count)
             count += 1
-        return count / (now - began)
+        return count / (now_s - started_s)
     finally:
         os.close(file)
         path.unlink()
@@ -72,7 +72,8 @@ def figures(rates: list[float]) -> str:
 
 
 def main() -> None:
-    with tempfile.TemporaryDirectory(dir=next(iter(sys.argv[1:]), None)) as scratch:
+    parent = sys.argv[1] if len(sys.argv) > 1 else None
+    with tempfile.TemporaryDirectory(dir=parent) as scratch:
         real = Path(scratch, "real")
         ours = Path(scratch, "ours")
         real.mkdir()
@@ -81,10 +82,13 @@ def main() -> None:
         print("| a second | real disk | disk that can lose power | ratio |\n| --- | --- | --- | --- |")
         with Disk(ours):
             for name, work in WORK.items():
-                pairs = [(rate(real, work), rate(ours, work)) for _ in range(REPEATS)]
-                on_real, on_ours = ([pair[which] for pair in pairs] for which in (0, 1))
-                ratio = statistics.median(on_ours) / statistics.median(on_real)
-                print(f"| {name} | {figures(on_real)} | {figures(on_ours)} | {ratio:.2f} |")
+                real_rates = []
+                our_rates = []
+                for _ in range(REPEATS):
+                    real_rates.append(rate(real, work))
+                    our_rates.append(rate(ours, work))
+                ratio = statistics.median(our_rates) / statistics.median(real_rates)
+                print(f"| {name} | {figures(real_rates)} | {figures(our_rates)} | {ratio:.2f} |")
 
 
 if __name__ == "__main__":

@@ -29,7 +29,7 @@ from crosswind.clusters.orchestrator.firewall import Firewall  # noqa: E402
 REPEATS = int(sys.argv[1]) if sys.argv[1:] and sys.argv[1].isdigit() else 20
 PARTITION_MS = 50.0  # the median must be below
 
-Verb = Callable[[], Awaitable[object]]
+Action = Callable[[], Awaitable[object]]
 
 
 class ThroughTheEngine(Firewall):
@@ -39,36 +39,38 @@ class ThroughTheEngine(Firewall):
         return await self._in_container(site, argv, text)
 
 
-async def measure(*verbs: tuple[str, Verb], repeats: int = REPEATS) -> float:
-    """Run the verbs in turn, `repeats` times; return the median of the first, in ms."""
-    took_ms: dict[str, list[float]] = {name: [] for name, _ in verbs}
+async def measure(*actions: tuple[str, Action], repeats: int = REPEATS) -> float:
+    """Run the named actions in turn, `repeats` times, and print their times. Return the first one's median in ms."""
+    took_ms: dict[str, list[float]] = {name: [] for name, _ in actions}
     for _ in range(repeats):
-        for name, verb in verbs:
+        for name, action in actions:
             began_s = time.monotonic()
-            await verb()
+            await action()
             took_ms[name].append(1e3 * (time.monotonic() - began_s))
     for name, samples_ms in took_ms.items():
-        middle_ms = statistics.median(samples_ms)
+        median_ms = statistics.median(samples_ms)
         worst_ms = max(samples_ms)
-        print(f"{name:<52} {middle_ms:>7.0f} ms, worst {worst_ms:>6.0f} ms  (n = {repeats})", flush=True)
+        print(f"{name:<52} {median_ms:>7.0f} ms, worst {worst_ms:>6.0f} ms  (n = {repeats})", flush=True)
     return statistics.median(next(iter(took_ms.values())))
 
 
 async def faults(cluster: DockerCluster) -> float:
-    """Return the median time to cut all links between the nodes, in ms."""
-    up = cluster._running("faults")
+    """Time each kind of fault and its healing. Return the median time to cut all links between the nodes, in ms."""
+    running = cluster._running("faults")
     leader = await cluster.leader()
     follower = next(node for node in cluster.nodes if node != leader)
     links = [(a, b) for a in cluster.nodes for b in cluster.nodes if a != b]
-    ours = up.firewall
-    engines = ThroughTheEngine(up.engine, compose.homes(up.slot.number), up.container)
-    engines._conditions = ours._conditions
+    firewall = running.firewall
+    engine_firewall = ThroughTheEngine(running.engine, compose.homes(running.slot.number), running.container)
+    engine_firewall._conditions = firewall._conditions
+
     cut_ms = await measure(
-        ("partition, rules only", lambda: ours.cut(links)), ("mend, rules only", lambda: ours.mend(links))
+        ("partition, rules only", lambda: firewall.cut(links)),
+        ("mend, rules only", lambda: firewall.mend(links)),
     )
     await measure(
-        ("partition through the engine, rules only", lambda: engines.cut(links)),
-        ("mend through the engine, rules only", lambda: engines.mend(links)),
+        ("partition through the engine, rules only", lambda: engine_firewall.cut(links)),
+        ("mend through the engine, rules only", lambda: engine_firewall.mend(links)),
     )
     await measure(
         ("partition, seen", lambda: cluster.cut(links, "packets")), ("mend", lambda: cluster.mend(links))
@@ -86,12 +88,17 @@ async def faults(cluster: DockerCluster) -> float:
             (f"pause {name}", partial(cluster.pause, sites)),
             (f"resume {name}", partial(cluster.resume, sites)),
         )
-    starting = ("start a node, until it serves", lambda: cluster.start_nodes([follower]))
-    few = max(1, REPEATS // 2)
+
+    start_action = ("start a node, until it serves", lambda: cluster.start_nodes([follower]))
+    restart_repeats = max(1, REPEATS // 2)
     await measure(
-        ("kill a node", lambda: cluster.kill([follower], lose_unsynced=False)), starting, repeats=few
+        ("kill a node", lambda: cluster.kill([follower], lose_unsynced=False)),
+        start_action,
+        repeats=restart_repeats,
     )
-    await measure(("stop a node", lambda: cluster.stop_nodes([follower])), starting, repeats=few)
+    await measure(
+        ("stop a node", lambda: cluster.stop_nodes([follower])), start_action, repeats=restart_repeats
+    )
     return cut_ms
 
 

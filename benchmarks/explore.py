@@ -47,8 +47,8 @@ def costs_s(fault: str) -> list[float]:
         result = crosswind.explore(Store, write, fault, repeats=WRITES)
     assert result.complete
     # Three runs come before the trials.
-    in_trials = runs[3 : 3 + 2 * len(result.trials)]
-    return [later[0] - earlier[1] for earlier, later in itertools.pairwise(in_trials)]
+    trial_runs = runs[3 : 3 + 2 * len(result.trials)]
+    return [next_start_s - end_s for (_, end_s), (next_start_s, _) in itertools.pairwise(trial_runs)]
 
 
 def search_s(*, has_bug: bool) -> float:
@@ -57,8 +57,11 @@ def search_s(*, has_bug: bool) -> float:
     def write(app: App, key: str) -> None:
         keys = [f"{key}-{n}" for n in range(WRITES)]
         with redis.Redis(app.address("db").host, retry=Retry(NoBackoff(), 3)) as db:
-            for it in keys:
-                (db.incr if has_bug else db.set)(it, 1)
+            for counter in keys:
+                if has_bug:
+                    db.incr(counter, 1)
+                else:
+                    db.set(counter, 1)
             assert db.mget(keys) == [b"1"] * WRITES
 
     began_s = time.monotonic()

@@ -32,48 +32,57 @@ def measure(journal: str, faults: str) -> dict[str, float]:
 
     def check(app: Any, key: str, finished: bool) -> None:
         checks.append(key)
-        assert app.run(READ).split() in [["ok", "new"], *([["ok", "old"]] if not finished else [])]
+        # The integrity check prints "ok". After it, both tables must have the same value.
+        allowed = [["ok", "new"]] if finished else [["ok", "new"], ["ok", "old"]]
+        assert app.run(READ).split() in allowed
 
     sqlite = crosswind.Program(
         "sqlite3 -bail db", setup=["sqlite3", "db", f"pragma journal_mode={journal}; {TABLES}"]
     )
     explore = crosswind.explore
     began_s = time.monotonic()
-    began_cpu_s = sum(os.times()[:4])
+    began_cpu_s = _cpu_s()
     with contextlib.redirect_stdout(io.StringIO()):
         result = explore(sqlite, lambda app, key: app.run(UPDATE), faults, check=check, repeats=50, seed=1)
     assert result.complete
     return {
         "s": time.monotonic() - began_s,
-        "cpu_s": sum(os.times()[:4]) - began_cpu_s,
+        "cpu_s": _cpu_s() - began_cpu_s,
         "checks": len(checks),
     }
+
+
+def _cpu_s() -> float:
+    times = os.times()
+    return sum((times.user, times.system, times.children_user, times.children_system))
 
 
 def measure_in(checkout: Path, journal: str, faults: str) -> dict[str, float]:
     command = [sys.executable, str(Path(__file__).resolve()), "--one", journal, faults]
     with tempfile.TemporaryDirectory() as directory:
-        said = subprocess.check_output(
+        output = subprocess.check_output(
             command, cwd=directory, env={**os.environ, "PYTHONPATH": str(checkout)}
         )
-    figures: dict[str, float] = json.loads(said)
+    figures: dict[str, float] = json.loads(output)
     return figures
 
 
 def main(others: list[str]) -> int:
     print(f"{os.cpu_count()} cores, load {os.getloadavg()[0]:.1f}")
-    checkouts = [Path(__file__).resolve().parents[1], *(Path(it).resolve() for it in others)]
+    checkouts = [Path(__file__).resolve().parents[1], *(Path(other).resolve() for other in others)]
     ratios = [0.0]
     for journal in ("delete", "wal"):
         for faults in ("kill,power-off,io-error", "power-off"):
-            ours, *theirs = found = [measure_in(it, journal, faults) for it in checkouts]
+            results = [measure_in(checkout, journal, faults) for checkout in checkouts]
             texts = [
-                f"{it['s']:5.1f} s, {it['cpu_s']:5.1f} s of CPU, {it['checks']:4} checks" for it in found
+                f"{result['s']:5.1f} s, {result['cpu_s']:5.1f} s of CPU, {result['checks']:4} checks"
+                for result in results
             ]
-            texts += [
-                f"{ours['s'] / it['s']:.1f} times, CPU {ours['cpu_s'] / it['cpu_s']:.1f}" for it in theirs
-            ]
-            ratios += [ours["s"] / it["s"] for it in theirs]
+            ours, *other_results = results
+            for theirs in other_results:
+                ratio = ours["s"] / theirs["s"]
+                ratios.append(ratio)
+                texts.append(f"{ratio:.1f} times, CPU {ours['cpu_s'] / theirs['cpu_s']:.1f}")
             print(f"journal_mode={journal:6} {faults:23}", *texts, sep=" | ", flush=True)
     return int(max(ratios) > TARGET)
 

@@ -36,7 +36,7 @@ from typing import Any
 
 from benchmarks import baseline_page
 from benchmarks.baseline_page import Conditions
-from benchmarks.failover_probes import CALM_S, CROSS_CLOUD_MS, Inputs, Probes, rounded
+from benchmarks.failover_probes import CROSS_CLOUD_MS, PROBE_S, Inputs, Probes, rounded
 from benchmarks.histogram import quantile
 from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.machine.clock import VirtualClock
@@ -45,7 +45,7 @@ from crosswind.clusters.orchestrator.simulation.knobs import Knobs
 from crosswind.clusters.orchestrator.simulator import SimCluster
 
 PAGE = Path(__file__).resolve().parents[1] / "docs" / "benchmarks" / "failover.md"
-WITHIN = 0.25
+TOLERANCE = 0.25
 HEARTBEAT_S = 0.15
 SETTLED_WITHIN_S = 30.0
 POLL_S = 0.02
@@ -63,24 +63,27 @@ async def failovers(
     events: Callable[[str], Iterable[Event]],
     n: int,
     rng: Random,
-    calm: Callable[[], Awaitable[None]],
+    before_kill: Callable[[], Awaitable[None]],
 ) -> list[float]:
     """Kill the leader of a running cluster n times; return how long each failover took, ms.
 
-    events: returns the event log of a node's newest boot. calm: called before each kill
+    events: returns the event log of a node's newest boot. before_kill: is awaited before each kill
     """
     now_ns = cluster.now_ns if isinstance(cluster, SimCluster) else cluster.clock().now_ns
     took_ms = []
     for _ in range(n):
         await settled(cluster)
-        await calm()
+        await before_kill()
         await asyncio.sleep(rng.uniform(0.0, HEARTBEAT_S))
         leader = await settled(cluster)
         others = [node for node in cluster.nodes if node != leader]
         killed_ns = now_ns()
         await cluster.kill([leader], lose_unsynced=False)
         until_ns = killed_ns + int(SETTLED_WITHIN_S * 1e9)
-        while (led_ns := first_led_ns(map(events, others), killed_ns)) is None:
+        while True:
+            led_ns = first_led_ns(map(events, others), killed_ns)
+            if led_ns is not None:
+                break
             if now_ns() > until_ns:
                 raise ClusterError(f"no node led within {SETTLED_WITHIN_S:g} s after {leader} died")
             await asyncio.sleep(POLL_S)
@@ -91,28 +94,31 @@ async def failovers(
 
 def first_led_ns(logs: Iterable[Iterable[Event]], after_ns: int) -> int | None:
     """Return when the first of these nodes became leader after that time; None if none did."""
-    led = (
+    election_times_ns = (
         event["time_ns"]
         for log in logs
         for event in log
         if event["event"] == "role" and event["role"] == "leader" and event["time_ns"] > after_ns
     )
-    return min(led, default=None)
+    return min(election_times_ns, default=None)
 
 
 async def settled(cluster: Cluster) -> str:
     """Wait until all nodes follow one leader and have applied the same entries; return the leader."""
     polls = round(SETTLED_WITHIN_S / POLL_S)
     for _ in range(polls):
-        said = await cluster.statuses()
-        views = {(one["leader"], one["term"], one["applied_index"]) for one in said.values()}
-        if len(said) == len(cluster.nodes) and len(views) == 1 and (leader := views.pop()[0]) is not None:
-            return str(leader)
+        statuses = await cluster.statuses()
+        views = {(status["leader"], status["term"], status["applied_index"]) for status in statuses.values()}
+        if len(statuses) == len(cluster.nodes) and len(views) == 1:
+            leader, _, _ = views.pop()
+            if leader is not None:
+                return str(leader)
         await asyncio.sleep(POLL_S)
     raise ClusterError(f"the nodes did not agree on a leader within {SETTLED_WITHIN_S:g} s")
 
 
 async def on_local(n: int, seed: int) -> tuple[list[float], Inputs]:
+    """Kill the local cluster's leader n times. Return the failovers in ms, and the probes' samples."""
     with tempfile.TemporaryDirectory(prefix="crosswind-failover-") as folder:
         cluster = LocalCluster(
             seed, workers=False, cross_cloud_ms=CROSS_CLOUD_MS, data_dir=Path(folder) / "nodes"
@@ -137,6 +143,7 @@ def _read_events(directory: Path, node: str) -> list[Event]:
 
 
 def on_simulator(n: int, seed: int, knobs: Knobs) -> list[float]:
+    """Kill the simulated cluster's leader n times, and return the failovers in ms."""
     clock = VirtualClock()
     cluster = SimCluster(
         seed, workers=False, cross_cloud_ms=CROSS_CLOUD_MS, knobs=knobs, keeps_events=True, clock=clock
@@ -149,7 +156,7 @@ def on_simulator(n: int, seed: int, knobs: Knobs) -> list[float]:
     async def run() -> None:
         await cluster.start()
         rng = Random(f"{seed}/failover")
-        took_ms.extend(await failovers(cluster, events, n, rng, partial(asyncio.sleep, CALM_S)))
+        took_ms.extend(await failovers(cluster, events, n, rng, partial(asyncio.sleep, PROBE_S)))
         await cluster.stop()
 
     clock.run(run())
@@ -170,40 +177,42 @@ class Comparison:
     def interval(self, q: float) -> tuple[float, float]:
         """Return the ratio's 95 % interval (bootstrap)."""
         rng = Random(0)
-        quantiles = (
-            [quantile(rng.choices(samples_ms, k=len(samples_ms)), q) for _ in range(RESAMPLES)]
-            for samples_ms in (self.simulated_ms, self.local_ms)
-        )
-        ratios = [simulated_ms / local_ms for simulated_ms, local_ms in zip(*quantiles, strict=True)]
+
+        def resampled_quantiles(samples_ms: Sequence[float]) -> list[float]:
+            return [quantile(rng.choices(samples_ms, k=len(samples_ms)), q) for _ in range(RESAMPLES)]
+
+        simulated = resampled_quantiles(self.simulated_ms)
+        local = resampled_quantiles(self.local_ms)
+        ratios = [simulated_ms / local_ms for simulated_ms, local_ms in zip(simulated, local, strict=True)]
         return quantile(ratios, 0.025), quantile(ratios, 0.975)
 
     @property
     def agree(self) -> bool:
-        return all(abs(self.ratio(q) - 1.0) <= WITHIN for q in (0.5, 0.9))
+        return all(abs(self.ratio(q) - 1.0) <= TOLERANCE for q in (0.5, 0.9))
 
 
 def report(inputs: Inputs, compared: Comparison, conditions: Conditions, load: float) -> str:
     """Return the table. load: the machine's load average after the measurement"""
-    beside = {
+    probe_samples = {
         "sync, until the event loop knows": inputs.sync_ms,
         "  of that, fdatasync": inputs.fdatasync_ms,
         "timer, late by": inputs.timer_ms,
         "link, beyond the 25 ms": inputs.link_ms,
         "  of that, without the links": inputs.process_ms,
     }
-    failover = {"local cluster": compared.local_ms, "simulator": compared.simulated_ms}
+    failover_samples = {"local cluster": compared.local_ms, "simulator": compared.simulated_ms}
     rows = [
         _line("measured before each kill, ms", *HEAD),
-        *(_line(name, *_figures(samples_ms)) for name, samples_ms in beside.items()),
+        *(_line(name, *_figures(samples_ms)) for name, samples_ms in probe_samples.items()),
         _line("failover, ms", *HEAD),
-        *(_line(name, *_figures(samples_ms)) for name, samples_ms in failover.items()),
+        *(_line(name, *_figures(samples_ms)) for name, samples_ms in failover_samples.items()),
     ]
     table = "\n".join(rows)
     return (
         f"{conditions.date}, {conditions.cpus} CPUs, {conditions.kernel}, Python {conditions.python};"
         f" load average {conditions.load} before, {load:.1f} after\n{table}\n"
         f"simulator / local: median {_ratio(compared, 0.5)}, p90 {_ratio(compared, 0.9)};"
-        f" {'within' if compared.agree else 'NOT within'} {WITHIN:.0%}"
+        f" {'within' if compared.agree else 'NOT within'} {TOLERANCE:.0%}"
     )
 
 
@@ -214,15 +223,16 @@ def _ratio(compared: Comparison, q: float) -> str:
 
 def _figures(samples_ms: Sequence[float]) -> list[str]:
     figures = (*(quantile(samples_ms, q) for q in (0.5, 0.9, 0.99)), max(samples_ms))
-    return [str(len(samples_ms)), *(f"{one:.1f}" for one in figures)]
+    return [str(len(samples_ms)), *(f"{figure:.1f}" for figure in figures)]
 
 
 def _line(name: str, n: str, *figures: str) -> str:
-    return f"{name:<42}{n:>6}" + "".join(f"{one:>9}" for one in figures)
+    return f"{name:<42}{n:>6}" + "".join(f"{figure:>9}" for figure in figures)
 
 
 def page(text: str) -> str:
-    about = (__doc__ or "").partition("\n\n")[2].partition("\n\n")[2].strip()
+    # The page explains itself with this module's docstring, without the title and the usage.
+    _title, _usage, about = (__doc__ or "").strip().split("\n\n", 2)
     return (
         "# Failovers in the simulator and on the local cluster\n\n"
         "Written by `make bench-failover BENCH=--write`.\n\n"
@@ -239,6 +249,7 @@ def main() -> int:
     options = parser.parse_args()
     if options.n < 2:
         parser.error("expected at least two kills")
+
     conditions = Conditions.now()
     try:
         local_ms, inputs = asyncio.run(on_local(options.n, options.seed))
@@ -246,18 +257,20 @@ def main() -> int:
         print(f"failover: {error}", file=sys.stderr)
         return 2
     load = os.getloadavg()[0]
-    seeds = range(options.seed, options.seed + SIMULATED_TIMES)
-    compared = Comparison(
-        local_ms, [ms for seed in seeds for ms in on_simulator(options.n, seed, inputs.knobs())]
-    )
+
+    simulated_ms: list[float] = []
+    for seed in range(options.seed, options.seed + SIMULATED_TIMES):
+        simulated_ms += on_simulator(options.n, seed, inputs.knobs())
+    compared = Comparison(local_ms, simulated_ms)
+
     text = report(inputs, compared, conditions, load)
-    said = {
+    samples = {
         "conditions": asdict(conditions),
         "load_after": load,
         "inputs": asdict(inputs),
         "failovers": asdict(compared),
     }
-    print(json.dumps(said) if options.json else text, flush=True)
+    print(json.dumps(samples) if options.json else text, flush=True)
     if options.write:
         baseline_page.write(PAGE, page(text))
     return 0 if compared.agree else 1

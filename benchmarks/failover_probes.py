@@ -25,7 +25,7 @@ from crosswind.system.orchestrator.rpc import CHANNEL_OPTIONS
 
 CROSS_CLOUD_MS = 25.0
 # Length of one measurement. The restarted node has its connections back by then.
-CALM_S = 0.8
+PROBE_S = 0.8
 TIMEOUT_S = 5.0
 # Samples in one measurement.
 TIMERS = 10
@@ -64,41 +64,42 @@ class Probes:
         self.inputs = Inputs()
         self._rng = rng
         self._cluster_id = cluster.cluster_id
-        self._opened = AsyncExitStack()
-        far = {
-            f"{site}/{node}": address
+        self._channels = AsyncExitStack()
+        # The far addresses lead through the links between clouds. The near ones reach the nodes directly.
+        self._far_stubs = [
+            self._dial(address)
             for site in cluster.client_sites
             for node, address in cluster.addresses(site).items()
             if cloud(site) != cloud(node)
-        }
-        near = {node: cluster.grpc_address(node) for node in cluster.nodes}
-        self._far, self._near = (list(map(self._dial, book.values())) for book in (far, near))
+        ]
+        self._near_stubs = [self._dial(cluster.grpc_address(node)) for node in cluster.nodes]
+
         self._wal = Wal(directory, cluster="probe", node="probe")
-        self._heard: asyncio.Future[None]
-        self._syncs = 0
+        self._durable: asyncio.Future[None]
+        self._sync_count = 0
         self._loop = asyncio.get_running_loop()
         self._wal.start(
             lambda _: self._loop.call_soon_threadsafe(self._on_durable),
-            lambda error: self._loop.call_soon_threadsafe(self._heard.set_exception, error),
+            lambda error: self._loop.call_soon_threadsafe(self._durable.set_exception, error),
             lambda took_s: self.inputs.fdatasync_ms.append(rounded(1e3 * took_s)),
         )
 
     async def close(self) -> None:
-        await self._opened.aclose()
+        await self._channels.aclose()
         self._wal.close()
 
     async def measure(self) -> None:
-        """Take samples of everything, for about CALM_S."""
+        """Take samples of everything, for about PROBE_S."""
         await asyncio.gather(
             self._spread(TIMERS, self._timer),
             self._spread(SYNCS, self._sync),
-            self._spread(TRIPS, partial(self._trip, self._far, self.inputs.link_ms, CROSS_CLOUD_MS)),
-            self._spread(TRIPS, partial(self._trip, self._near, self.inputs.process_ms, 0.0)),
+            self._spread(TRIPS, partial(self._trip, self._far_stubs, self.inputs.link_ms, CROSS_CLOUD_MS)),
+            self._spread(TRIPS, partial(self._trip, self._near_stubs, self.inputs.process_ms, 0.0)),
         )
 
     async def _spread(self, times: int, measure: Callable[[], Awaitable[None]]) -> None:
         for _ in range(times):
-            await asyncio.sleep(self._rng.uniform(0.0, 2 * CALM_S / times) * 0.75)
+            await asyncio.sleep(self._rng.uniform(0.0, 2 * PROBE_S / times) * 0.75)
             await measure()
 
     async def _timer(self) -> None:
@@ -111,18 +112,18 @@ class Probes:
         await fired
 
     async def _sync(self) -> None:
-        self._heard = self._loop.create_future()
-        self._syncs += 1
+        self._durable = self._loop.create_future()
+        self._sync_count += 1
         began_ns = time.monotonic_ns()
-        self._wal.write([RECORD], self._syncs)
-        await self._heard
+        self._wal.write([RECORD], self._sync_count)
+        await self._durable
         self.inputs.sync_ms.append(rounded((time.monotonic_ns() - began_ns) / 1e6))
 
     def _on_durable(self) -> None:
-        self._heard.set_result(None)
+        self._durable.set_result(None)
 
-    async def _trip(self, stubs: Sequence[Any], into: list[float], distance_ms: float) -> None:
-        """Another stub each time; a connection that a kill broke does not count."""
+    async def _trip(self, stubs: Sequence[Any], samples_ms: list[float], distance_ms: float) -> None:
+        """Time a call to a random node, and record how much longer than `distance_ms` one way takes."""
         stub = self._rng.choice(stubs)
         request = orchestrator_pb2.StatusRequest(cluster_id=self._cluster_id)
         # The first call finds the connection broken, or mends it.
@@ -130,11 +131,11 @@ class Probes:
             began_ns = time.monotonic_ns()
             await stub.Status(request, timeout=TIMEOUT_S, wait_for_ready=True)
         took_ms = (time.monotonic_ns() - began_ns) / 1e6
-        into.append(rounded(max(0.0, took_ms / 2 - distance_ms)))
+        samples_ms.append(rounded(max(0.0, took_ms / 2 - distance_ms)))
 
     def _dial(self, address: str) -> Any:
         channel = grpc.aio.insecure_channel(address, options=CHANNEL_OPTIONS)
-        self._opened.push_async_callback(channel.close)
+        self._channels.push_async_callback(channel.close)
         return orchestrator_pb2_grpc.OrchestratorServiceStub(channel)  # type: ignore[no-untyped-call]
 
 

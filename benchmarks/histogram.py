@@ -12,27 +12,29 @@ from prometheus_client.parser import text_string_to_metric_families
 
 @dataclass(frozen=True, slots=True)
 class Histogram:
-    """bounds: the buckets' upper bounds, the last infinite. counts: the observations in each bucket alone.
-    total: the sum of all observations"""
+    """The observations of one quantity, counted in buckets."""
 
     bounds: tuple[float, ...]
+    """The upper bound of each bucket. The last is infinite."""
     counts: tuple[int, ...]
+    """The number of observations in each bucket alone. Prometheus' own counts are cumulative."""
     total: float
+    """The sum of all observations."""
 
     @classmethod
     def read(cls, metrics: str, name: str) -> Histogram:
         """Read the histogram of this name. Raises KeyError if there is none."""
-        upto: dict[float, int] = {}
+        cumulative_by_bound: dict[float, int] = {}
         total = 0.0
         for family in text_string_to_metric_families(metrics):
             for sample in family.samples:
                 if sample.name == f"{name}_bucket":
-                    upto[float(sample.labels["le"])] = int(sample.value)
+                    cumulative_by_bound[float(sample.labels["le"])] = int(sample.value)
                 elif sample.name == f"{name}_sum":
                     total = sample.value
-        if not upto:
+        if not cumulative_by_bound:
             raise KeyError(name)
-        bounds, cumulative = zip(*sorted(upto.items()), strict=True)
+        bounds, cumulative = zip(*sorted(cumulative_by_bound.items()), strict=True)
         counts = (b - a for a, b in zip((0, *cumulative), cumulative, strict=False))
         return cls(bounds, tuple(counts), total)
 
@@ -56,16 +58,19 @@ class Histogram:
         return self.total / self.count
 
     def quantile(self, q: float) -> float:
-        """As Prometheus' histogram_quantile: even within a bucket, the lowest of which begins at 0; the last
-        finite bound where it lies above. Raises ValueError where nothing was observed."""
+        """Estimate a quantile as Prometheus' histogram_quantile does. Raises ValueError if nothing was observed.
+
+        Observations count as evenly spread within their bucket, and the lowest bucket begins at 0. If the quantile
+        lies in the last, infinite bucket, the result is the highest finite bound.
+        """
         if not self.count:
             raise ValueError("no observations, no quantiles")
-        wanted = q * self.count
+        rank = q * self.count
         below = 0
         for i, count in enumerate(self.counts[:-1]):
-            if count and below + count >= wanted:
+            if count and below + count >= rank:
                 low = self.bounds[i - 1] if i else 0.0
-                return low + (self.bounds[i] - low) * (wanted - below) / count
+                return low + (self.bounds[i] - low) * (rank - below) / count
             below += count
         return self.bounds[-2]
 
@@ -73,7 +78,7 @@ class Histogram:
 def quantile(samples: Sequence[float], q: float) -> float:
     """Return the quantile of samples, interpolated between the two nearest."""
     ordered = sorted(samples)
-    at = q * (len(ordered) - 1)
-    low = ordered[math.floor(at)]
-    high = ordered[math.ceil(at)]
-    return low + (high - low) * (at - math.floor(at))
+    position = q * (len(ordered) - 1)
+    low = ordered[math.floor(position)]
+    high = ordered[math.ceil(position)]
+    return low + (high - low) * (position - math.floor(position))

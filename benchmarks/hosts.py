@@ -21,11 +21,11 @@ from crosswind.harness import on_hosts
 from crosswind.system.program import Program
 
 STARTS = 5
-TURNS = 21
+ROUNDS = 21
 REQUESTS = 20_000
 CONNECTIONS = 32
 READY_WITHIN_S = 1.0
-LEAST_SHARE = 0.9
+MIN_SHARE = 0.9
 DIRECT = "direct, on loopback"
 
 
@@ -51,27 +51,27 @@ async def start_s() -> float:
         return time.perf_counter() - began_s
 
 
-async def gets_a_second(beside: int | None, server: str) -> float:
-    """Run redis-benchmark on the host of a process; None: on that of the clients."""
-    enter = ["nsenter", f"--target={beside}", "--net"] if beside else []
+async def gets_a_second(host_pid: int | None, server: str) -> float:
+    """Run redis-benchmark on the host of the process `host_pid`, or else on the clients' host. Return its rate."""
+    enter = ["nsenter", f"--target={host_pid}", "--net"] if host_pid else []
     command = f"redis-benchmark -h {server} -t get -n {REQUESTS} -c {CONNECTIONS} --csv".split()
     process = await asyncio.create_subprocess_exec(*enter, *command, stdout=asyncio.subprocess.PIPE)
-    said, _ = await process.communicate()
-    return float(said.splitlines()[-1].split(b",")[1].strip(b'"'))
+    csv, _ = await process.communicate()
+    return float(csv.splitlines()[-1].split(b",")[1].strip(b'"'))
 
 
 async def rates() -> dict[str, list[float]]:
     async with started(delayed=False) as cluster:
-        ways = {
+        routes = {
             DIRECT: (cluster.node("redis-1").pid, "127.0.0.1"),
             "client to node": (None, "redis-1"),
             "node to node": (cluster.node("redis-2").pid, "redis-1"),
         }
-        found: dict[str, list[float]] = {way: [] for way in ways}
-        for turn in range(TURNS):
-            for way in Random(turn).sample(list(ways), len(ways)):
-                found[way].append(await gets_a_second(*ways[way]))
-        return found
+        rates_by_route: dict[str, list[float]] = {route: [] for route in routes}
+        for round_number in range(ROUNDS):
+            for route in Random(round_number).sample(list(routes), len(routes)):
+                rates_by_route[route].append(await gets_a_second(*routes[route]))
+        return rates_by_route
 
 
 def main() -> int:
@@ -79,11 +79,14 @@ def main() -> int:
     print(
         f"five hosts ready     {median(times_s):.2f} s (at most {max(times_s):.2f}; target {READY_WITHIN_S:g})"
     )
-    found = on_hosts.call(lambda: asyncio.run(rates()))
-    shares = {way: median(a / b for a, b in zip(of, found[DIRECT], strict=True)) for way, of in found.items()}
-    for way, share in shares.items():
-        print(f"{way:<20} {median(found[way]):,.0f} GET/s, {share:.2f} of direct (target {LEAST_SHARE:g})")
-    return int(median(times_s) > READY_WITHIN_S or min(shares.values()) < LEAST_SHARE)
+    rates_by_route = on_hosts.call(lambda: asyncio.run(rates()))
+    shares = {}
+    for route, route_rates in rates_by_route.items():
+        rate_pairs = zip(route_rates, rates_by_route[DIRECT], strict=True)
+        share = median(rate / direct_rate for rate, direct_rate in rate_pairs)
+        shares[route] = share
+        print(f"{route:<20} {median(route_rates):,.0f} GET/s, {share:.2f} of direct (target {MIN_SHARE:g})")
+    return int(median(times_s) > READY_WITHIN_S or min(shares.values()) < MIN_SHARE)
 
 
 if __name__ == "__main__":

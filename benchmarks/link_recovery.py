@@ -32,19 +32,19 @@ from crosswind.system.orchestrator.rpc import CHANNEL_OPTIONS, SERVER_OPTIONS  #
 CUTS_S = (0.1, 0.3, 0.6, 0.8, 1.0, 3.0)
 REPEATS = int(sys.argv[1]) if sys.argv[1:] and sys.argv[1].isdigit() else 15
 INTERVAL_S = 0.15
-A = "cp-aws-1"
-B = "cp-gcp-1"
+CLIENT_NODE = "cp-aws-1"
+SERVER_NODE = "cp-gcp-1"
 NAMESPACE = "crosswind-bench"
-OURS = "cwbench0"
-THEIRS = "cwbench1"
+OUR_DEVICE = "cwbench0"
+THEIR_DEVICE = "cwbench1"
 OUR_IP = "10.77.99.1"
 THEIR_IP = "10.77.99.2"
-NOBODY = "02:00:00:00:00:99"
+UNUSED_MAC = "02:00:00:00:00:99"
 
 Cut = Callable[[bool], Awaitable[None]]
 
 
-async def talk(call: Any) -> None:
+async def send_heartbeats(call: Any) -> None:
     with suppress(grpc.RpcError, asyncio.InvalidStateError, grpc.aio.InternalError, grpc.aio.UsageError):
         while True:
             await call.write(b"x" * 40)
@@ -53,11 +53,11 @@ async def talk(call: Any) -> None:
 
 async def serve(address: str) -> None:
     async def converse(_request: Any, context: Any) -> None:
-        talking = asyncio.create_task(talk(context))
+        sender = asyncio.create_task(send_heartbeats(context))
         with suppress(grpc.RpcError, asyncio.InvalidStateError):
             while await context.read() is not grpc.aio.EOF:
                 pass
-        talking.cancel()
+        sender.cancel()
 
     server = grpc.aio.server(options=SERVER_OPTIONS)
     handler: Any = grpc.stream_stream_rpc_method_handler(converse)
@@ -78,11 +78,11 @@ class Listener:
     async def _run(self) -> None:
         while True:
             call: Any = self._channel.stream_stream("/bench/Talk")(wait_for_ready=True)
-            talking = asyncio.create_task(talk(call))
+            sender = asyncio.create_task(send_heartbeats(call))
             with suppress(grpc.RpcError):
                 while await call.read() is not grpc.aio.EOF:
                     self.arrived.set()
-            talking.cancel()
+            sender.cancel()
             await asyncio.sleep(0.01)
 
     async def close(self) -> None:
@@ -91,6 +91,7 @@ class Listener:
 
 
 async def measure(address: str, cut: Cut) -> None:
+    """Cut the link to a server for each length in CUTS_S, and print how soon messages arrive after the cut."""
     listener = Listener(address)
     await asyncio.wait_for(listener.arrived.wait(), 10)
     for cut_s in CUTS_S:
@@ -110,36 +111,36 @@ async def measure(address: str, cut: Cut) -> None:
     await listener.close()
 
 
-def ip(*words: str, inside: bool = False) -> str:
-    where = ["ip", "netns", "exec", NAMESPACE] if inside else []
-    return subprocess.run([*where, "ip", *words], check=True, capture_output=True, text=True).stdout
+def ip(*arguments: str, inside: bool = False) -> str:
+    prefix = ["ip", "netns", "exec", NAMESPACE] if inside else []
+    return subprocess.run([*prefix, "ip", *arguments], check=True, capture_output=True, text=True).stdout
+
+
+def mac_address(device: str, *, inside: bool) -> str:
+    return ip("link", "show", device, inside=inside).split("link/ether ")[1].split()[0]
+
+
+def set_neighbour(ip_address: str, mac: str, device: str, *, inside: bool) -> None:
+    """Make a device send the frames for an IP address to this MAC address."""
+    ip("neigh", "replace", ip_address, "lladdr", mac, "nud", "permanent", "dev", device, inside=inside)
 
 
 @asynccontextmanager
 async def real_network() -> AsyncIterator[Cut]:
+    """Connect a new network namespace by a veth pair, and yield the function that cuts or mends that link."""
     ip("netns", "add", NAMESPACE)
     try:
-        ip("link", "add", OURS, "type", "veth", "peer", "name", THEIRS, "netns", NAMESPACE)
-        ip("addr", "add", f"{OUR_IP}/24", "dev", OURS)
-        ip("link", "set", OURS, "up")
-        ip("addr", "add", f"{THEIR_IP}/24", "dev", THEIRS, inside=True)
-        ip("link", "set", THEIRS, "up", inside=True)
-        macs = [ip("link", "show", OURS), ip("link", "show", THEIRS, inside=True)]
-        ours, theirs = (text.split("link/ether ")[1].split()[0] for text in macs)
+        ip("link", "add", OUR_DEVICE, "type", "veth", "peer", "name", THEIR_DEVICE, "netns", NAMESPACE)
+        ip("addr", "add", f"{OUR_IP}/24", "dev", OUR_DEVICE)
+        ip("link", "set", OUR_DEVICE, "up")
+        ip("addr", "add", f"{THEIR_IP}/24", "dev", THEIR_DEVICE, inside=True)
+        ip("link", "set", THEIR_DEVICE, "up", inside=True)
+        our_mac = mac_address(OUR_DEVICE, inside=False)
+        their_mac = mac_address(THEIR_DEVICE, inside=True)
 
         async def cut(is_cut: bool) -> None:
-            neighbour = ("nud", "permanent", "dev")
-            ip("neigh", "replace", THEIR_IP, "lladdr", NOBODY if is_cut else theirs, *neighbour, OURS)
-            ip(
-                "neigh",
-                "replace",
-                OUR_IP,
-                "lladdr",
-                NOBODY if is_cut else ours,
-                *neighbour,
-                THEIRS,
-                inside=True,
-            )
+            set_neighbour(THEIR_IP, UNUSED_MAC if is_cut else their_mac, OUR_DEVICE, inside=False)
+            set_neighbour(OUR_IP, UNUSED_MAC if is_cut else our_mac, THEIR_DEVICE, inside=True)
 
         await cut(False)
         yield cut
@@ -166,20 +167,26 @@ async def main() -> None:
     print("link proxy:")
     with tempfile.TemporaryDirectory() as directory:
         supervision = await Supervision.start(Path(directory) / "log", print)
-        links = [(A, B), (B, A)]
-        book = await supervision.ask("open", nodes=[A, B], dials=links, delays_s=[], seed=1)
-        through = next(address for a, b, address in book["links"] if (a, b) == (A, B))
+        links = [(CLIENT_NODE, SERVER_NODE), (SERVER_NODE, CLIENT_NODE)]
+        addresses = await supervision.ask(
+            "open", nodes=[CLIENT_NODE, SERVER_NODE], dials=links, delays_s=[], seed=1
+        )
+        proxy_address = next(
+            address
+            for source, target, address in addresses["links"]
+            if (source, target) == (CLIENT_NODE, SERVER_NODE)
+        )
 
         async def cut_proxy(is_cut: bool) -> None:
             if is_cut:
                 cutting = asyncio.create_task(supervision.ask("cut", links=links, kind="packets"))
                 await asyncio.sleep(0)
-                cutting.add_done_callback(lambda done: done.result())
+                cutting.add_done_callback(lambda task: task.result())
             else:
                 await supervision.ask("mend", links=links)
 
-        async with server(book["grpc"][B]):
-            await measure(through, cut_proxy)
+        async with server(addresses["grpc"][SERVER_NODE]):
+            await measure(proxy_address, cut_proxy)
         await supervision.close()
 
 

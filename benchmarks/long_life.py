@@ -33,21 +33,26 @@ BATCH = 1000
 SNAPSHOT_ENTRIES = 50_000
 WITHIN_S = 2.0
 WITHIN_MIB = 256
+# The replica's clock stands still at its election timeout, which makes it the leader.
+NOW_NS = 1000
 
 
 class Feed:
-    """A replica that is the only voter, and its disk. Writes end before `write` returns."""
+    """A replica that is the only voter. This object is its disk, its network and its event log.
+
+    Writes end before `write` returns.
+    """
 
     def __init__(self, directory: Path) -> None:
         self._wal = Wal(directory, cluster=CLUSTER, node=NODE)
-        self._mark = 0
-        self._saved: Snapshot | None = None
+        self._durable_mark = 0
+        self._saved_snapshot: Snapshot | None = None
         config = RaftConfig(
             node_id=NODE,
             voters=(NODE,),
             heartbeat_ns=100,
-            election_min_ns=1000,
-            election_max_ns=1000,
+            election_min_ns=NOW_NS,
+            election_max_ns=NOW_NS,
             max_batch_entries=BATCH,
             max_batch_bytes=2**20,
             snapshot_entries=SNAPSHOT_ENTRIES,
@@ -59,20 +64,20 @@ class Feed:
             self,
             self,
             machine=StateMachine(),
-            draw_election_timeout_ns=lambda: 1000,
+            draw_election_timeout_ns=lambda: NOW_NS,
             now_ns=0,
         )
-        self.replica.on_time(1000)
+        self.replica.on_time(NOW_NS)
         self.settle()
 
     def write(self, records: Sequence[Record] | str, mark: int = 0, **_fields: Any) -> None:
         """Write records. This object is the event log too, whose events are dropped."""
         if not isinstance(records, str):
             self._wal.write(records, mark)
-            self._mark = self._wal.write_queued()
+            self._durable_mark = self._wal.write_queued()
 
     def save(self, index: int, term: int, encode: Callable[[], bytes]) -> None:
-        self._saved = self._wal.save_now(Snapshot(index, term, encode()))
+        self._saved_snapshot = self._wal.save_now(Snapshot(index, term, encode()))
 
     def send(self, to: str, message: Message) -> None:
         raise AssertionError(f"there is no {to} to get {message}")
@@ -82,21 +87,21 @@ class Feed:
 
     def settle(self) -> None:
         """Flush until the replica has nothing left to do."""
-        self.replica.flush(1000)
-        while self._mark or self._saved:
-            mark = self._mark
-            self._mark = 0
-            saved = self._saved
-            self._saved = None
+        self.replica.flush(NOW_NS)
+        while self._durable_mark or self._saved_snapshot:
+            mark = self._durable_mark
+            self._durable_mark = 0
+            saved = self._saved_snapshot
+            self._saved_snapshot = None
             if mark:
-                self.replica.on_durable(1000, mark)
+                self.replica.on_durable(NOW_NS, mark)
             if saved:
                 self.replica.on_snapshot(saved)
-            self.replica.flush(1000)
+            self.replica.flush(NOW_NS)
 
     def put(self, writes: int, keys: int) -> None:
         """Write registers, one key after another, and leave the log synced."""
-        self.replica.submit(1000, EntryKind.SESSION, b'{"client":"feed"}', lambda _: None)
+        self.replica.submit(NOW_NS, EntryKind.SESSION, b'{"client":"feed"}', lambda _: None)
         for first in range(0, writes, BATCH):
             for number in range(first, min(first + BATCH, writes)):
                 command = b'{"op":"put","client":"feed","seq":%d,"key":"%d","value":"%d"}' % (
@@ -104,7 +109,7 @@ class Feed:
                     number % keys,
                     number,
                 )
-                self.replica.submit(1000, EntryKind.COMMAND, command, lambda _: None)
+                self.replica.submit(NOW_NS, EntryKind.COMMAND, command, lambda _: None)
             self.settle()
             if sys.stderr.isatty() and first % 100_000 == 0:
                 print(f"\r{first:,} writes", end="", file=sys.stderr)
@@ -119,15 +124,15 @@ def main() -> int:
     parser.add_argument("--keys", type=int, default=1000, metavar="N", help="default %(default)s")
     options = parser.parse_args()
     with tempfile.TemporaryDirectory(prefix="crosswind-long-life-") as folder:
-        began = time.monotonic()
+        started_s = time.monotonic()
         directory = Path(folder) / NODE
         Feed(directory).put(options.writes, options.keys)
-        fed_s = time.monotonic() - began
-        size = sum(path.stat().st_size for path in directory.iterdir())
+        fed_s = time.monotonic() - started_s
+        size_bytes = sum(path.stat().st_size for path in directory.iterdir())
         old_s, old_mib = _start(Path(folder))
         new_s, new_mib = _start(Path(folder) / "new")
     print(
-        f"{options.writes:,} writes of {options.keys:,} registers, fed in {fed_s:.0f} s; {size / 2**20:.1f} MiB"
+        f"{options.writes:,} writes of {options.keys:,} registers, fed in {fed_s:.0f} s; {size_bytes / 2**20:.1f} MiB"
     )
     print(
         f"ready after {old_s:.2f} s with {old_mib:.0f} MiB of memory; a new node: {new_s:.2f} s, {new_mib:.0f} MiB"
@@ -139,9 +144,9 @@ def _start(folder: Path) -> tuple[float, float]:
     """Start a node on its files in this folder. Return the seconds until it is ready, and its memory in MiB."""
     folder.mkdir(exist_ok=True)
     with Nodes(folder, 1, env={"EVENT_LOG": "off"}) as nodes:
-        began = time.monotonic()
+        started_s = time.monotonic()
         wait_for(lambda: any(line["msg"] == "node ready" for line in nodes.log(NODE)), "the node to be ready")
-        return time.monotonic() - began, _peak_mib(nodes.processes[NODE].pid)
+        return time.monotonic() - started_s, _peak_mib(nodes.processes[NODE].pid)
 
 
 def _peak_mib(pid: int) -> float:

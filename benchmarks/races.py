@@ -37,11 +37,16 @@ Scenario = Callable[[Any, str], None]
 
 @dataclass(frozen=True)
 class Case:
-    """broken, twin: a system and its scenario. said: a part of the failure. start: starts its programs for stress"""
+    """A race in the examples.
+
+    broken, twin: a system and its scenario
+    failure_text: a part of the message with which the broken one fails
+    start: starts the case's programs for stress
+    """
 
     broken: tuple[Any, Scenario]
     twin: tuple[Any, Scenario]
-    said: str
+    failure_text: str
     start: Callable[[PlainApp], None] = lambda app: None
 
 
@@ -84,8 +89,11 @@ def cases() -> dict[str, Case]:
     }
 
 
-def explored(system: Any, scenario: Scenario, said: str = "") -> tuple[int, float]:
-    """Return the number of trials and their seconds. said: a part of the failure that must end them"""
+def time_exploration(system: Any, scenario: Scenario, failure_text: str = "") -> tuple[int, float]:
+    """Explore races, and return the number of trials and their seconds.
+
+    failure_text: if given, the exploration must fail with this text; otherwise it must pass
+    """
     runs: list[tuple[float, float]] = []
 
     def timed(app: Any, key: str) -> None:
@@ -99,31 +107,37 @@ def explored(system: Any, scenario: Scenario, said: str = "") -> tuple[int, floa
         try:
             result = crosswind.explore(system, timed, "race")
         except crosswind.ExplorationFailed as failed:
-            if not said or said not in str(failed):
+            if not failure_text or failure_text not in str(failed):
                 raise
             result = failed.result
-    assert bool(result.failures) == bool(said), "the race was not found"
+    assert bool(result.failures) == bool(failure_text), "the race was not found"
     trials = len(result.trials)
-    return trials, runs[trials][1] - runs[1][0]  # one run warms up
+    # The first run only warms up.
+    trials_began_s, _ = runs[1]
+    _, trials_ended_s = runs[trials]
+    return trials, trials_ended_s - trials_began_s
 
 
-def stressed(case: Case, for_s: float) -> str:
+def stress_summary(case: Case, for_s: float) -> str:
     """Return what stress finds in this time."""
     common = importlib.import_module("common")
-    first = "no failure"
+    first_failure = "no failure"
     with plain_app() as app:
         with common.connect(app.address("db")) as db:
             db.execute(common.TABLES)
         case.start(app)
         began_s = time.monotonic()
         runs = 0
-        failed = 0
-        for has_failed in failures(app, case.broken[1], case.said, for_s):
+        failed_runs = 0
+        _, broken_scenario = case.broken
+        for has_failed in failures(app, broken_scenario, case.failure_text, for_s):
             runs += 1
-            if has_failed and not failed:
-                first = f"first failure in run {runs}, after {time.monotonic() - began_s:.2f} s"
-            failed += has_failed
-        return f"{runs / (time.monotonic() - began_s):6.1f} runs/s;   {first}; {failed} of {runs} runs failed"
+            if has_failed:
+                failed_runs += 1
+                if failed_runs == 1:
+                    first_failure = f"first failure in run {runs}, after {time.monotonic() - began_s:.2f} s"
+        rate = runs / (time.monotonic() - began_s)
+        return f"{rate:6.1f} runs/s;   {first_failure}; {failed_runs} of {runs} runs failed"
 
 
 def under_frontrun() -> str:
@@ -141,30 +155,34 @@ def under_frontrun() -> str:
 
 
 def main() -> int:
-    known = cases()
+    cases_by_name = cases()
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
-    parser.add_argument("names", nargs="*", metavar="CASE", help=f"of {', '.join(known)}; by default all")
+    parser.add_argument(
+        "names", nargs="*", metavar="CASE", help=f"of {', '.join(cases_by_name)}; by default all"
+    )
     parser.add_argument("--stress-s", type=float, default=10, help="how long to stress each case")
-    asked = parser.parse_args()
-    for name in set(asked.names) - known.keys():
-        parser.error(f"there is no case {name}; there are {', '.join(known)}")
+    options = parser.parse_args()
+    unknown_names = set(options.names) - cases_by_name.keys()
+    if unknown_names:
+        parser.error(f"there is no case {unknown_names.pop()}; there are {', '.join(cases_by_name)}")
+
     print(
         f"{os.cpu_count()} cores, load {os.getloadavg()[0]:.1f}; target: {TARGET_TRIALS_S} trials/s for the coupon"
     )
     is_slow = False
     with tempfile.TemporaryDirectory() as directory, contextlib.chdir(directory):
-        for name in asked.names or known:
-            case = known[name]
-            first, first_s = explored(*case.broken, case.said)
-            trials, trials_s = explored(*case.twin)
+        for name in options.names or cases_by_name:
+            case = cases_by_name[name]
+            trials_to_failure, time_to_failure_s = time_exploration(*case.broken, case.failure_text)
+            trials, trials_s = time_exploration(*case.twin)
             is_slow |= name == "coupon" and trials / trials_s < TARGET_TRIALS_S
             print(
-                f"{name:7} explore {trials / trials_s:6.1f} trials/s; first failure in trial {first},"
-                f" after {first_s:.2f} s; the twin passed {trials} trials"
+                f"{name:7} explore {trials / trials_s:6.1f} trials/s; first failure in trial {trials_to_failure},"
+                f" after {time_to_failure_s:.2f} s; the twin passed {trials} trials"
             )
-            print(f"{name:7} stress  {stressed(case, asked.stress_s)}", flush=True)
+            print(f"{name:7} stress  {stress_summary(case, options.stress_s)}", flush=True)
             if name == "coupon":
                 print(f"{name:7} frontrun {under_frontrun()}", flush=True)
     return int(is_slow)

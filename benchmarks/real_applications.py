@@ -42,33 +42,35 @@ class Measured:
     result: dict[str, Any]
 
 
-def install(name: str, flags: argparse.Namespace) -> Path:
+def install(name: str, options: argparse.Namespace) -> Path:
+    """Return an application's folder. Install it from its recipe, unless it is a path or already installed."""
     if "/" in name:
         return Path(name).resolve()
-    folder: Path = flags.folder.resolve() / name
+    folder: Path = options.folder.resolve() / name
     if not (folder / "installed").exists():
         if folder.exists():
             sys.exit(f"{folder} is not fully installed; remove it")
-        if name == "petclinic" and not flags.petclinic:
+        if name == "petclinic" and not options.petclinic:
             sys.exit("petclinic needs --petclinic, a clone of spring-projects/spring-petclinic")
         shutil.copytree(RECIPES / name, folder)
-        env = os.environ | {"PETCLINIC": str(Path(flags.petclinic).resolve())}
+        env = os.environ | {"PETCLINIC": str(Path(options.petclinic).resolve())}
         if subprocess.call(["sh", "-e", "install.sh"], cwd=folder, env=env):
             sys.exit(f"{folder}/install.sh has failed")
         (folder / "installed").touch()
     return folder
 
 
-def explore(crosswind: Path, folder: Path, log: Path, flags: argparse.Namespace) -> Measured | None:
+def explore(crosswind: Path, folder: Path, log: Path, options: argparse.Namespace) -> Measured | None:
+    """Explore an application without a network, and log its output with times. Return None if it has no result."""
     as_user = ["--map-current-user", "--keep-caps"] if os.geteuid() else []
     offline = ["unshare", "--net", *as_user, "sh", "-c", 'ip link set lo up && exec "$@"', "-"]
     command = [
         str(crosswind),
         "explore",
         "app.toml",
-        *flags.case,
+        *options.case,
         "--time-limit",
-        flags.time_limit,
+        options.time_limit,
         "--",
         "bash",
         "e2e.sh",
@@ -77,56 +79,61 @@ def explore(crosswind: Path, folder: Path, log: Path, flags: argparse.Namespace)
     races = dict[str, float]()
     report = None
     with (
-        log.open("w", buffering=1) as lines,
+        log.open("w", buffering=1) as log_file,
         subprocess.Popen(
             [*offline, *command], cwd=folder, text=True, stdout=subprocess.PIPE, stderr=subprocess.STDOUT
         ) as process,
     ):
         for line in process.stdout or ():
-            lines.write(f"{time.monotonic() - began_s:6.1f} {line}")
+            log_file.write(f"{time.monotonic() - began_s:6.1f} {line}")
             if line.startswith("recorded "):
                 began_s = time.monotonic()
             elif line.startswith("FOUND serial"):
                 races.setdefault(line, time.monotonic() - began_s)
             elif line.startswith("Report: "):
                 report = (folder / line.removeprefix("Report: ").strip()).with_name("exploration.json")
-    return (
-        Measured(races, json.loads(report.read_text())) if report and process.returncode in (0, 1) else None
-    )
+    if report is None or process.returncode not in (0, 1):
+        return None
+    return Measured(races, json.loads(report.read_text()))
 
 
 def cost_of(cases: list[dict[str, Any]]) -> str:
     """Return the time of the trials, with controls and repetitions, as a multiple of their allowance."""
     timed = [case for case in cases if case.get("work_s") and case["trials"]]
-    allowed_s = sum(it["trials"] * (2 * it["work_s"] + OVERHEAD_S) for it in timed)
-    return f"{sum(it['spent_s'] for it in timed) / allowed_s:.2f}" if timed else "-"
+    allowed_s = sum(case["trials"] * (2 * case["work_s"] + OVERHEAD_S) for case in timed)
+    return f"{sum(case['spent_s'] for case in timed) / allowed_s:.2f}" if timed else "-"
 
 
 def show(name: str, side: str, run: Measured) -> bool:
     """Print one line, and return whether the application's races came in time."""
-    first_s = min(
-        (at_s for it, at_s in run.races.items() if re.search(TRUE_RACES.get(name, ""), it)), default=None
-    )
-    has_patch = any(re.match(LOST_PATCH, finding["name"]) for finding in run.result["findings"])
+    race_pattern = TRUE_RACES.get(name, "")
+    race_times_s = [at_s for sentence, at_s in run.races.items() if re.search(race_pattern, sentence)]
+    first_s = min(race_times_s, default=None)
+    found_lost_patch = any(re.match(LOST_PATCH, finding["name"]) for finding in run.result["findings"])
+
+    race_label = "first true race" if name in TRUE_RACES else "first race"
     figures = {
-        "first true race" if name in TRUE_RACES else "first race": "none"
-        if first_s is None
-        else f"{first_s:.0f} s",
+        race_label: "none" if first_s is None else f"{first_s:.0f} s",
         "trials": len(run.result["trials"]),
         "first round done": run.result.get("first_round_done", "-"),
         "its time": f"{run.result.get('first_round_s') or 0:.0f} s",
         "cost of a trial": cost_of(run.result["cases"]),
         "cost under faults": cost_of([case for case in run.result["cases"] if len(case["actions"]) == 1]),
         "cases without a verdict": sum(bool(case["problem"]) for case in run.result["cases"]),
-        **({"lost PATCH": has_patch} if name == "kinto" else {}),
     }
-    print(f"{name:<10} {side}  {', '.join(f'{what}: {it}' for what, it in figures.items())}", flush=True)
-    return name not in TRUE_RACES or (
-        first_s is not None and first_s <= FIRST_RACE_S and (has_patch or name != "kinto")
-    )
+    if name == "kinto":
+        figures["lost PATCH"] = found_lost_patch
+    cells = [f"{label}: {figure}" for label, figure in figures.items()]
+    print(f"{name:<10} {side}  {', '.join(cells)}", flush=True)
+
+    if name not in TRUE_RACES:
+        return True
+    if name == "kinto" and not found_lost_patch:
+        return False
+    return first_s is not None and first_s <= FIRST_RACE_S
 
 
-def main() -> int:
+def parse_options() -> argparse.Namespace:
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
@@ -142,32 +149,44 @@ def main() -> int:
     parser.add_argument("--side", choices=["old", "new"], help="run only this one")
     parser.add_argument("--time-limit", default="3m")
     parser.add_argument("--case", action="append", default=[], help="explore only this request or race")
-    flags = parser.parse_args()
-    is_met = True
-    for name in (
-        it for it in flags.applications if not ((Path(it) if "/" in it else RECIPES / it) / "e2e.sh").exists()
-    ):
-        parser.error(f"{name}: expected a path with app.toml and e2e.sh, or a name in {RECIPES}")
-    if flags.side == "old" and not flags.old:
+    options = parser.parse_args()
+
+    for name in options.applications:
+        recipe = Path(name) if "/" in name else RECIPES / name
+        if not (recipe / "e2e.sh").exists():
+            parser.error(f"{name}: expected a path with app.toml and e2e.sh, or a name in {RECIPES}")
+    if options.side == "old" and not options.old:
         parser.error("--side=old needs --old")
-    sides = {"new": Path(sys.executable).parent} | (
-        {"old": flags.old.resolve() / ".venv/bin"} if flags.old else {}
-    )
-    flags.folder.mkdir(parents=True, exist_ok=True)
-    for folder in [install(it, flags) for it in flags.applications]:
-        trials = {}
-        for side in [flags.side] if flags.side else sides:
-            log = flags.folder / f"{folder.name}-{side}.log"
-            if run := explore(sides[side] / "crosswind", folder, log, flags):
-                is_met &= show(folder.name, side, run) or side == "old"
-                trials[side] = len(run.result["trials"])
-            else:
+    return options
+
+
+def main() -> int:
+    options = parse_options()
+    bin_folders = {"new": Path(sys.executable).parent}
+    if options.old:
+        bin_folders["old"] = options.old.resolve() / ".venv/bin"
+    sides = [options.side] if options.side else list(bin_folders)
+    options.folder.mkdir(parents=True, exist_ok=True)
+    folders = [install(name, options) for name in options.applications]
+
+    targets_met = True
+    for folder in folders:
+        trials_by_side = {}
+        for side in sides:
+            log = options.folder / f"{folder.name}-{side}.log"
+            run = explore(bin_folders[side] / "crosswind", folder, log, options)
+            if run is None:
                 print(f"{folder.name} has no result; see {log}")
-                is_met = False
-        if len(trials) == 2:
-            ratio = trials["new"] / max(1, trials["old"])
+                targets_met = False
+                continue
+            was_in_time = show(folder.name, side, run)
+            if side == "new" and not was_in_time:
+                targets_met = False
+            trials_by_side[side] = len(run.result["trials"])
+        if len(trials_by_side) == 2:
+            ratio = trials_by_side["new"] / max(1, trials_by_side["old"])
             print(f"{folder.name:<10} {ratio:.1f} times the trials")
-    return int(not is_met)
+    return int(not targets_met)
 
 
 if __name__ == "__main__":

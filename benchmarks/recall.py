@@ -28,7 +28,7 @@ from pathlib import Path
 import msgspec
 
 from benchmarks.recall_bugs import BUGS, OPT_IN, VERSIONS, Alarm, InstallError, has_dropped, install
-from benchmarks.recall_table import BEFORE, BREADTH, NOW, SIDES, Search, table
+from benchmarks.recall_table import BEFORE, BREADTH, NOW, SIDES, HuntResult, table
 from crosswind.checkers.cli import duration_s
 from crosswind.harness.hunt.space import Space
 from crosswind.nemesis.pairs import Pair
@@ -50,13 +50,13 @@ def baseline(cache: Path) -> Path:
     """Return the source of the earlier hunt, from the history of this repository. Raises InstallError."""
     tree = cache / BASELINE
     if not tree.is_dir():
-        part = cache / f"{BASELINE}.part"
-        part.mkdir(parents=True, exist_ok=True)
+        partial_tree = cache / f"{BASELINE}.part"
+        partial_tree.mkdir(parents=True, exist_ok=True)
         archive = subprocess.run(["git", "archive", BASELINE], cwd=ROOT, capture_output=True, check=False)
         if archive.returncode:
             raise InstallError(f"this clone lacks the commit {BASELINE}; fetch it, or use --side={NOW}")
-        subprocess.run(["tar", "-x", "-C", part], input=archive.stdout, check=True)
-        part.rename(tree)
+        subprocess.run(["tar", "-x", "-C", partial_tree], input=archive.stdout, check=True)
+        partial_tree.rename(tree)
     return tree
 
 
@@ -88,7 +88,9 @@ def alarms_of(outcomes: Sequence[Outcome], directory: Path) -> list[Alarm]:
     return sorted(alarms.values(), key=lambda alarm: alarm.at_s)
 
 
-def search(part: str, side: str, seed: int, env: Mapping[str, str], folder: Path, limit_s: float) -> Search:
+def search(
+    part: str, side: str, seed: int, env: Mapping[str, str], folder: Path, limit_s: float
+) -> HuntResult:
     """Hunt in a folder that keeps the runs. The hunt of a version ends when all its bugs are found."""
     shutil.rmtree(folder, ignore_errors=True)
     folder.mkdir(parents=True)
@@ -101,28 +103,48 @@ def search(part: str, side: str, seed: int, env: Mapping[str, str], folder: Path
         return []
 
     def has_found_all() -> bool:
-        alarms = alarms_of(outcomes(), directory) if bugs else []
-        return bool(bugs) and all(any(map(bug.fits, alarms)) for bug in bugs)
+        if not bugs:
+            return False
+        alarms = alarms_of(outcomes(), directory)
+        return all(any(map(bug.fits, alarms)) for bug in bugs)
 
     if part == BREADTH:
         flags = ["--system=etcd", f"--time={BREADTH_TIME}"]
     else:
-        flags = [f"--system={VERSIONS[part][0]}", "--all", f"--time={limit_s:g}", *OPT_IN.get(part, ())]
+        system, _source = VERSIONS[part]
+        flags = [f"--system={system}", "--all", f"--time={limit_s:g}", *OPT_IN.get(part, ())]
     began_s = time.monotonic()
     _, load = hunt_until([*flags, f"--seed={seed}"], env, folder, has_found_all)
     runs = outcomes()
     if not runs:
         raise InstallError(f"the hunt made no run; see {folder / 'output.log'}")
-    judged = [run for run in runs if run.is_judged]
-    kinds, workloads = (
-        len({case for it in judged for case in units.cases_tried(it)[unit]})
-        for unit in (units.FAULTS, units.WORKLOADS)
+
+    judged_runs = [run for run in runs if run.is_judged]
+    return HuntResult(
+        part,
+        side,
+        seed,
+        seconds=time.monotonic() - began_s,
+        runs=len(runs),
+        load=load,
+        alarms=alarms_of(runs, directory),
+        faults=sum(run.faults for run in judged_runs),
+        kinds=_count_cases(judged_runs, units.FAULTS),
+        workloads=_count_cases(judged_runs, units.WORKLOADS),
+        operations=sum(run.operations for run in judged_runs),
+        pairs=_count_pairs(judged_runs),
     )
-    pairs = len({pair[:2] for it in judged for pair in filter(None, map(Pair.parse, it.pairs))})
-    counts = sum(it.faults for it in judged), kinds, workloads, sum(it.operations for it in judged), pairs
-    return Search(
-        part, side, seed, time.monotonic() - began_s, len(runs), load, alarms_of(runs, directory), *counts
-    )
+
+
+def _count_cases(runs: Sequence[Outcome], unit: str) -> int:
+    """Count the different cases of one unit of coverage, such as the workloads, that the runs tried."""
+    return len({case for run in runs for case in units.cases_tried(run)[unit]})
+
+
+def _count_pairs(runs: Sequence[Outcome]) -> int:
+    """Count the different ordered pairs of faults that the runs tried."""
+    pairs = [Pair.parse(name) for run in runs for name in run.pairs]
+    return len({(pair.first, pair.second) for pair in pairs if pair})
 
 
 def hunt_until(
@@ -153,7 +175,7 @@ def _offered() -> tuple[int, int]:
     return len(space.faults) - 1, len(space.workloads)
 
 
-def main() -> int:
+def parse_options() -> argparse.Namespace:
     parts = (BREADTH, *VERSIONS)
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("parts", nargs="*", metavar="PART", help=f"default: {' '.join(parts)}")
@@ -172,10 +194,27 @@ def main() -> int:
     options = parser.parse_args()
     if not set(options.parts) <= set(parts) or options.jobs < 1:
         parser.error(f"expected --jobs of at least 1, and parts among: {' '.join(parts)}")
+    options.parts = options.parts or parts
+    return options
+
+
+def print_saved_results(folder: Path, seeds: Sequence[int]) -> None:
+    """Print the table of all results in a folder, including those of other seeds."""
+    files = sorted(folder.glob("*/search.json"))
+    results = [msgspec.json.decode(file.read_bytes(), type=HuntResult) for file in files]
+    all_seeds = sorted({*seeds, *(result.seed for result in results)})
+    has_breadth = any(result.part == BREADTH for result in results)
+    offered = _offered() if has_breadth else (0, 0)
+    print(table(results, all_seeds, BASELINE, offered))
+
+
+def main() -> int:
+    options = parse_options()
     installing = threading.Lock()
     seeds = options.seed or SEEDS
 
     def measure(job: tuple[int, str, str]) -> bool:
+        """Hunt and save the result, unless it is already saved. Return False if the hunt could not run."""
         seed, part, side = job
         folder = options.results.resolve() / f"{part}-s{seed}-{side}"
         if _INTERRUPTED.is_set() or ((folder / "search.json").exists() and not options.again):
@@ -184,17 +223,16 @@ def main() -> int:
             with installing:
                 env = environment(part, side)
             if not options.install:
-                found = search(part, side, seed, env, folder, options.time)
-                (folder / "search.json").write_bytes(msgspec.json.encode(found))
-                said = f"{len(found.alarms)} of {found.runs} runs failed in {found.seconds:.0f} s"
-                print(f"{folder.name}: {said}", file=sys.stderr)
+                result = search(part, side, seed, env, folder, options.time)
+                (folder / "search.json").write_bytes(msgspec.json.encode(result))
+                summary = f"{len(result.alarms)} of {result.runs} runs failed in {result.seconds:.0f} s"
+                print(f"{folder.name}: {summary}", file=sys.stderr)
         except InstallError as error:
             print(f"{folder.name} was not measured: {error}", file=sys.stderr)
             return False
         return True
 
-    sides = [options.side]
-    jobs = [] if options.table else itertools.product(seeds, options.parts or parts, sides)
+    jobs = [] if options.table else itertools.product(seeds, options.parts, [options.side])
     signal.signal(signal.SIGINT, signal.default_int_handler)  # it is ignored in the background
     with ThreadPoolExecutor(options.jobs) as pool:
         try:
@@ -202,17 +240,7 @@ def main() -> int:
         except KeyboardInterrupt:
             _INTERRUPTED.set()
             return 130
-    files = sorted(options.results.glob("*/search.json"))
-    searches = [msgspec.json.decode(file.read_bytes(), type=Search) for file in files]
-    has_breadth = any(it.part == BREADTH for it in searches)
-    print(
-        table(
-            searches,
-            sorted({*seeds, *(it.seed for it in searches)}),
-            BASELINE,
-            _offered() if has_breadth else (0, 0),
-        )
-    )
+    print_saved_results(options.results, seeds)
     return 0 if all(measured) else 1
 
 

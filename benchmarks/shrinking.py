@@ -23,13 +23,15 @@ from crosswind.system.orchestrator.mutants import MUTANTS
 SEEDS = 200
 
 
-def failing(mutant: str, first: int, executor: Executor) -> Saved | None:
+def failing(mutant: str, first_seed: int, executor: Executor) -> Saved | None:
     """Return the first failing run from this seed on."""
-    tally = sweep(Campaign(first, SEEDS, mutant=mutant), executor, 1)
+    tally = sweep(Campaign(first_seed, SEEDS, mutant=mutant), executor, 1)
     if not tally.found:
         return None
-    one = tally.found[0]
-    return Saved(one.plan, one.schedule, tuning(one.plan), f"{one.trace_hash:016x}", tuple(sorted(one.kinds)))
+    probe = tally.found[0]
+    return Saved(
+        probe.plan, probe.schedule, tuning(probe.plan), f"{probe.trace_hash:016x}", tuple(sorted(probe.kinds))
+    )
 
 
 def line(mutant: str, all_shrunk: list[Shrunk]) -> str:
@@ -47,23 +49,24 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0] if __doc__ else None)
     parser.add_argument("--repeats", type=int, default=3, help="failing runs for each bug (default 3)")
     options = parser.parse_args()
-    every: list[Shrunk] = []
+    all_shrunk: list[Shrunk] = []
     with processes(1) as (executor, _):
         for mutant in MUTANTS:
-            starts = (1 + repeat * APART for repeat in range(options.repeats))
-            found = [was for first in starts if (was := failing(mutant, first, executor)) is not None]
-            shrunk = [shrink(was) for was in found]
-            every += shrunk
-            print(line(mutant, shrunk), flush=True)
-    for what, values in (
-        ("faults left", [float(shrunk.after) for shrunk in every]),
-        ("runs", [float(shrunk.tries) for shrunk in every]),
-        ("CPU s", [shrunk.took_s for shrunk in every]),
+            first_seeds = [1 + repeat * APART for repeat in range(options.repeats)]
+            failing_runs = [failing(mutant, first_seed, executor) for first_seed in first_seeds]
+            shrunk_runs = [shrink(run) for run in failing_runs if run is not None]
+            all_shrunk += shrunk_runs
+            print(line(mutant, shrunk_runs), flush=True)
+
+    for label, values in (
+        ("faults left", [float(shrunk.after) for shrunk in all_shrunk]),
+        ("runs", [float(shrunk.tries) for shrunk in all_shrunk]),
+        ("CPU s", [shrunk.took_s for shrunk in all_shrunk]),
     ):
         median = statistics.median(values)
-        high = percentile_95(values)
-        most = f"most {max(values):.3g} (n = {len(values)})"
-        print(f"{what:<12} median {median:.3g}, 95th percentile {high:.3g}, {most}")
+        p95 = percentile_95(values)
+        maximum = f"most {max(values):.3g} (n = {len(values)})"
+        print(f"{label:<12} median {median:.3g}, 95th percentile {p95:.3g}, {maximum}")
 
 
 if __name__ == "__main__":

@@ -24,8 +24,11 @@ LOOPS = 2_000_000
 
 @dataclass(frozen=True, slots=True)
 class Round:
-    """One run of all seeds. loop_s: mean CPU time of the plain loop before and after. failed: seeds with
-    violations"""
+    """One run of all seeds.
+
+    loop_s: the mean CPU time of the plain loop, before and after the round
+    failed: the seeds with violations
+    """
 
     simulated_s: float
     cpu_s: float
@@ -61,9 +64,9 @@ def once(campaign: Campaign, seeds: Sequence[int]) -> Round:
 
 
 def line(campaign: Campaign, rounds: Sequence[Round], seeds: int) -> str:
-    speeds = [one.speed for one in rounds]
-    loop_s = statistics.median(one.loop_s for one in rounds)
-    cpu_ms = statistics.median(one.cpu_s for one in rounds) / seeds * 1e3
+    speeds = [result.speed for result in rounds]
+    loop_s = statistics.median(result.loop_s for result in rounds)
+    cpu_ms = statistics.median(result.cpu_s for result in rounds) / seeds * 1e3
     failed = f", VIOLATIONS in seeds {rounds[0].failed}" if rounds[0].failed else ""
     return (
         f"{campaign.workloads[0]:<9} {','.join(campaign.nemeses):<15}"
@@ -89,8 +92,8 @@ def main() -> None:
             once(campaign, seeds[:1])  # the first run also pays for imports and caches
             rounds = [once(campaign, seeds) for _ in range(options.rounds)]
             if options.json:
-                said = {"workload": workload, "nemeses": nemeses, "seeds": options.seeds}
-                print(json.dumps({**said, "rounds": [asdict(one) for one in rounds]}), flush=True)
+                settings = {"workload": workload, "nemeses": nemeses, "seeds": options.seeds}
+                print(json.dumps({**settings, "rounds": [asdict(result) for result in rounds]}), flush=True)
             else:
                 print(line(campaign, rounds, options.seeds), flush=True)
 

@@ -44,10 +44,12 @@ async def start_s(ssh: str) -> float:
 def main(ssh: str = "") -> int:
     with ExitStack() as stack:
         if not ssh:
-            if why := refusal():
-                sys.exit(why)
-            bed = stack.enter_context(closing(Bed(Path(stack.enter_context(temporary())))))
-            os.environ["CROSSWIND_SSH"], ssh = bed.command, bed.names(3)
+            if reason := refusal():
+                sys.exit(reason)
+            scratch = Path(stack.enter_context(temporary()))
+            bed = stack.enter_context(closing(Bed(scratch)))
+            ssh = bed.names(3)
+            os.environ["CROSSWIND_SSH"] = bed.command
             stack.enter_context(bed.entered())
         times_s = [asyncio.run(start_s(ssh)) for _ in range(STARTS)]
     print(

@@ -8,6 +8,7 @@ import statistics
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from typing import Any
 
 import psycopg
 import pymysql
@@ -48,21 +49,24 @@ Cases = dict[str, tuple[Callable[[], object], int]]
 
 @contextmanager
 def filled(store: Store, rows: int) -> Iterator[Cases]:
+    """Fill a store with rows. Yield each case's change, with the number of rows that it changes."""
     host, port = store.address
     if store.kind == "redis":
         with redis.Redis(host, port) as cache:
             cache.mset({f"order:{n}": n for n in range(rows)})
             yield {"keys": (lambda: cache.mset({"order:7": "x", "order:new": "y"}), 2)}
         return
+
     is_postgres = store.kind == "postgres"
-    with (
-        psycopg.connect(host=host, port=port, user=store.user, autocommit=True)
-        if is_postgres
-        else pymysql.connect(host=host, port=port, user=store.user, database="test", autocommit=True)
-    ) as db:
+    db: psycopg.Connection[Any] | pymysql.Connection[Any]
+    if is_postgres:
+        db = psycopg.connect(host=host, port=port, user=store.user, autocommit=True)
+    else:
+        db = pymysql.connect(host=host, port=port, user=store.user, database="test", autocommit=True)
+    with db:
 
         def runner(statements: str) -> Callable[[], object]:
-            return lambda: [db.cursor().execute(it) for it in statements.split(";")]
+            return lambda: [db.cursor().execute(statement) for statement in statements.split(";")]
 
         # The second is MariaDB's.
         numbers = f"generate_series(1, {rows}) n" if is_postgres else f"(select seq n from seq_1_to_{rows}) t"
@@ -70,18 +74,37 @@ def filled(store: Store, rows: int) -> Iterator[Cases]:
         yield {case: (runner(statements), count) for case, (statements, count) in _CASES.items()}
 
 
-def trial(stores: Stores, change: Callable[[], object], count: int) -> float:
+def trial(stores: Stores, change: Callable[[], object], changed_rows: int) -> float:
+    """Change the store, and return the seconds that the reads and the reset of one trial take."""
     change()
-    began = time.perf_counter()
+    started_s = time.perf_counter()
     for _ in range(READS):
-        assert len(stores.read()) == count
+        assert len(stores.read()) == changed_rows
     stores.reset()
-    spent = time.perf_counter() - began
+    elapsed_s = time.perf_counter() - started_s
     assert not stores.read()
-    return spent
+    return elapsed_s
+
+
+def time_store(store: Store, cases: Cases) -> bool:
+    """Print the times of one store, and return whether a case missed its limit."""
+    has_missed = False
+    started_s = time.perf_counter()
+    with Stores([store]) as stores:
+        print(f"{store.name:9}{'once, at the start':21}{time.perf_counter() - started_s:7.3f} s")
+        for case, (change, changed_rows) in cases.items():
+            median_s = statistics.median(trial(stores, change, changed_rows) for _ in range(TRIALS))
+            print(f"{store.name:9}{case:21}{median_s:7.3f} s")
+            has_missed |= median_s > (BULK_LIMIT_S if case == BULK else LIMIT_S)
+
+        started_s = time.perf_counter()
+        assert not stores.verify()
+        print(f"{store.name:9}{'checksums':21}{time.perf_counter() - started_s:7.3f} s")
+    return has_missed
 
 
 def main() -> bool:
+    """Print the times of all stores, and return whether a limit was missed."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--rows", type=int, default=100_000, help="in each of three tables; at least 10,000")
     rows = parser.parse_args().rows
@@ -92,16 +115,7 @@ def main() -> bool:
     ) as app:
         for store in stores_of(app):
             with filled(store, rows) as cases:
-                began = time.perf_counter()
-                with Stores([store]) as stores:
-                    print(f"{store.name:9}{'once, at the start':21}{time.perf_counter() - began:7.3f} s")
-                    for case, (change, count) in cases.items():
-                        median = statistics.median(trial(stores, change, count) for _ in range(TRIALS))
-                        print(f"{store.name:9}{case:21}{median:7.3f} s")
-                        has_missed |= median > (BULK_LIMIT_S if case == BULK else LIMIT_S)
-                    began = time.perf_counter()
-                    assert not stores.verify()
-                    print(f"{store.name:9}{'checksums':21}{time.perf_counter() - began:7.3f} s")
+                has_missed |= time_store(store, cases)
             if store.kind == "mysql":
                 megabytes = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / 1024
                 print(f"{store.name:9}{'peak memory':21}{megabytes:7.0f} MB")

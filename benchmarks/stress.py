@@ -40,7 +40,7 @@ class PlainApp:
         self.directory = directory
         self._stack = stack
         self.spread_s = 0.0
-        self._draws = Random(0)
+        self._rng = Random(0)
         self._addresses: dict[str, Address] = {}
 
     def address(self, role: str, *, direct: bool = True) -> Address:
@@ -58,10 +58,9 @@ class PlainApp:
             time.sleep(late_s)
             return function()
 
+        delays_s = [self._rng.uniform(0, self.spread_s) for _ in functions]
         with ThreadPoolExecutor(len(functions)) as threads:
-            return list(
-                threads.map(call, functions, [self._draws.uniform(0, self.spread_s) for _ in functions])
-            )
+            return list(threads.map(call, functions, delays_s))
 
     def eventually(self, check: Callable[[], Any], within_s: float = 60) -> Any:
         deadline_s = time.monotonic() + within_s
@@ -119,7 +118,7 @@ def plain_app() -> Iterator[PlainApp]:
 
 
 def failures(
-    app: PlainApp, scenario: Callable[[PlainApp, str], None], said: str, for_s: float
+    app: PlainApp, scenario: Callable[[PlainApp, str], None], failure_text: str, for_s: float
 ) -> Iterator[bool]:
     """Repeat a scenario for a time, and yield whether each run failed with this text. Other errors are raised."""
     deadline_s = time.monotonic() + for_s
@@ -127,7 +126,7 @@ def failures(
         try:
             scenario(app, f"key-{time.monotonic_ns()}")
         except AssertionError as error:
-            if said not in str(error):
+            if failure_text not in str(error):
                 raise
             yield True
         else:

@@ -43,8 +43,10 @@ async def main(directory: Path) -> None:
                 if number >= WARM_UP:
                     took_ms[name].append((time.perf_counter() - began_s) * 1e3)
     for name, times_ms in took_ms.items():
-        cuts = statistics.quantiles(times_ms, n=100)
-        print(f"{name:<12}  median {cuts[49]:.2f} ms  p90 {cuts[89]:.2f} ms  p99 {cuts[98]:.2f} ms")
+        percentiles = statistics.quantiles(times_ms, n=100)
+        print(
+            f"{name:<12}  median {percentiles[49]:.2f} ms  p90 {percentiles[89]:.2f} ms  p99 {percentiles[98]:.2f} ms"
+        )
 
 
 if __name__ == "__main__":

@@ -21,7 +21,7 @@ from importlib.util import find_spec
 from pathlib import Path
 
 from benchmarks.checkers.commands import Measured, build_porcupine, crosswind, porcupine
-from benchmarks.checkers.recording import SOURCES, VALUES, history, with_few_values
+from benchmarks.checkers.recording import SOURCES, VALUES, Source, history, with_few_values
 
 ROOT = Path(__file__).resolve().parents[2]
 PAGE = ROOT / "docs" / "benchmarks" / "checkers.md"
@@ -56,29 +56,31 @@ def main() -> int:
     if not (shutil.which("go") and find_spec("numba")):
         raise RuntimeError("this benchmark needs Go and numba; install both")
     load = os.getloadavg()[0]
-    cases = [(source, size) for source in SOURCES for size in source.sizes if size <= options.up_to]
-    # A child's peak memory starts at its parent's, so this process must stay small.
-    with ProcessPoolExecutor(1) as other:
-        rows = [(*case, "", other.submit(history, *case, options.cache).result()) for case in cases]
-        rows += [
-            (source, size, f", {VALUES} values", other.submit(with_few_values, path).result())
-            for source, size, _, path in rows
-            if source == SOURCES[0]
-        ]
+    rows = _histories(options.up_to, options.cache)
     program = build_porcupine(options.cache)
+
     lines = [_line(HEAD), _line(["---"] * len(HEAD))]
-    differ = False
+    verdicts_differ = False
     print(*lines, sep="\n")
     for source, size, remark, path in rows:
-        ours = [partial(crosswind, source.model, path, compiled=compiled) for compiled in (False, True)]
-        found = _medians([*ours, partial(porcupine, program, source.model, path)])
-        verdicts = sorted({one.verdict for one in found if one.decided})
-        differ |= len(verdicts) > 1
-        what = (f"{source.system}, {source.workload}{remark}", source.nemesis, source.clients, f"{size:,}")
-        lines.append(_line([*what, " and ".join(verdicts), *found, speed(found[0], found[2])]))
+        results = _medians(
+            [
+                partial(crosswind, source.model, path, compiled=False),
+                partial(crosswind, source.model, path, compiled=True),
+                partial(porcupine, program, source.model, path),
+            ]
+        )
+        our_result, _, porcupine_result = results
+        verdicts = sorted({result.verdict for result in results if result.decided})
+        verdicts_differ |= len(verdicts) > 1
+        labels = (f"{source.system}, {source.workload}{remark}", source.nemesis, source.clients, f"{size:,}")
+        lines.append(_line([*labels, " and ".join(verdicts), *results, speed(our_result, porcupine_result)]))
         print(lines[-1], flush=True)
-    go = subprocess.check_output(["go", "env", "GOVERSION"], text=True).strip()
-    machine = f"{platform.machine()}, {os.cpu_count()} processors, Python {platform.python_version()}, {go}"
+
+    go_version = subprocess.check_output(["go", "env", "GOVERSION"], text=True).strip()
+    machine = (
+        f"{platform.machine()}, {os.cpu_count()} processors, Python {platform.python_version()}, {go_version}"
+    )
     lines.append(f"\nMeasured on {datetime.now(UTC):%Y-%m-%d}: {machine}; load {load:.1f} at the start.")
     print(lines[-1])
     if options.write:
@@ -86,7 +88,24 @@ def main() -> int:
             r"(?s)\| history \|.*? at the start\.", "\n".join(lines), PAGE.read_text("utf-8"), count=1
         )
         options.write.write_text(page, "utf-8")
-    return int(differ)
+    return int(verdicts_differ)
+
+
+def _histories(max_operations: int, cache: Path) -> list[tuple[Source, int, str, Path]]:
+    """Return the source, the size, a remark for the table and the file of each history. Record missing ones."""
+    histories = []
+    # A child's peak memory starts at its parent's, so this process must stay small.
+    with ProcessPoolExecutor(1) as recorder:
+        for source in SOURCES:
+            for size in source.sizes:
+                if size <= max_operations:
+                    path = recorder.submit(history, source, size, cache).result()
+                    histories.append((source, size, "", path))
+        for source, size, _, path in list(histories):
+            if source == SOURCES[0]:
+                copy = recorder.submit(with_few_values, path).result()
+                histories.append((source, size, f", {VALUES} values", copy))
+    return histories
 
 
 def speed(ours: Measured, theirs: Measured) -> str:
@@ -100,13 +119,13 @@ def speed(ours: Measured, theirs: Measured) -> str:
 
 
 def _medians(commands: Sequence[Callable[[], Measured]]) -> list[Measured]:
-    """Run the commands in turn, and return of each the execution with the median wall time."""
-    found = [[command()] for command in commands]
+    """Run the commands in turn. For each command, return the execution with the median wall time."""
+    runs_by_command = [[command()] for command in commands]
     for _ in range(ROUNDS - 1):
-        for command, runs in zip(commands, found, strict=True):
+        for command, runs in zip(commands, runs_by_command, strict=True):
             if runs[0].wall_s < LONG_S:
                 runs.append(command())
-    return [sorted(runs, key=lambda run: run.wall_s)[len(runs) // 2] for runs in found]
+    return [sorted(runs, key=lambda run: run.wall_s)[len(runs) // 2] for runs in runs_by_command]
 
 
 def _line(cells: Sequence[object]) -> str:

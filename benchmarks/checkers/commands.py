@@ -56,19 +56,23 @@ def crosswind(model: str, path: Path, *, compiled: bool) -> Measured:
 
 
 def _measure(command: Sequence[str], verdicts: Mapping[int, str]) -> Measured:
-    """Run a command, and kill it at the memory limit. Raises RuntimeError if it fails."""
+    """Run a command, and kill it at the memory limit. `verdicts` maps its exit codes; others raise RuntimeError."""
     # An installed package has its bytecode.
     environment = os.environ | {"PYTHONDONTWRITEBYTECODE": ""}
     began_s = time.perf_counter()
     with subprocess.Popen(command, stdout=subprocess.DEVNULL, env=environment) as process:
-        memory = Path(f"/proc/{process.pid}/statm")
-        while not (ended := os.wait4(process.pid, os.WNOHANG))[0]:
-            if int(memory.read_text().split()[1]) * os.sysconf("SC_PAGE_SIZE") > MEMORY_BYTES:
+        statm = Path(f"/proc/{process.pid}/statm")
+        while True:
+            ended_pid, status, usage = os.wait4(process.pid, os.WNOHANG)
+            if ended_pid:
+                break
+            resident_pages = int(statm.read_text().split()[1])
+            if resident_pages * os.sysconf("SC_PAGE_SIZE") > MEMORY_BYTES:
                 os.kill(process.pid, signal.SIGKILL)
             time.sleep(0.005)
     wall_s = time.perf_counter() - began_s
-    code = os.waitstatus_to_exitcode(ended[1])
-    usage = ended[2]
+
+    code = os.waitstatus_to_exitcode(status)
     verdict = "out of memory" if code == -signal.SIGKILL else verdicts.get(code)
     if verdict is None:
         raise RuntimeError(f"{' '.join(command)}: exit code {code}")

@@ -17,31 +17,35 @@ from crosswind.checkers.history import Op
 CASES = (("register", 30, 10_000), ("register", 30, 100_000), ("stack", 5, 200_000))
 
 
-def drawn(model: str, clients: int, operations: int) -> Iterator[Op]:
+def random_history(model: str, clients: int, operations: int) -> Iterator[Op]:
     """Yield a valid history of one object. A stack's values are unique, and a register's repeat."""
     rng = Random(SEED)
     is_stack = model == "stack"
-    stores, looks = ("push", "pop") if is_stack else ("write", "read")
-    stored: list[int | None] = []
-    asked: dict[int, tuple[str, int | None]] = {}
-    done: dict[int, tuple[str, int | None]] = {}
-    at = 0
-    while operations or asked or done:
-        at = at + 1
+    write_name = "push" if is_stack else "write"
+    read_name = "pop" if is_stack else "read"
+    contents: list[int | None] = []
+    # A client takes three steps: it invokes an operation, the operation takes effect, and it completes.
+    # Both dicts map a client to the name and the value of its operation.
+    invoked: dict[int, tuple[str, int | None]] = {}
+    applied: dict[int, tuple[str, int | None]] = {}
+    tick = 0
+    while operations or invoked or applied:
+        tick += 1
         client = rng.randrange(clients)
-        if client in done:
-            yield Op(at, at, client, "ok", *done.pop(client))
-        elif client in asked:
-            f, value = asked.pop(client)
-            if f == stores:
-                stored.append(value)
-            elif stored:
-                value = stored.pop() if is_stack else stored[-1]
-            done[client] = f, value
+        if client in applied:
+            yield Op(tick, tick, client, "ok", *applied.pop(client))
+        elif client in invoked:
+            name, value = invoked.pop(client)
+            if name == write_name:
+                contents.append(value)
+            elif contents:
+                value = contents.pop() if is_stack else contents[-1]
+            applied[client] = name, value
         elif operations:
             operations -= 1
-            asked[client] = rng.choice([(stores, at if is_stack else at % VALUES), (looks, None)])
-            yield Op(at, at, client, "invoke", *asked[client])
+            new_value = tick if is_stack else tick % VALUES
+            invoked[client] = rng.choice([(write_name, new_value), (read_name, None)])
+            yield Op(tick, tick, client, "invoke", *invoked[client])
 
 
 def main() -> None:
@@ -49,10 +53,10 @@ def main() -> None:
     with TemporaryDirectory() as scratch:
         path = Path(scratch, "history.jsonl")
         for model, clients, operations in CASES:
-            write_ops(path, drawn(model, clients, operations))
+            write_ops(path, random_history(model, clients, operations))
             crosswind(model, path, compiled=True)  # the first use compiles
-            both = [crosswind(model, path, compiled=compiled) for compiled in (False, True)]
-            print_row(model, clients, f"{operations:,}", *both)
+            results = [crosswind(model, path, compiled=compiled) for compiled in (False, True)]
+            print_row(model, clients, f"{operations:,}", *results)
 
 
 if __name__ == "__main__":

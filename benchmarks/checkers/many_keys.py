@@ -13,49 +13,65 @@ from typing import Any
 from crosswind.checkers.history import History, Op
 from crosswind.checkers.judging import JUDGES, judge
 
-# Each key gets so many pairs of a change and a look, and so many keys are in use at a time.
+# Each key gets this many pairs of a change and an observation, and this many keys are in use at a time.
 ROUNDS = 30
-AT_ONCE = 7
+CONCURRENT_KEYS = 7
 # The name, the value of the invocation, and that of the completion.
-Step = tuple[str, Any, Any]
+CallSpec = tuple[str, Any, Any]
 
 
-def _round(model: str, key: int, n: int) -> list[Step]:
+def _round(model: str, key: int, n: int) -> list[CallSpec]:
     """Return the nth change of a key, from 1, and an operation that observes it."""
 
-    def change(f: str, value: Any) -> Step:
+    def change(f: str, value: Any) -> CallSpec:
         return f, [key, value], [key, value]
 
-    def look(f: str, answer: Any) -> Step:
+    def observe(f: str, answer: Any) -> CallSpec:
         return f, [key, None], [key, answer]
 
-    def txn(*steps: Step) -> Step:
-        return "txn", [[f, *asked] for f, asked, _ in steps], [[f, *done] for f, _, done in steps]
+    def txn(*steps: CallSpec) -> CallSpec:
+        return "txn", [[f, *argument] for f, argument, _ in steps], [[f, *result] for f, _, result in steps]
 
     so_far = list(range(1, n + 1))
-    fresh = (key * ROUNDS + n) // 2 * 2
-    fork = [("r", [fresh + i, None], [fresh + i, 1 if i <= n % 2 and fresh + i else None]) for i in (0, 1)]
-    at = (key // AT_ONCE * ROUNDS + n) * AT_ONCE + key % AT_ONCE  # a position that grows with time
-    rounds: dict[str, list[Step]] = {
-        "register": [change("write", n), look("read", n)],
-        "cas-register": [change("cas", [(n - 1) % 3 if n > 1 else None, n % 3]), look("read", n % 3)],
-        "kv": [change("put", n), look("get", n)],
-        "append": [change("append", n), look("read", so_far)],
-        "counter counter-bounds counter-final": [change("add", 1), look("read", n)],
-        "fetch-add": [("fetch-add", [key, 1], [key, [1, n - 1]]), look("read", n)],
-        "set set-final set-full": [change("add", n), look("read", so_far)],
-        "queue total-queue": [change("enqueue", n), look("dequeue", n)],
-        "stack": [change("push", n), look("pop", n)],
+    # For long-fork, two rounds share a pair of fresh keys. The even round writes the first and the odd one the
+    # second, and each then reads both. Round 0 does not exist, so key 0 is never written.
+    pair_start = (key * ROUNDS + n) // 2 * 2
+    fork: list[CallSpec] = []
+    for offset in (0, 1):
+        fork_key = pair_start + offset
+        is_written = offset <= n % 2 and fork_key != 0
+        fork.append(("r", [fork_key, None], [fork_key, 1 if is_written else None]))
+    position = (
+        key // CONCURRENT_KEYS * ROUNDS + n
+    ) * CONCURRENT_KEYS + key % CONCURRENT_KEYS  # a position that grows with time
+
+    # Models that have the same operations share an entry.
+    rounds: dict[str, list[CallSpec]] = {
+        "register": [change("write", n), observe("read", n)],
+        "cas-register": [change("cas", [(n - 1) % 3 if n > 1 else None, n % 3]), observe("read", n % 3)],
+        "kv": [change("put", n), observe("get", n)],
+        "append": [change("append", n), observe("read", so_far)],
+        "counter counter-bounds counter-final": [change("add", 1), observe("read", n)],
+        "fetch-add": [("fetch-add", [key, 1], [key, [1, n - 1]]), observe("read", n)],
+        "set set-final set-full": [change("add", n), observe("read", so_far)],
+        "queue total-queue": [change("enqueue", n), observe("dequeue", n)],
+        "stack": [change("push", n), observe("pop", n)],
         "mutex reentrant-mutex semaphore": [change("acquire", None), change("release", None)],
-        "fenced-mutex": [look("acquire", n), change("release", None)],
-        "list-append": [txn(change("append", n)), txn(look("r", so_far))],
-        "rw-register": [txn(change("w", n)), txn(look("r", n))],
-        "phantom": [txn(("insert", [at, None], [at, None])), txn(("r", [[at, at], None], [[at, at], [at]]))],
+        "fenced-mutex": [observe("acquire", n), change("release", None)],
+        "list-append": [txn(change("append", n)), txn(observe("r", so_far))],
+        "rw-register": [txn(change("w", n)), txn(observe("r", n))],
+        "phantom": [
+            txn(("insert", [position, None], [position, None])),
+            txn(("r", [[position, position], None], [[position, position], [position]])),
+        ],
         "log": [txn(("send", [key, n], [key, [n, n]])), txn(("poll", [], [{key: [[n, n]]}]))],
-        "unique-ids": [look("generate", n), look("generate", -n)],
-        "watch": [("publish", at, at), ("poll", None, [{"from": at, "events": [[at, at]]}])],
-        "bank": [change("transfer", {"from": 0, "to": 1, "amount": 1}), look("read", [ROUNDS - n, n])],
-        "long-fork": [txn(("w", [fresh + n % 2, 1], [fresh + n % 2, 1])), txn(*fork)],
+        "unique-ids": [observe("generate", n), observe("generate", -n)],
+        "watch": [
+            ("publish", position, position),
+            ("poll", None, [{"from": position, "events": [[position, position]]}]),
+        ],
+        "bank": [change("transfer", {"from": 0, "to": 1, "amount": 1}), observe("read", [ROUNDS - n, n])],
+        "long-fork": [txn(("w", [pair_start + n % 2, 1], [pair_start + n % 2, 1])), txn(*fork)],
     }
     return next(steps for names, steps in rounds.items() if model in names.split())
 
@@ -63,11 +79,12 @@ def _round(model: str, key: int, n: int) -> list[Step]:
 def history_of(model: str, keys: int) -> History:
     """Return a valid history in which operations on different keys overlap."""
     ops: list[Op] = []
-    for first in range(0, keys, AT_ONCE):
+    for first_key in range(0, keys, CONCURRENT_KEYS):
+        concurrent_keys = range(keys)[first_key : first_key + CONCURRENT_KEYS]
         for n in range(1, ROUNDS + 1):
-            for steps in zip(
-                *(_round(model, key, n) for key in range(keys)[first : first + AT_ONCE]), strict=True
-            ):
+            rounds = [_round(model, key, n) for key in concurrent_keys]
+            # Each key has a process. All processes invoke their step before any of them completes.
+            for steps in zip(*rounds, strict=True):
                 for process, (f, value, _) in enumerate(steps):
                     ops.append(Op(len(ops), len(ops), process, "invoke", f, value))
                 for process, (f, _, value) in enumerate(steps):

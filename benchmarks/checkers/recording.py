@@ -60,38 +60,40 @@ SOURCES = (
 
 def history(source: Source, size: int, cache: Path) -> Path:
     """Return the file of a history, after recording it if it is not there. Raises RuntimeError."""
-    paths = {each: cache / f"{source.name}-{each}.jsonl" for each in source.sizes}
+    paths = {cut_size: cache / f"{source.name}-{cut_size}.jsonl" for cut_size in source.sizes}
     if not paths[size].exists():
         print(f"recording {source.name} with seed {SEED}", file=sys.stderr, flush=True)
         cache.mkdir(parents=True, exist_ok=True)
         with tempfile.TemporaryDirectory(dir=cache) as folder:
-            whole = _record(source, Path(folder))
-            for each, path in paths.items():
-                cut(whole, each, Path(folder, "cut"))
+            full_history = _record(source, Path(folder))
+            for cut_size, path in paths.items():
+                cut(full_history, cut_size, Path(folder, "cut"))
                 Path(folder, "cut").replace(path)
     return paths[size]
 
 
 def cut(whole: Path, size: int, into: Path) -> None:
     """Copy the lines of a history up to the moment at which `size` operations had been invoked."""
-    with whole.open("rb") as lines, into.open("wb") as kept:
+    with whole.open("rb") as lines, into.open("wb") as output:
         ops = map(msgspec.json.decode, lines)
-        invoked = sorted(op["time_ns"] for op in ops if op["type"] == "invoke" and op["process"] != "nemesis")
+        invoke_times_ns = sorted(
+            op["time_ns"] for op in ops if op["type"] == "invoke" and op["process"] != "nemesis"
+        )
         lines.seek(0)
-        kept.writelines(line for line in lines if msgspec.json.decode(line)["time_ns"] <= invoked[size - 1])
+        output.writelines(
+            line for line in lines if msgspec.json.decode(line)["time_ns"] <= invoke_times_ns[size - 1]
+        )
 
 
 def with_few_values(path: Path) -> Path:
     """Return a copy of a history of registers with each value modulo VALUES. A valid one stays valid."""
 
     def reduced(value: Any) -> Any:
-        return (
-            list(map(reduced, value))
-            if type(value) is list
-            else value % VALUES
-            if type(value) is int
-            else value
-        )
+        if type(value) is list:
+            return [reduced(item) for item in value]
+        if type(value) is int:
+            return value % VALUES
+        return value
 
     into = path.with_stem(f"{path.stem}-few")
     with path.open("rb") as lines, into.open("wb") as copy:
@@ -116,10 +118,14 @@ def _record(source: Source, folder: Path) -> Path:
     }
     command = [sys.executable, "-c", _RUN, json.dumps(options)]
     log = folder / "output"
-    invoked = offset = 0
-    with log.open("w") as output, subprocess.Popen(command, cwd=folder, stdout=output, stderr=output) as run:
+    invoked = 0
+    offset = 0  # how far the growing history has been read
+    with (
+        log.open("w") as output,
+        subprocess.Popen(command, cwd=folder, stdout=output, stderr=output) as process,
+    ):
         try:
-            while run.poll() is None:
+            while process.poll() is None:
                 time.sleep(0.5)
                 if path := next(folder.glob("reports/runs/*/history.jsonl"), None):
                     with path.open("rb") as file:
@@ -129,6 +135,6 @@ def _record(source: Source, folder: Path) -> Path:
                     if invoked >= max(source.sizes) + _MARGIN:
                         return path
         finally:
-            run.send_signal(signal.SIGINT)
+            process.send_signal(signal.SIGINT)
     reason = log.read_text().strip().rpartition("\n")[2]
     raise RuntimeError(f"{source.name} ended after {invoked:,} operations: {reason}")

@@ -22,68 +22,79 @@ TRIAL = re.compile(r"^\[(\d+)/\d+\]", re.MULTILINE)
 
 
 def explore(python: Path, name: str, mode: str, until_s: float) -> tuple[float | None, str]:
-    """Return the seconds until a bug's first failure or a twin's pass, or None without that; and the output."""
+    """Explore a program, and return its time and its output. Raises TimeoutError at `until_s`.
+
+    The time runs until a bug's first failure, or until a twin has passed. It is None if that did not happen.
+    """
     with tempfile.TemporaryDirectory() as directory:
         # Not the repository itself, or the older Python would import this checkout's crosswind.
         Path(directory, "benchmarks").symlink_to(Path(__file__).resolve().parents[1])
         command = [str(python), "-m", "benchmarks.first_failure.programs", name, mode]
         began_s = time.monotonic()
-        seconds = None
-        said = ""
+        first_failure_s = None
+        output = ""
         with subprocess.Popen(
             command, cwd=directory, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True
         ) as process:
             assert process.stdout
-            limit = threading.Timer(until_s - began_s, process.send_signal, [signal.SIGINT])
-            limit.daemon = True
-            limit.start()
-            kill = threading.Timer(10, process.kill)  # an older release may hang after Ctrl-C
+            deadline_timer = threading.Timer(until_s - began_s, process.send_signal, [signal.SIGINT])
+            deadline_timer.daemon = True
+            deadline_timer.start()
+            kill_timer = threading.Timer(10, process.kill)  # an older release may hang after Ctrl-C
             for line in process.stdout:
-                said += line
-                if mode == "bug" and seconds is None and FAILURE.match(line):
-                    seconds = time.monotonic() - began_s
+                output += line
+                if mode == "bug" and first_failure_s is None and FAILURE.match(line):
+                    first_failure_s = time.monotonic() - began_s
                     process.send_signal(signal.SIGINT)
-                    kill.start()
-            limit.cancel()
-            kill.cancel()
+                    kill_timer.start()
+            deadline_timer.cancel()
+            kill_timer.cancel()
     if time.monotonic() > until_s:
         raise TimeoutError
-    return time.monotonic() - began_s if mode == "twin" and not process.returncode else seconds, said
+    if mode == "twin" and process.returncode == 0:
+        return time.monotonic() - began_s, output
+    return first_failure_s, output
 
 
 def compare(pythons: Sequence[Path], names: Sequence[str], mode: str, until_s: float) -> tuple[str, bool]:
     """Print a row for each program. Return the cells of their sum, and whether all results were right."""
-    sums = [0.0] * len(pythons)
-    counted = 0
-    right = True
+    totals_s = [0.0] * len(pythons)
+    counted_programs = 0
+    all_right = True
     for name in names:
         try:
             results = [explore(python, name, mode, until_s) for python in pythons]
         except TimeoutError:
             print(f"{mode:4} {name:9} left out by --time-limit-s", flush=True)
             continue
-        times = []
+
+        times_s = []
         cells = []
-        for python, (seconds, said) in zip(pythons, results, strict=True):
-            trials = max(map(int, TRIAL.findall(said)), default=0)
+        for python, (seconds, output) in zip(pythons, results, strict=True):
+            trials = max(map(int, TRIAL.findall(output)), default=0)
             if seconds is None:
-                right = False
-                print(f"WRONG RESULT of {name} ({mode}) with {python}:\n{said[-1500:]}", file=sys.stderr)
-            times += [] if seconds is None else [seconds]
-            cells.append(f"{'wrong' if seconds is None else f'{seconds:5.1f} s'} ({trials:2} trials)")
+                all_right = False
+                print(f"WRONG RESULT of {name} ({mode}) with {python}:\n{output[-1500:]}", file=sys.stderr)
+                cells.append(f"wrong ({trials:2} trials)")
+            else:
+                times_s.append(seconds)
+                cells.append(f"{seconds:5.1f} s ({trials:2} trials)")
         print(f"{mode:4} {name:9}", *cells, sep="   ", flush=True)
-        if len(times) == len(sums):
-            sums = [a + b for a, b in zip(sums, times, strict=True)]
-            counted = counted + 1
-    return " | ".join([f"{counted} programs", *(f"{it:.1f} s" for it in sums)]), right
+
+        # A program counts only if every checkout got it right, so that the totals are comparable.
+        if len(times_s) == len(pythons):
+            totals_s = [total_s + time_s for total_s, time_s in zip(totals_s, times_s, strict=True)]
+            counted_programs += 1
+    total_cells = [f"{total_s:.1f} s" for total_s in totals_s]
+    return " | ".join([f"{counted_programs} programs", *total_cells]), all_right
 
 
 def wait_s(python: Path) -> float:
     """Return the median time from a failed run to the next trial, on a fresh cluster with PostgreSQL."""
-    _, said = explore(python, "transfer", "wait", time.monotonic() + 600)
-    waits = re.findall(r"^waited (\S+)", said, re.MULTILINE)
+    _, output = explore(python, "transfer", "wait", time.monotonic() + 600)
+    waits = re.findall(r"^waited (\S+)", output, re.MULTILINE)
     if not waits:
-        sys.exit(f"no trial got a fresh cluster with {python}:\n{said[-1500:]}")
+        sys.exit(f"no trial got a fresh cluster with {python}:\n{output[-1500:]}")
     print(f"wait {python}: {', '.join(waits)} s", flush=True)
     return statistics.median(map(float, waits))
 
@@ -102,14 +113,14 @@ def main() -> int:
         pythons.insert(0, options.older.absolute() / ".venv/bin/python")
     if not pythons[0].exists():
         parser.error(f"{pythons[0]} is missing; run `make setup` in that checkout")
+
     print(f"{os.cpu_count()} cores, load {os.getloadavg()[0]:.1f}", flush=True)
     until_s = time.monotonic() + options.time_limit_s
     rows = []
-    right = True
+    all_right = True
     if "wait" in options.rows:
-        rows.append(
-            " | ".join(["a fresh cluster with PostgreSQL", *(f"{wait_s(it):.2f} s" for it in pythons)])
-        )
+        wait_cells = [f"{wait_s(python):.2f} s" for python in pythons]
+        rows.append(" | ".join(["a fresh cluster with PostgreSQL", *wait_cells]))
     for mode, title in (
         ("bug", "the first confirmed failure"),
         ("twin", "a whole exploration of correct twins"),
@@ -117,10 +128,10 @@ def main() -> int:
         if mode in options.rows:
             cells, is_right = compare(pythons, options.only, mode, until_s)
             rows.append(f"{title}, {cells}")
-            right &= is_right
+            all_right &= is_right
     head = "| | older | this |\n|---|---|---|" if options.older else "| | time |\n|---|---|"
-    print("", head, *(f"| {it} |" for it in rows), sep="\n")
-    return int(not right)
+    print("", head, *(f"| {row} |" for row in rows), sep="\n")
+    return int(not all_right)
 
 
 if __name__ == "__main__":

@@ -12,7 +12,7 @@ from collections.abc import Callable, Sequence
 from http.client import HTTPConnection, HTTPException
 from pathlib import Path
 from types import SimpleNamespace
-from typing import Any
+from typing import Any, NamedTuple
 
 import psycopg
 import redis
@@ -44,7 +44,8 @@ def roles_of(name: str, fixed: bool) -> dict[str, Any]:
         roles["db"] = Database()
     if name not in ("payments", "transfer"):
         roles["redis"] = crosswind.Redis()
-    servers = [f"{{{it}}}" if it in roles else "none" for it in ("db", "redis")]
+    # Crosswind replaces the placeholders {db} and {redis} by the addresses of these roles.
+    servers = ["{" + role + "}" if role in roles else "none" for role in ("db", "redis")]
     command = ["{python}", HERE / "services.py", name, fixed, *servers]
     if name in ("queue", "outbox"):
         roles["worker"] = crosswind.Program(command, ready="polling")
@@ -61,9 +62,9 @@ def roles_of(name: str, fixed: bool) -> dict[str, Any]:
 
 
 def post(app: App, key: str) -> bool:
-    at = app.address("api")
+    address = app.address("api")
     try:
-        with contextlib.closing(HTTPConnection(at.host, at.port, timeout=0.5)) as http:
+        with contextlib.closing(HTTPConnection(address.host, address.port, timeout=0.5)) as http:
             http.request("POST", f"/pay/{key}")
             return http.getresponse().status < 300
     except (OSError, HTTPException):
@@ -79,12 +80,13 @@ def succeeds(work: Callable[[], object]) -> bool:
 
 @functools.lru_cache(1)
 def service(app: App, fixed: bool) -> Service:
-    db, store = (str(app.address(it)) if it in app.roles else "none" for it in ("db", "redis"))
-    return Service(db, store, fixed=fixed)
+    db_address = str(app.address("db")) if "db" in app.roles else "none"
+    redis_address = str(app.address("redis")) if "redis" in app.roles else "none"
+    return Service(db_address, redis_address, fixed=fixed)
 
 
 def run(name: str, fixed: bool, app: App, key: str) -> None:
-    """Do one thing, and check it. The test's preparations and checks go past the faults."""
+    """Give a program one piece of work, and check the result. Preparations and checks bypass the faults."""
 
     def store() -> Any:
         return redis.Redis(app.address("redis", direct=True).host, decode_responses=True)
@@ -96,6 +98,8 @@ def run(name: str, fixed: bool, app: App, key: str) -> None:
     if name in ("cache", "outbox"):
         store().set(key, "stale")
         sql("INSERT INTO items VALUES (%s)")
+
+    # The outbox needs no request: its worker finds the new row.
     if name == "queue":
         store().rpush("jobs", key)
     elif name in ("counter", "transfer"):
@@ -103,6 +107,7 @@ def run(name: str, fixed: bool, app: App, key: str) -> None:
         app.eventually(lambda: succeeds(lambda: work(key)), WITHIN_S)
     elif name != "outbox":
         app.eventually(lambda: post(app, key), 10 if name == "payments" else WITHIN_S)
+
     checks: dict[str, Callable[[], bool]] = {
         "counter": lambda: store().hget(key, "ann") == "1",
         "shop": lambda: store().hvals("charges").count(key) == 1,
@@ -113,21 +118,36 @@ def run(name: str, fixed: bool, app: App, key: str) -> None:
     if name not in checks:
         app.eventually(lambda: store().get(key) == "done", WITHIN_S)
         return
-    # A server that a fault has killed may still be starting.
+    # A server that a fault has killed may still be starting. The list is true even if the check is false, so
+    # only errors are retried.
     [holds] = app.eventually(lambda: [checks[name]()], WITHIN_S)
     assert holds, f"the result of {name} is wrong"
 
 
+class ScenarioRun(NamedTuple):
+    app: App
+    began_s: float
+    ended_s: float
+
+
+def print_waits(runs: Sequence[ScenarioRun]) -> None:
+    """Print the time from the last run on each cluster to the first trial on the next."""
+    runs_by_cluster = [list(group) for _, group in itertools.groupby(runs, lambda run: run.app)]
+    for old_runs, new_runs in itertools.pairwise(runs_by_cluster):
+        if len(new_runs) > 1:  # a first run without a fault, and then the trial
+            print(f"waited {new_runs[1].began_s - old_runs[-1].ended_s:.3f}")
+
+
 def main(name: str, mode: str) -> None:
     fixed = mode == "twin"
-    runs: list[tuple[App, float, float]] = []
+    runs: list[ScenarioRun] = []
 
     def scenario(app: App, key: str) -> None:
         began_s = time.monotonic()
         try:
             run(name, fixed, app, key)
         finally:
-            runs.append((app, began_s, time.monotonic()))
+            runs.append(ScenarioRun(app, began_s, time.monotonic()))
 
     options: dict[str, Any] = {"faults": "all"} if fixed else {}
     if fixed and "jobs" in inspect.signature(crosswind.explore).parameters:
@@ -136,10 +156,8 @@ def main(name: str, mode: str) -> None:
     try:
         crosswind.explore(system, scenario, **options)
     finally:
-        clusters = [list(of) for _, of in itertools.groupby(runs, lambda it: it[0])] if mode == "wait" else []
-        for old, new in itertools.pairwise(clusters):
-            if len(new) > 1:  # a first run without a fault, and then the trial
-                print(f"waited {new[1][1] - old[-1][2]:.3f}")
+        if mode == "wait":
+            print_waits(runs)
 
 
 if __name__ == "__main__":

@@ -22,11 +22,11 @@ ERRORS = (psycopg.Error, redis.RedisError)
 
 
 class Service:
-    def __init__(self, sql_at: str, redis_at: str, *, fixed: bool) -> None:
+    def __init__(self, sql_address: str, redis_address: str, *, fixed: bool) -> None:
         self.fixed = fixed
-        self._url = f"postgresql://postgres@{sql_at}?sslmode=disable&connect_timeout=2"
+        self._url = f"postgresql://postgres@{sql_address}?sslmode=disable&connect_timeout=2"
         self._db: psycopg.Connection[Any] | None = None
-        host = redis_at.partition(":")[0]
+        host = redis_address.partition(":")[0]
         self.redis: Any = redis.Redis(
             host, socket_timeout=TIMEOUT_S, retry=Retry(NoBackoff(), 0), decode_responses=True
         )
@@ -35,8 +35,8 @@ class Service:
         """Run a statement within the time limit, and return its first column."""
         if self._db is None or self._db.closed:
             self._db = psycopg.connect(self._url, autocommit=True, prepare_threshold=None)
-        with socket.socket(fileno=os.dup(self._db.fileno())) as line:
-            timeout = threading.Timer(TIMEOUT_S, line.shutdown, [socket.SHUT_RDWR])
+        with socket.socket(fileno=os.dup(self._db.fileno())) as db_socket:
+            timeout = threading.Timer(TIMEOUT_S, db_socket.shutdown, [socket.SHUT_RDWR])
             timeout.start()
             try:
                 rows = self._db.execute(statement, values)
@@ -46,8 +46,12 @@ class Service:
 
     def counter(self, key: str) -> None:
         """Count a vote. The bug: a retry counts it again."""
-        if not self.redis.exists(f"closed:{key}"):
-            self.redis.hset(key, "ann", 1) if self.fixed else self.redis.hincrby(key, "ann")
+        if self.redis.exists(f"closed:{key}"):
+            return
+        if self.fixed:
+            self.redis.hset(key, "ann", 1)
+        else:
+            self.redis.hincrby(key, "ann")
 
     def lock(self, key: str) -> None:
         """Write a report under a lock. The bug: the lock never expires."""
@@ -57,22 +61,21 @@ class Service:
         self.redis.delete(f"lock:{key}")
 
     def transfer(self, key: str) -> None:
-        """Book both sides of a transfer. The bug: a retry takes a half for the whole."""
+        """Book both sides of a transfer. The bug: a retry that finds the debit skips the credit."""
         if self.fixed or not self.sql("SELECT id FROM debits WHERE id = %s", key):
             self.sql("INSERT INTO debits VALUES (%s) ON CONFLICT DO NOTHING", key)
             self.sql("INSERT INTO credits VALUES (%s) ON CONFLICT DO NOTHING", key)
 
     def cache(self, key: str) -> None:
         """Change a row and drop its cached copy. The bug: a retry that changes nothing leaves the copy."""
-        if (
-            self.sql("UPDATE items SET done = true WHERE id = %s AND NOT done RETURNING id", key)
-            or self.fixed
-        ):
+        changed_ids = self.sql("UPDATE items SET done = true WHERE id = %s AND NOT done RETURNING id", key)
+        if changed_ids or self.fixed:
             self.redis.delete(key)
 
     def queue(self) -> None:
         """Poll for a job. The bug: it leaves the queue before it is done."""
-        if key := self.redis.lindex("jobs", 0) if self.fixed else self.redis.lpop("jobs"):
+        key = self.redis.lindex("jobs", 0) if self.fixed else self.redis.lpop("jobs")
+        if key:
             self.redis.set(key, "done")
             if self.fixed:
                 self.redis.lrem("jobs", 1, key)
@@ -87,9 +90,9 @@ class Service:
                 self.redis.set(key, "done")
 
 
-def main(name: str, fixed: str, sql_at: str, redis_at: str, host: str = "") -> None:
+def main(name: str, fixed: str, sql_address: str, redis_address: str, host: str = "") -> None:
     """Serve one method over HTTP or, without a host, call it as a polling worker."""
-    work = getattr(Service(sql_at, redis_at, fixed=fixed == "True"), name)
+    work = getattr(Service(sql_address, redis_address, fixed=fixed == "True"), name)
 
     class Handler(BaseHTTPRequestHandler):
         def do_POST(self) -> None:

@@ -81,19 +81,20 @@ def first_failure(
         return []
 
     def first_failed() -> Outcome | None:
-        return next((it for it in outcomes() if it.ending == "no"), None)
+        return next((outcome for outcome in outcomes() if outcome.ending == "no"), None)
 
-    code, busy = hunt_until(flags, env, folder, lambda: first_failed() is not None)
-    failed = first_failed()
+    exit_code, mean_load = hunt_until(flags, env, folder, lambda: first_failed() is not None)
+    failed_run = first_failed()
     runs = outcomes()
-    if failed and failed.failure:
-        runs = runs[: runs.index(failed) + 1]
-        result = f"`{failed.failure.name}`"
+    if failed_run and failed_run.failure:
+        runs = runs[: runs.index(failed_run) + 1]
+        result = f"`{failed_run.failure.name}`"
     else:
-        result = "nothing" if code == 0 else f"nothing, exit code {code}"
+        result = "nothing" if exit_code == 0 else f"nothing, exit code {exit_code}"
     seconds = max((run.at_s for run in runs), default=0)
-    row = [result, f"{seconds:.0f} s", sum(run.faults for run in runs), f"{busy:.1f}"]
-    return (failed is not None if has_bug else code == 0), row
+    row = [result, f"{seconds:.0f} s", sum(run.faults for run in runs), f"{mean_load:.1f}"]
+    as_expected = failed_run is not None if has_bug else exit_code == 0
+    return as_expected, row
 
 
 def directed(bug: str, seed: int) -> tuple[bool, list[object]]:
@@ -131,10 +132,11 @@ def main() -> int:
     parser.add_argument("--directed", action="store_true", help="make runs that are aimed at the bugs")
     parser.add_argument("--build", action="store_true", help="only compile the store")
     options = parser.parse_args()
-    known = list(DIRECTED) if options.directed else names
-    if not set(options.bugs) <= set(known):
-        parser.error(f"expected bugs among: {' '.join(known)}")
-    is_right = True
+    valid_names = list(DIRECTED) if options.directed else names
+    if not set(options.bugs) <= set(valid_names):
+        parser.error(f"expected bugs among: {' '.join(valid_names)}")
+
+    all_as_expected = True
     try:
         build()
         if options.build:
@@ -144,17 +146,18 @@ def main() -> int:
         )
         _print(["bug", "seed", *columns])
         _print(["---"] * (2 + len(columns)))
-        for bug in options.bugs or known:
-            for seed in options.seed or (SEEDS if bug == CORRECT else SEEDS[:1]):
+        for bug in options.bugs or valid_names:
+            default_seeds = SEEDS if bug == CORRECT else SEEDS[:1]
+            for seed in options.seed or default_seeds:
                 as_expected, row = directed(bug, seed) if options.directed else hunt(bug, seed, options.time)
-                is_right &= as_expected
+                all_as_expected &= as_expected
                 _print(row)
     except InstallError as error:
         print(error, file=sys.stderr)
         return 64
     except KeyboardInterrupt:
         return 130
-    return 0 if is_right else 1
+    return 0 if all_as_expected else 1
 
 
 if __name__ == "__main__":

@@ -34,10 +34,11 @@ class RaftStore(System):
             f"-http={node.listen['http']}",
             f"-join={node.joins}",
             f"-bug={os.environ.get(BUG, '')}",
-            *(f"{it.name},{it.address['raft']},{it.address['http']}" for it in nodes),
+            *(f"{peer.name},{peer.address['raft']},{peer.address['http']}" for peer in nodes),
         ]
 
     def ready(self, node: Node) -> bool:
+        # Either answer shows that the node serves.
         return self.leads(node) in (True, False)
 
     def leads(self, node: Node) -> Any:

@@ -28,10 +28,10 @@ Row = tuple[str, str, str, bool]  # what, measured, target, and whether that is 
 
 def passing(flags: str, folder: Path, system: str = "redis") -> Run:
     flags = f"--system={system} --nodes=1 --nemesis=none {flags}"
-    done = run(flags, folder)
-    if done.command.code:
-        sys.exit(f"pytest {flags} did not pass:\n{done.command.output}")
-    return done
+    result = run(flags, folder)
+    if result.command.code:
+        sys.exit(f"pytest {flags} did not pass:\n{result.command.output}")
+    return result
 
 
 def registers(length_s: float, folder: Path) -> Run:
@@ -39,12 +39,13 @@ def registers(length_s: float, folder: Path) -> Run:
 
 
 def rows(scale: float, folder: Path) -> Iterator[Row]:
+    """Take each measurement, and yield its row of the table. `scale` shrinks the numbers of operations."""
     # The three take turns, since a shared machine changes its speed from minute to minute.
-    turns = [
+    rates = [
         (registers(12, folder).rate, bare.rate(4, folder), bare.rate(4, folder, pinned=True))
         for _ in range(math.ceil(ROUNDS * scale))
     ]
-    rate, bare_rate, pinned_rate = map(mean, zip(*turns, strict=True))
+    rate, bare_rate, pinned_rate = map(mean, zip(*rates, strict=True))
     yield (
         f"operations a second, beside a bare loop with the same client and {bare.THREADS} threads",
         (
@@ -54,29 +55,33 @@ def rows(scale: float, folder: Path) -> Iterator[Row]:
         "0.5",
         rate >= 0.5 * bare_rate,
     )
-    middle = registers(400_000 * scale * SPARE / rate, folder)
+    medium_run = registers(400_000 * scale * SPARE / rate, folder)
     yield (
         "from the end of the load to verdict and report",
-        f"{middle.after_load_s:.1f} s at {middle.operations:,} operations",
+        f"{medium_run.after_load_s:.1f} s at {medium_run.operations:,} operations",
         "5 s at 400,000",
-        middle.after_load_s <= 5 and middle.operations >= 400_000,
+        medium_run.after_load_s <= 5 and medium_run.operations >= 400_000,
     )
     yield client_processes(folder)
     yield sets(folder)
-    long = registers(5_000_000 * scale * SPARE / min(rate, middle.rate), folder)
+    long_run = registers(5_000_000 * scale * SPARE / min(rate, medium_run.rate), folder)
     yield (
         "memory of a `register` run",
-        f"{long.command.peak_mb:.0f} MB at {long.operations:,} operations (verdict after {long.after_load_s:.0f} s)",
+        (
+            f"{long_run.command.peak_mb:.0f} MB at {long_run.operations:,} operations"
+            f" (verdict after {long_run.after_load_s:.0f} s)"
+        ),
         "under 400 MB at 5 million",
-        long.command.peak_mb < 400 and long.operations >= 5_000_000,
+        long_run.command.peak_mb < 400 and long_run.operations >= 5_000_000,
     )
-    yield from judging(long, round(1_000_000 * scale), folder)
+    yield from judging(long_run, round(1_000_000 * scale), folder)
 
 
 def client_processes(folder: Path) -> Row:
     flags = "--workload=register --rate=max"
     system = f"{costly.__file__}:Costly"
-    one, two = (passing(flags + more, folder, system).rate for more in ("", " --client-processes=2"))
+    one = passing(flags, folder, system).rate
+    two = passing(flags + " --client-processes=2", folder, system).rate
     return (
         "a client that computes for about 1 ms, with `--client-processes=2`",
         f"{two / one:.1f} times the rate ({two:,.0f} and {one:,.0f})",
@@ -86,44 +91,51 @@ def client_processes(folder: Path) -> Row:
 
 
 def sets(folder: Path) -> Row:
-    short, long = (passing(f"--workload=set --rate=400 --time-limit={s}", folder) for s in (6, 60))
+    short_run, long_run = (
+        passing(f"--workload=set --rate=400 --time-limit={length_s}", folder) for length_s in (6, 60)
+    )
     return (
         "`--workload=set --rate=400`, 6 s and 60 s",
         (
-            f"{short.rate:.0f} and {long.rate:.0f} a second; {short.command.peak_mb:.0f} and"
-            f" {long.command.peak_mb:.0f} MB; {short.disk_mb:.1f} and {long.disk_mb:.1f} MB on disk"
+            f"{short_run.rate:.0f} and {long_run.rate:.0f} a second; {short_run.command.peak_mb:.0f} and"
+            f" {long_run.command.peak_mb:.0f} MB; {short_run.disk_mb:.1f} and {long_run.disk_mb:.1f} MB on disk"
         ),
         "the rate holds; under 300 MB; disk grows in step",
-        long.rate >= 390 and long.command.peak_mb < 300 and long.disk_mb <= 11 * short.disk_mb,
+        long_run.rate >= 390
+        and long_run.command.peak_mb < 300
+        and long_run.disk_mb <= 11 * short_run.disk_mb,
     )
 
 
-def judging(done: Run, operations: int, folder: Path) -> Iterator[Row]:
+def judging(source_run: Run, operations: int, folder: Path) -> Iterator[Row]:
+    """Judge the start of a run's history with this version and with 0.2.0, and then with a memory limit."""
     file = folder / "history.edn"
-    earlier = folder / "earlier"
-    with (done.path / "history.jsonl").open() as lines, file.open("w") as edn:
+    old_checkout = folder / "earlier"
+    with (source_run.path / "history.jsonl").open() as lines, file.open("w") as edn:
         edn.writelines(map(as_edn, islice(lines, 2 * operations)))
     subprocess.run(["git", "archive", "-o", folder / "earlier.tar", EARLIER], check=True)
-    shutil.unpack_archive(folder / "earlier.tar", earlier)
-    words = ["crosswind", "judge", str(file), "--model=cas-register", "--budget=10m"]
-    measure(words, earlier)  # its first use compiles
-    # Python imports from its folder first
-    now = measure(words, folder)
-    then = measure(words, earlier)
-    if now.code or then.code:
-        sys.exit(f"crosswind judge did not say yes:\n{now.output}{then.output}")
-    cpu = now.cpu_s / then.cpu_s
-    memory = now.peak_mb / then.peak_mb
+    shutil.unpack_archive(folder / "earlier.tar", old_checkout)
+
+    command = ["crosswind", "judge", str(file), "--model=cas-register", "--budget=10m"]
+    measure(command, old_checkout)  # its first use compiles
+    # Python imports from the working directory first, so the folder selects the version.
+    current = measure(command, folder)
+    old = measure(command, old_checkout)
+    if current.code or old.code:
+        sys.exit(f"crosswind judge did not say yes:\n{current.output}{old.output}")
+    cpu_ratio = current.cpu_s / old.cpu_s
+    memory_ratio = current.peak_mb / old.peak_mb
     yield (
         f"`crosswind judge`, {operations:,} operations of EDN, beside version 0.2.0",
         (
-            f"{cpu:.2f} of the CPU time ({now.cpu_s:.1f} of {then.cpu_s:.1f} s),"
-            f" {memory:.2f} of the memory ({now.peak_mb:,.0f} of {then.peak_mb:,.0f} MB)"
+            f"{cpu_ratio:.2f} of the CPU time ({current.cpu_s:.1f} of {old.cpu_s:.1f} s),"
+            f" {memory_ratio:.2f} of the memory ({current.peak_mb:,.0f} of {old.peak_mb:,.0f} MB)"
         ),
         "a third of both",
-        max(cpu, memory) <= 1 / 3,
+        max(cpu_ratio, memory_ratio) <= 1 / 3,
     )
-    limited = measure([*words, f"--memory={LIMIT_MB}MB"], folder)
+
+    limited = measure([*command, f"--memory={LIMIT_MB}MB"], folder)
     yield (
         f"the same with `--memory={LIMIT_MB}MB`",
         f"{limited.peak_mb:.0f} MB, {limited.output.split()[1]}",

@@ -29,9 +29,10 @@ def rate(length_s: float, folder: Path, *, pinned: bool = False) -> float:
     cores = {max(os.sched_getaffinity(0))} if pinned else os.sched_getaffinity(0)
     with socket.create_server(("127.0.0.1", 0)) as free:
         port = free.getsockname()[1]
-    words = f"redis-server --bind 127.0.0.1 --port {port} --appendonly yes".split()
-    with subprocess.Popen(words, cwd=folder, stdout=subprocess.PIPE) as server:
+    command = f"redis-server --bind 127.0.0.1 --port {port} --appendonly yes".split()
+    with subprocess.Popen(command, cwd=folder, stdout=subprocess.PIPE) as server:
         try:
+            # Wait until the server is ready.
             next(line for line in server.stdout or () if b"Ready to accept" in line)
             clients = [Client(Address(f"127.0.0.1:{port}")) for _ in range(THREADS)]
             until_s = time.monotonic() + length_s
@@ -42,16 +43,16 @@ def rate(length_s: float, folder: Path, *, pinned: bool = False) -> float:
 
 
 def _loop(client: Client, number: int, until_s: float) -> int:
-    drawn = cycle(Random(f"{SEED}/{number}").choices(list(WEIGHTS), list(WEIGHTS.values()), k=1000))
+    operations = cycle(Random(f"{SEED}/{number}").choices(list(WEIGHTS), list(WEIGHTS.values()), k=1000))
     key = f"r{number}"
-    done = 0
+    count = 0
     while time.monotonic() < until_s:
-        done += 1
-        match next(drawn):
+        count += 1
+        match next(operations):
             case "read":
                 client.read(key)
             case "write":
-                client.write(key, done)
+                client.write(key, count)
             case _:
-                client.cas(key, done - 1, done)
-    return done
+                client.cas(key, count - 1, count)
+    return count

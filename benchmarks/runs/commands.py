@@ -84,21 +84,24 @@ class Run:
         return json.loads((self.path / name).read_bytes())
 
 
-def measure(words: Sequence[str], folder: Path) -> Command:
-    """Run a module of Python in this folder."""
+def measure(arguments: Sequence[str], folder: Path) -> Command:
+    """Run `python -m` with these arguments in a folder, and sample its memory until it ends."""
     folder.mkdir(parents=True, exist_ok=True)
     log = folder / "output.txt"
     memory = []
     with log.open("wb") as output:
-        child = subprocess.Popen([sys.executable, "-m", *words], cwd=folder, stdout=output, stderr=output)
-    ended = os.pidfd_open(child.pid)
-    while not select.select([ended], [], [], SAMPLE_S)[0]:
+        child = subprocess.Popen([sys.executable, "-m", *arguments], cwd=folder, stdout=output, stderr=output)
+
+    # The descriptor becomes readable when the process ends.
+    pidfd = os.pidfd_open(child.pid)
+    while not select.select([pidfd], [], [], SAMPLE_S)[0]:
         memory.append((time.monotonic_ns(), _memory_mb(psutil.Process(child.pid))))
-    os.close(ended)
-    _, status, used = os.wait4(child.pid, 0)
+    os.close(pidfd)
+
+    _, status, usage = os.wait4(child.pid, 0)
     child.returncode = os.waitstatus_to_exitcode(status)
-    cpu_s = used.ru_utime + used.ru_stime
-    largest_mb = used.ru_maxrss * 1024 / MB
+    cpu_s = usage.ru_utime + usage.ru_stime
+    largest_mb = usage.ru_maxrss * 1024 / MB
     return Command(child.returncode, log.read_text(), time.monotonic_ns(), cpu_s, memory, largest_mb)
 
 
@@ -123,13 +126,13 @@ def print_head(*cells: str) -> None:
 
 def _memory_mb(root: psutil.Process) -> float:
     """Add up private memory; of the files that each process maps, take the largest share."""
-    private = 0
-    mapped = 0
+    private_kb = 0
+    mapped_kb = 0
     for process in (root, *root.children(recursive=True)):
         with suppress(psutil.Error, OSError, KeyError):  # it has just ended
             if Path(process.exe()).name.startswith("python"):
                 lines = Path(f"/proc/{process.pid}/smaps_rollup").read_text().splitlines()[1:]
                 kb = {name: int(size) for name, size, _ in map(str.split, lines)}
-                private += kb["Pss_Anon:"] + kb["SwapPss:"]
-                mapped = max(mapped, kb["Rss:"] - kb["Anonymous:"])
-    return (private + mapped) * 1024 / MB
+                private_kb += kb["Pss_Anon:"] + kb["SwapPss:"]
+                mapped_kb = max(mapped_kb, kb["Rss:"] - kb["Anonymous:"])
+    return (private_kb + mapped_kb) * 1024 / MB

@@ -25,15 +25,15 @@ def figures(workload: str, length_s: int, nemesis: str, folder: Path) -> list[st
     flags = (
         f"{SYSTEMS.get(workload, REDIS)} --workload={workload} --nemesis={nemesis} --time-limit={length_s}"
     )
-    done = run(flags, folder / f"{workload}-{length_s}")
-    again = measure(["crosswind", "judge", str(done.path)], folder / workload)
+    result = run(flags, folder / f"{workload}-{length_s}")
+    judging = measure(["crosswind", "judge", str(result.path)], folder / workload)
     return [
-        done.verdict,
-        f"{done.operations:,}",
-        f"{done.command.peak_mb:.0f}",
-        f"{done.disk_mb:.1f}",
-        f"{done.after_load_s:.1f}",
-        f"{again.cpu_s:.1f}",
+        result.verdict,
+        f"{result.operations:,}",
+        f"{result.command.peak_mb:.0f}",
+        f"{result.disk_mb:.1f}",
+        f"{result.after_load_s:.1f}",
+        f"{judging.cpu_s:.1f}",
     ]
 
 

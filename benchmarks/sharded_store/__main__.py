@@ -20,8 +20,14 @@ from benchmarks.sharded_store.store import BUG
 
 HERE = Path(__file__).resolve().parent
 BUGS = (
-    *("reads-past-locks", "forwards-twice", "old-snapshot", "early-recovery"),
-    *("forgets-locks", "forgets-decisions", "trusts-clock", "phantoms"),
+    "reads-past-locks",
+    "forwards-twice",
+    "old-snapshot",
+    "early-recovery",
+    "forgets-locks",
+    "forgets-decisions",
+    "trusts-clock",
+    "phantoms",
 )
 
 
@@ -30,20 +36,20 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("bugs", nargs="*", metavar="BUG", help=f"default: {' '.join(names)}")
     parser.add_argument("--seed", type=int, default=SEEDS[0])
-    options, others = parser.parse_known_args()
+    options, hunt_flags = parser.parse_known_args()
     if not set(options.bugs) <= set(names):
         parser.error(f"expected bugs among: {' '.join(names)}")
     print("| bug | found | after | faults | load |\n|---|---|---|---|---|")
-    is_right = True
+    all_as_expected = True
     for bug in options.bugs or names:
         folder = HERE.parents[1] / "build" / "sharded-store" / f"{bug}-s{options.seed}"
         shutil.rmtree(folder, ignore_errors=True)
         folder.mkdir(parents=True)
-        flags = [f"--system={HERE / 'store.py'}", "--time-limit=2m", f"--seed={options.seed}", *others]
+        flags = [f"--system={HERE / 'store.py'}", "--time-limit=2m", f"--seed={options.seed}", *hunt_flags]
         as_expected, row = first_failure(flags, {**os.environ, BUG: bug}, folder, has_bug=bug != CORRECT)
-        is_right &= as_expected
+        all_as_expected &= as_expected
         print("|", " | ".join(map(str, [bug, *row])), "|", flush=True)
-    return 0 if is_right else 1
+    return 0 if all_as_expected else 1
 
 
 if __name__ == "__main__":

@@ -19,11 +19,12 @@ from pathlib import Path
 from typing import Any
 
 LOG = Path("log")
-CALL_S = 0.8
+CALL_TIMEOUT_S = 0.8
 LOCK_WAIT_S = 0.15
 IN_DOUBT_S = 0.3
 RESERVED_US = 1_000_000
-MOST_BYTES = 2**26
+MAX_LINE_BYTES = 2**26
+CHECKSUM_BYTES = 8  # each line of the log begins with its CRC in hexadecimal
 Spans = list[list[str]]  # of keys: [first, last]
 
 
@@ -40,12 +41,17 @@ class Shard:
         self.keys: list[str] = []
         self.prepared: dict[str, Any] = {}
         self.decided: dict[str, Any] = {}  # commits that some participant has not acknowledged
-        self.horizon = self.ceiling = size = 0
+        self.horizon = 0  # a checkpoint may have dropped the versions that older snapshots need
+        self.ceiling = 0  # no timestamp above this one has been handed out
+
+        # Replay the log up to its first damaged line, and cut off the rest.
         self.file = LOG.open("ab")
+        size = 0
         for line in LOG.read_bytes().splitlines(keepends=True):
-            if line[:8] != b"%08x" % zlib.crc32(line[8:]):
+            payload = line[CHECKSUM_BYTES:]
+            if line[:CHECKSUM_BYTES] != b"%08x" % zlib.crc32(payload):
                 break
-            self.apply(*json.loads(line[8:]))
+            self.apply(*json.loads(payload))
             size += len(line)
         self.file.truncate(size)
         os.fsync(self.file)
@@ -62,6 +68,7 @@ class Shard:
         self.apply(*record)
 
     def apply(self, kind: str, name: str, value: Any) -> None:
+        """Apply a record of the log. The value of a "finish" is the commit's timestamp, or 0 for an abort."""
         if kind == "state":
             vars(self).update(value)
             self.keys = sorted(self.versions)
@@ -70,11 +77,14 @@ class Shard:
         elif kind == "decide":
             self.decided[name] = value
             self.apply("finish", name, value["at"])
-        elif (part := self.prepared.pop(name, None)) and value:
-            for key, written in part["writes"].items():
-                if key not in self.versions:
-                    insort(self.keys, key)
-                self.versions.setdefault(key, []).append([value, written])
+        else:  # "finish"
+            part = self.prepared.pop(name, None)
+            commit_timestamp = value
+            if part and commit_timestamp:
+                for key, written in part["writes"].items():
+                    if key not in self.versions:
+                        insort(self.keys, key)
+                    self.versions.setdefault(key, []).append([commit_timestamp, written])
 
     def checkpoint(self) -> None:
         """Drop old versions, and replace the log by the present state."""
@@ -111,9 +121,9 @@ class Node:
         self.shard = Shard(bug)
         if bug == "trusts-clock":
             self.shard.ceiling = 0
-        self.last = self.shard.ceiling
+        self.last_timestamp = self.shard.ceiling
         self.active: set[str] = set()
-        self.idle: dict[int, list[Any]] = defaultdict(list)
+        self.idle_connections: dict[int, list[Any]] = defaultdict(list)
 
     async def serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         with contextlib.suppress(OSError, ValueError), contextlib.closing(writer):
@@ -125,78 +135,101 @@ class Node:
                 writer.write(json.dumps(reply).encode() + b"\n")
 
     async def call(self, node: int, method: str, *arguments: Any) -> Any:
+        """Call the method `on_<method>` of a node. Raises RefusedError, or OSError if the outcome is unknown."""
         if node == self.number:
             return await getattr(self, f"on_{method}")(*arguments)
         host, port = self.addresses[node].split(":")
+        # A connection is used again after a whole reply. After an error or a timeout, it is closed.
         with contextlib.ExitStack() as on_error:
-            async with asyncio.timeout(CALL_S):
-                idle = self.idle[node] = [it for it in self.idle[node] if not it[0].at_eof()]
-                reader, writer = (
-                    idle.pop() if idle else await asyncio.open_connection(host, port, limit=MOST_BYTES)
-                )
+            async with asyncio.timeout(CALL_TIMEOUT_S):
+                pool = [
+                    (reader, writer) for reader, writer in self.idle_connections[node] if not reader.at_eof()
+                ]
+                self.idle_connections[node] = pool
+                if pool:
+                    reader, writer = pool.pop()
+                else:
+                    reader, writer = await asyncio.open_connection(host, port, limit=MAX_LINE_BYTES)
                 on_error.callback(writer.close)
                 writer.write(json.dumps([method, *arguments]).encode() + b"\n")
                 line = await reader.readline()
                 if not line.endswith(b"\n"):
                     raise ConnectionResetError
             on_error.pop_all()
-        self.idle[node].append((reader, writer))
+        self.idle_connections[node].append((reader, writer))
+
         status, result = json.loads(line)
+        if status == "refused":
+            raise RefusedError(result)
         if status != "ok":
-            raise (RefusedError if status == "refused" else OSError)(result)
+            raise OSError(result)
         return result
 
     def owner(self, key: str) -> int:
         return zlib.crc32(key.encode()) % len(self.addresses)
 
     async def on_timestamp(self) -> int:
-        self.last = max(self.last + 1, time.time_ns() // 1000)
-        if self.last > self.shard.ceiling:
-            self.shard.log("state", "", {"ceiling": self.last + RESERVED_US})
-        return self.last
+        self.last_timestamp = max(self.last_timestamp + 1, time.time_ns() // 1000)
+        if self.last_timestamp > self.shard.ceiling:
+            self.shard.log("state", "", {"ceiling": self.last_timestamp + RESERVED_US})
+        return self.last_timestamp
 
     async def on_txn(self, steps: list[Any]) -> Any:
+        """Pass a transaction to its coordinator, which is the owner of its first key."""
+        _, first_key, _ = steps[0]
+        coordinator = self.owner(first_key)
         if self.bug == "forwards-twice":
             with contextlib.suppress(ConnectionResetError):
-                return await self.call(self.owner(steps[0][1]), "coordinate", steps)
-        return await self.call(self.owner(steps[0][1]), "coordinate", steps)
+                return await self.call(coordinator, "coordinate", steps)
+        return await self.call(coordinator, "coordinate", steps)
+
+    def spans_by_node(self, steps: list[Any]) -> dict[int, Spans]:
+        """Return the spans of keys that a transaction touches at each node. A scan touches all nodes."""
+        spans: dict[int, Spans] = defaultdict(list)
+        for operation, key, value in steps:
+            if operation == "scan":
+                for node in range(len(self.addresses)):
+                    spans[node].append([key, value])
+            else:
+                spans[self.owner(key)].append([key, key])
+        return spans
 
     async def on_coordinate(self, steps: list[Any]) -> Any:
+        """Run a transaction on a snapshot, commit its writes in two phases, and return each step's result."""
         name = os.urandom(8).hex()
         oracle = len(self.addresses) - 1
-        parts = defaultdict(list)
-        for f, key, value in steps:
-            for node in range(len(self.addresses)) if f == "scan" else [self.owner(key)]:
-                parts[node].append([key, value if f == "scan" else key])
+        spans_by_node = self.spans_by_node(steps)
         self.active.add(name)
-        asked = []
-        at = 0
-        rows = dict[str, Any]()
+        participants = []
+        commit_timestamp = 0  # while it is 0, `deliver` aborts the transaction
+        rows: dict[str, Any] = {}
         try:
             start = await self.call(oracle, "timestamp")
-            for node, spans in parts.items():
+            for node, spans in spans_by_node.items():
                 rows |= await self.call(node, "read", spans, start)
             results = [evaluate(rows, *step) for step in steps]
-            if written := [key for f, key, _ in steps if f not in ("r", "scan")]:
-                for node, spans in parts.items():
-                    asked.append(node)
-                    writes = {key: rows[key] for key in written if self.owner(key) == node}
-                    await self.call(
-                        node, "prepare", name, start, {"by": self.number, "spans": spans, "writes": writes}
-                    )
-                at = await self.call(oracle, "timestamp")
-                self.shard.log("decide", name, {"at": at, "nodes": asked})
+
+            written_keys = [key for operation, key, _ in steps if operation not in ("r", "scan")]
+            if written_keys:
+                for node, spans in spans_by_node.items():
+                    participants.append(node)
+                    writes = {key: rows[key] for key in written_keys if self.owner(key) == node}
+                    part = {"by": self.number, "spans": spans, "writes": writes}
+                    await self.call(node, "prepare", name, start, part)
+                commit_timestamp = await self.call(oracle, "timestamp")
+                self.shard.log("decide", name, {"at": commit_timestamp, "nodes": participants})
         except OSError as error:
             raise RefusedError(repr(error)) from None
         finally:
             self.active.remove(name)
-            await self.deliver(name, at, asked)
+            await self.deliver(name, commit_timestamp, participants)
         return results
 
     async def deliver(self, name: str, at: int, nodes: list[int]) -> None:
-        if not any(
-            await asyncio.gather(*(self.call(it, "finish", name, at) for it in nodes), return_exceptions=True)
-        ):
+        """Tell the participants to commit at a timestamp, or to abort if it is 0. Forget it once all know."""
+        calls = [self.call(node, "finish", name, at) for node in nodes]
+        errors = await asyncio.gather(*calls, return_exceptions=True)  # a call that succeeds returns None
+        if not any(errors):
             self.shard.decided.pop(name, None)
 
     async def on_read(self, spans: Spans, start: int) -> dict[str, Any]:
@@ -211,12 +244,13 @@ class Node:
         return {key: value for key in shard.within(spans) for at, value in shard.versions[key] if at <= start}
 
     async def on_prepare(self, name: str, start: int, part: dict[str, Any]) -> None:
+        """Lock a transaction's part at this shard, unless it conflicts with a change since its snapshot."""
         shard = self.shard
         if self.bug == "phantoms":
-            old = [key for key in shard.within(part["spans"]) if shard.versions[key][0][0] <= start]
-            part["spans"] = [span for span in part["spans"] if span[0] == span[1]] + [
-                [key, key] for key in old
-            ]
+            # The bug: a scan protects only the keys that its snapshot had, and not the gaps between them.
+            old_keys = [key for key in shard.within(part["spans"]) if shard.versions[key][0][0] <= start]
+            single_keys = [[low, high] for low, high in part["spans"] if low == high]
+            part["spans"] = single_keys + [[key, key] for key in old_keys]
         is_stale = any(shard.versions[key][-1][0] > start for key in shard.within(part["spans"]))
         if is_stale or shard.is_locked(part["spans"], part["writes"]):
             raise RefusedError("conflict")
@@ -228,7 +262,10 @@ class Node:
             self.shard.log("finish", name, at)
 
     async def on_outcome(self, name: str) -> Any:
-        return None if name in self.active else self.shard.decided.get(name, {"at": 0})["at"]
+        """Return a transaction's commit timestamp, 0 if it was aborted, or None if it still runs."""
+        if name in self.active:
+            return None
+        return self.shard.decided[name]["at"] if name in self.shard.decided else 0
 
     async def on_checkpoint(self) -> None:
         self.shard.checkpoint()
@@ -237,6 +274,7 @@ class Node:
         await self.resolve(list(self.shard.prepared), hastily=self.bug == "early-recovery")
 
     async def resolve(self, names: list[str], *, hastily: bool = False) -> None:
+        """Ask the coordinators how these prepared transactions ended. hastily: abort those that still run"""
         for name in names:
             with contextlib.suppress(OSError, KeyError):
                 at = await self.call(self.shard.prepared[name]["by"], "outcome", name)
@@ -245,24 +283,30 @@ class Node:
 
     async def run(self, listen: str) -> None:
         host, port = listen.split(":")
-        await asyncio.start_server(self.serve, host, int(port), limit=MOST_BYTES)
+        await asyncio.start_server(self.serve, host, int(port), limit=MAX_LINE_BYTES)
         while True:
             names = list(self.shard.prepared)
             decided = list(self.shard.decided.items())[-5:]
             await asyncio.sleep(IN_DOUBT_S)
-            await asyncio.gather(self.resolve(names), *(self.deliver(name, **it) for name, it in decided))
+            deliveries = [self.deliver(name, **decision) for name, decision in decided]
+            await asyncio.gather(self.resolve(names), *deliveries)
 
 
-def evaluate(rows: dict[str, Any], f: str, key: str, value: Any) -> Any:
+def evaluate(rows: dict[str, Any], operation: str, key: str, value: Any) -> Any:
     """Apply one step of a transaction to its rows, and return the step's result."""
     old: Any = rows.get(key)
-    if f == "scan":
-        return [it for name, it in rows.items() if key <= name <= value and it is not None]
-    if f == "r":
+    if operation == "scan":
+        return [row for row_key, row in rows.items() if key <= row_key <= value and row is not None]
+    if operation == "r":
         return old
-    if (f == "take" and old is None) or (f == "add" and (old or 0) + value < 0):
+    if (operation == "take" and old is None) or (operation == "add" and (old or 0) + value < 0):
         raise RefusedError("nothing is left")
-    rows[key] = [*(old or ()), value] if f == "append" else (old or 0) + value if f == "add" else value
+    if operation == "append":
+        rows[key] = [*(old or ()), value]
+    elif operation == "add":
+        rows[key] = (old or 0) + value
+    else:
+        rows[key] = value
     return value
 
 
@@ -276,9 +320,11 @@ def encoded(record: object) -> bytes:
 
 
 def sync_directory() -> None:
-    os.fsync(directory := os.open(".", os.O_RDONLY))
+    directory = os.open(".", os.O_RDONLY)
+    os.fsync(directory)
     os.close(directory)
 
 
 if __name__ == "__main__":
-    asyncio.run(Node(sys.argv[1], int(sys.argv[2]), sys.argv[4:]).run(sys.argv[3]))
+    planted_bug, node_number, listen_address, *node_addresses = sys.argv[1:]
+    asyncio.run(Node(planted_bug, int(node_number), node_addresses).run(listen_address))

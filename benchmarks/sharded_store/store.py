@@ -26,7 +26,7 @@ class ShardedStore(System):
     maintenance = ("checkpoint", "recover_prepared")
 
     def start(self, node: Node, nodes: Sequence[Node]) -> list[object]:
-        addresses = [node.listen["rpc"], *(it.address["rpc"] for it in nodes)]
+        addresses = [node.listen["rpc"], *(peer.address["rpc"] for peer in nodes)]
         return [sys.executable, "-S", SERVER, os.environ.get(BUG, ""), nodes.index(node), *addresses]
 
     def prepare(self, nodes: Sequence[Node]) -> None:
@@ -57,8 +57,10 @@ class ShardedStore(System):
             if not line.endswith(b"\n"):
                 raise ConnectionResetError
             status, result = json.loads(line)
+            if status == "refused":
+                raise Fail(result)
             if status != "ok":
-                raise (Fail if status == "refused" else ConnectionError)(result)
+                raise ConnectionError(result)
             return result
 
         def step(self, f: str, key: str, value: object = None) -> Any:
@@ -92,21 +94,21 @@ class ShardedStore(System):
             return enumerate(self.ask("txn", [["r", f"a{account}", None] for account in range(5)]))
 
         def txn(self, operations: list[Any]) -> list[Any]:
-            return [
-                [*it[:2], result] for it, result in zip(operations, self.ask("txn", operations), strict=True)
-            ]
+            results = self.ask("txn", operations)
+            return [[f, key, result] for (f, key, _), result in zip(operations, results, strict=True)]
 
         def range_txn(self, operations: list[Any]) -> list[Any]:
+            """Run a transaction of the phantom workload. Keys are padded, so that they sort as their numbers do."""
             steps: list[Any] = []
             for f, where, new in operations:
                 if f == "r":
-                    steps.append(["scan", *(f"p{it:012}" for it in where)])
+                    steps.append(["scan", *(f"p{bound:012}" for bound in where)])
                 if f in ("delete", "move"):
                     steps.append(["take", f"p{where:012}", None])
                 row = where if f == "insert" else new
                 if row is not None:
                     steps.append(["w", f"p{row:012}", row])
-            scans = (it for it in self.ask("txn", steps) if isinstance(it, list))
+            scans = (result for result in self.ask("txn", steps) if isinstance(result, list))
             return [[f, where, next(scans) if f == "r" else new] for f, where, new in operations]
 
         read_list = read

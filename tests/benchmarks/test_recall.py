@@ -4,7 +4,7 @@ import pytest
 
 from benchmarks.recall import alarms_of
 from benchmarks.recall_bugs import BUGS, Alarm
-from benchmarks.recall_table import BEFORE, NOW, Search, table
+from benchmarks.recall_table import BEFORE, NOW, HuntResult, table
 from crosswind.reports.hunt.journal import Attempt, Failure, Mix, Outcome
 from crosswind.reports.hunt.names import Name
 
@@ -44,7 +44,7 @@ def test_only_a_shrunk_run_with_the_same_symptom_has_the_time_of_the_first(tmp_p
 
 def test_the_table_tells_lost_bugs_alarms_in_fixed_versions_and_what_is_missing():
     def search(version, side, *alarms):
-        return Search(version, side, 1, 300, 9, 1, list(alarms))
+        return HuntResult(version, side, 1, 300, 9, 1, list(alarms))
 
     lost = alarm("lost-write/kill", nodes=1)
     raced = alarm("lost-write/none", at_s=8)
