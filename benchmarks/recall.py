@@ -70,22 +70,24 @@ def environment(part: str, side: str) -> dict[str, str]:
 
 
 def alarms_of(outcomes: Sequence[Outcome], directory: Path) -> list[Alarm]:
-    """Return the failing runs. One that shrinks another has only told the cause, so it has the time of that one."""
-    alarms: dict[int | None, Alarm] = {}
+    """Return an alarm for each failure of each run, in the order of time.
+
+    A run that repeats or shrinks a failure only reveals its cause, so its alarm gets the time of the original.
+    """
+    alarms = []
+    # {(the number of a run, a symptom that it showed, whether it dropped entries): the time of that alarm}
+    times_s: dict[tuple[int | None, str, bool], float] = {}
     for outcome in outcomes:
-        if outcome.failure is None:
+        if not outcome.failures:
             continue
+        attempt = outcome.attempt
         dropped = has_dropped(directory / outcome.directory)
-        first = alarms.get(outcome.attempt.of)
-        is_same = first and (first.failure.name.symptom, first.dropped) == (
-            outcome.failure.name.symptom,
-            dropped,
-        )
-        at_s = first.at_s if first and is_same else outcome.at_s
-        alarms[outcome.attempt.number] = Alarm(
-            outcome.failure, outcome.failed_workload, outcome.attempt.mix.nodes, at_s, dropped
-        )
-    return sorted(alarms.values(), key=lambda alarm: alarm.at_s)
+        for failure in outcome.failures:
+            symptom = failure.name.symptom
+            at_s = times_s.get((attempt.of, symptom, dropped), outcome.at_s)
+            times_s[attempt.number, symptom, dropped] = at_s
+            alarms.append(Alarm(failure, outcome.workload_of(failure), attempt.mix.nodes, at_s, dropped))
+    return sorted(alarms, key=lambda alarm: alarm.at_s)
 
 
 def search(
@@ -225,7 +227,7 @@ def main() -> int:
             if not options.install:
                 result = search(part, side, seed, env, folder, options.time)
                 (folder / "search.json").write_bytes(msgspec.json.encode(result))
-                summary = f"{len(result.alarms)} of {result.runs} runs failed in {result.seconds:.0f} s"
+                summary = f"{len(result.alarms)} failures in {result.runs} runs and {result.seconds:.0f} s"
                 print(f"{folder.name}: {summary}", file=sys.stderr)
         except InstallError as error:
             print(f"{folder.name} was not measured: {error}", file=sys.stderr)

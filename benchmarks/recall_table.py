@@ -161,16 +161,17 @@ def _not_measured(results: _Results, seeds: Sequence[int]) -> list[str]:
 
 
 def _others(searches: Sequence[HuntResult]) -> list[str]:
-    """Return the symptoms of the runs that fit no bug of their version, even when they were shrunk."""
+    """Return the symptoms of the failures that fit no bug of their version, even when they were shrunk."""
     others = Counter[tuple[str, str]]()
     for search in searches:
         bugs = [bug for bug in BUGS if bug.version == search.part]
-        # A shrunk run has the time of the run that it shrinks, so the time identifies both.
-        explained_times_s = {alarm.at_s for alarm in search.alarms if any(bug.fits(alarm) for bug in bugs)}
-        cases = {
-            (alarm.failure.name.symptom, alarm.at_s)
-            for alarm in search.alarms
-            if alarm.at_s not in explained_times_s
-        }
-        others.update((search.part, symptom) for symptom, _ in cases)
+        # A shrunk failure has the symptom and the time of the original, so both are one case.
+        cases = set()
+        explained_cases = set()
+        for alarm in search.alarms:
+            case = alarm.failure.name.symptom, alarm.at_s
+            cases.add(case)
+            if any(bug.fits(alarm) for bug in bugs):
+                explained_cases.add(case)
+        others.update((search.part, symptom) for symptom, _ in cases - explained_cases)
     return [f"`{symptom}` in {part} ({runs})" for (part, symptom), runs in sorted(others.items())]

@@ -42,6 +42,29 @@ def test_only_a_shrunk_run_with_the_same_symptom_has_the_time_of_the_first(tmp_p
     assert [it.at_s for it in alarms_of(outcomes, tmp_path)] == [10, 10, 30]
 
 
+def test_each_failure_of_a_run_is_an_alarm_with_its_own_workload(tmp_path):
+    mix = Mix("set+append", (), 1)
+    stuck = failure("no-recovery/kill")
+    lost = Failure(Name.parse("lost-write/kill+pause"), "", "", "", workload="set")
+    shrunk = Failure(Name.parse("lost-write/kill"), "", "", "", workload="set")
+    outcomes = [
+        Outcome(Attempt(1, mix), "no", failure=stuck, further=(lost,), at_s=10),
+        Outcome(Attempt(2, mix, of=1), "no", failure=shrunk, at_s=20),
+    ]
+    alarms = alarms_of(outcomes, tmp_path)
+    assert [(alarm.failure, alarm.workload, alarm.at_s) for alarm in alarms] == [
+        (stuck, "set+append", 10),
+        (lost, "set", 10),
+        (shrunk, "set", 10),
+    ]
+
+
+def test_a_known_bug_does_not_hide_another_failure_of_its_run():
+    alarms = [alarm("lost-write/kill", nodes=1), alarm("no-recovery/kill", nodes=1)]
+    text = table([HuntResult("etcd-3.4.16", NOW, 1, 300, 9, 1, alarms)], [1], "then", (0, 0))
+    assert "Other alarms: `no-recovery` in etcd-3.4.16 (1)." in text
+
+
 def test_the_table_tells_lost_bugs_alarms_in_fixed_versions_and_what_is_missing():
     def search(version, side, *alarms):
         return HuntResult(version, side, 1, 300, 9, 1, list(alarms))
