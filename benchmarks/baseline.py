@@ -25,9 +25,9 @@ from benchmarks.histogram import Histogram, quantile  # noqa: E402
 from crosswind.clusters.errors import ClusterError  # noqa: E402
 from crosswind.clusters.orchestrator.docker import DockerCluster  # noqa: E402
 from crosswind.clusters.orchestrator.local import LocalCluster  # noqa: E402
-from crosswind.harness.clients.load import Carrier  # noqa: E402
 from crosswind.system.orchestrator.client import Append, Refused, Unresolved  # noqa: E402
 from crosswind.system.orchestrator.control_plane.driver import LINGER_S  # noqa: E402
+from crosswind.system.orchestrator.operations import Carrier  # noqa: E402
 
 REPLICATION = "raft_replication_latency_seconds"
 ELECTION = "raft_election_duration_seconds"

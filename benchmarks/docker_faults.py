@@ -21,8 +21,8 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parents[1]
 sys.path.insert(0, str(ROOT))
 
-from crosswind.clusters import compose  # noqa: E402
 from crosswind.clusters.errors import ClusterError  # noqa: E402
+from crosswind.clusters.orchestrator import compose  # noqa: E402
 from crosswind.clusters.orchestrator.docker import DockerCluster  # noqa: E402
 from crosswind.clusters.orchestrator.firewall import Firewall  # noqa: E402
 
