@@ -1,4 +1,4 @@
-"""The modes of the folders that a tree had at the start."""
+"""The modes of a tree's folders."""
 
 from __future__ import annotations
 
@@ -12,11 +12,13 @@ class FolderModes:
     """Tracks modes. A new folder has none to go back to, because a reset does not remove it.
 
     changed: {path: its mode now} of the folders whose mode is not the first one
+    new:     {path: its mode now} of the folders that were not there at the start
     """
 
     def __init__(self) -> None:
         self._first: dict[str, int | None] = {}
         self.changed: dict[str, int] = {}
+        self.new: dict[str, int] = {}
 
     def begin(self, path: str, upper: str) -> None:
         """Record a folder that is there at the start."""
@@ -29,13 +31,16 @@ class FolderModes:
     def look(self, path: str, upper: str, lowers: Sequence[str]) -> None:
         """Read a path's mode again, if it is a folder."""
         self.changed.pop(path, None)
+        self.new.pop(path, None)
         current_mode = _mode(upper + path)
         if current_mode is None:
             return
         if path not in self._first:
             modes = (_mode(lower + path) for lower in lowers)
             self._first[path] = next((mode for mode in modes if mode is not None), None)
-        if self._first[path] not in (None, current_mode):
+        if self._first[path] is None:
+            self.new[path] = current_mode
+        elif self._first[path] != current_mode:
             self.changed[path] = current_mode
 
 

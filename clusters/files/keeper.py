@@ -71,10 +71,15 @@ class Keeper:
             self._trees[name] = Tree(location, self._contents)
         return self._trees[name].has_open_files
 
-    def look(self, thoroughly: bool) -> tuple[list[object], list[object]]:
-        """Return (tree, path, first version, version now) of the changed files, and (tree, path, why) of gaps."""
+    def look(self, thoroughly: bool) -> tuple[list[object], list[object], list[object]]:
+        """Look for changes, and return three lists.
+
+        They hold (tree, path, first version, version now) of the changed files, (tree, path, why) of the gaps, and
+        (tree, path, mode) of the new folders.
+        """
         changed = list[object]()
         gaps = list[object]()
+        new_folders = list[object]()
         for name, tree in self._trees.items():
             tree.look(thoroughly=thoroughly)
             for path, current in tree.changed.items():
@@ -83,7 +88,8 @@ class Keeper:
                     changed.append((name, path, original, current))
             changed += [(name, *folder) for folder in tree.changed_folders()]
             gaps += [(name, path, reason) for path, reason in tree.unreadable.items()]
-        return changed, gaps
+            new_folders += [(name, *folder) for folder in tree.new_folders()]
+        return changed, gaps, new_folders
 
     def restore(self, name: str, wanted: Mapping[str, Any]) -> list[str]:
         versions = {path: Version(*fields) if fields else None for path, fields in wanted.items()}

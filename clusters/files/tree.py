@@ -107,6 +107,15 @@ class Tree:
                 Version("folder", "", current_mode, -1, -1),
             )
 
+    def new_folders(self) -> Iterator[tuple[str, int]]:
+        """Yield (path, mode) of each new folder that holds a file now, directly or in a subfolder."""
+        if not self._folder_modes.new:
+            return
+        files = [path for path, version in self.changed.items() if version is not None]
+        folders = {str(folder) for path in files for folder in Path(path).parents}
+        for folder in sorted(folders & self._folder_modes.new.keys()):
+            yield folder, self._folder_modes.new[folder]
+
     def original(self, path: str) -> Version | None:
         """Return the version that a file had at the start."""
         if path not in self._originals:

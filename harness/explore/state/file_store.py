@@ -20,6 +20,7 @@ from crosswind.harness.explore.state.tracker import Change, Delta, Remarks, Row,
 
 # A tree of the keeper, and a path in it.
 _File = tuple[str, str]
+_USUAL_FOLDER_MODE = 0o755
 _MAX_LISTED_FILES = 5
 
 
@@ -58,6 +59,7 @@ class Files:
             text=True,
             start_new_session=True,
         )
+        self._modes_of_new_folders: dict[str, int] = {}
         self._open_new_trees()
 
     def _call_keeper(self, *request: object) -> Any:
@@ -86,7 +88,10 @@ class Files:
     def _changed_files(self, *, thoroughly: bool = False) -> dict[_File, Version | None]:
         """Return the current version of each changed file that is not muted, or None if it was deleted."""
         self._open_new_trees()
-        changed_files, gaps = self._call_keeper("look", thoroughly)
+        changed_files, gaps, new_folders = self._call_keeper("look", thoroughly)
+        for tree, path, mode in new_folders:
+            if not self._is_ignored(tree, path):
+                self._check_new_folder(without_tokens(self._name(tree, path)), mode)
         for tree, path, reason in gaps:
             if not self._is_ignored(tree, path):
                 self._remarks.gap(f"`{self._name(tree, path)}` is neither read nor reset: {reason}")
@@ -100,6 +105,20 @@ class Files:
             for file, version in versions.items()
             if not (self._is_left_alone(file) or self._is_noise(file, version))
         }
+
+    def _check_new_folder(self, name: str, mode: int) -> None:
+        """Tell the user where the mode of a new folder may matter. name: its path, without ids
+
+        A reset leaves new folders in place, so their modes cannot be judged like rows.
+        """
+        first_mode = self._modes_of_new_folders.setdefault(name, mode)
+        if mode != first_mode:
+            self._remarks.gap(
+                f"the new folder `{name}` has the mode {first_mode:o} in one run and {mode:o} in another,"
+                " and the modes of new folders are not judged; check which is right, or name it in `ignore`"
+            )
+        elif mode != _USUAL_FOLDER_MODE:
+            self._remarks.note(f"the mode {mode:o} of the new folder `{name}` is neither judged nor reset")
 
     def _is_ignored(self, tree: str, path: str) -> bool:
         return any(re.search(pattern, self._name(tree, path)) for pattern in self._ignore)

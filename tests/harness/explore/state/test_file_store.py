@@ -204,3 +204,25 @@ def test_modes_are_read_and_reset(confine, tmp_path):  # noqa: F811
         files.restore({})
         assert not files.delta()
         assert shell(show) == start
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("confine", ["overlay", "copy"], indirect=True)
+def test_a_new_folder_whose_mode_varies_is_a_gap(confine, tmp_path):  # noqa: F811
+    app = tmp_path / "mine/app"
+    write(app, {"exports/old": ""})
+    sandbox, shell = confine()
+    remarks = Remarks()
+    with closing(Files(InView(sandbox, app), pytest.fail, (), remarks)) as files:
+
+        def export(mode, number):
+            folder = f"exports/3f2b8c1e-5a7d-4e9b-8c6f-00000000000{number}"
+            shell(f"mkdir -m {mode} {folder}; echo pay > {folder}/data.csv")
+            files.delta()
+            files.restore({})
+
+        export(700, 1)
+        export(700, 2)
+        assert not remarks.gaps
+        export(755, 3)
+        assert ["700 in one run and 755 in another" in gap for gap in remarks.gaps] == [True]
