@@ -50,8 +50,11 @@ _OBJECTS = (
         from pg_policy p join pg_class c on c.oid = polrelid""",
     """select r.tableoid, r.oid, relnamespace, pg_get_ruledef(r.oid), 0
         from pg_rewrite r join pg_class c on c.oid = ev_class where rulename <> '_RETURN'""",
-    """select 'pg_authid'::regclass, oid, 0, concat(rolsuper, rolcanlogin, rolcreatedb, rolcreaterole,
-            array(select roleid from pg_auth_members where member = r.oid order by 1)), 0 from pg_roles r""",
+    # A role's row holds the hash of its password, so only a digest of the row leaves the server.
+    """select tableoid, oid, 0, concat(hashtextextended(r::text, 0),
+            array(select (roleid, admin_option) from pg_auth_members where member = r.oid order by 1),
+            array(select (setdatabase, setconfig) from pg_db_role_setting where setrole = r.oid order by 1)), 0
+        from pg_authid r""",
     "select tableoid, oid, 0, extversion, 0 from pg_extension",
     "select tableoid, oid, 0, defaclacl::text, 0 from pg_default_acl",
     *(

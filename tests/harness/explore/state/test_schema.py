@@ -203,3 +203,19 @@ def test_each_change_of_the_schema_of_mongodb_is_a_gap(mongodb):
             change()
             stores.reset()
             assert [words in it for it in stores.gaps] == [True], (words, stores.gaps)
+
+
+@pytest.mark.parametrize(
+    "change", ["password null", "valid until '2020-01-01'", "bypassrls", "set search_path = other", None]
+)
+def test_each_change_of_a_role_is_a_gap(change, app):  # noqa: F811
+    with closing(Pg(app)) as db:
+        db.create()
+        db.run("create role leaver login password 'letmein'")
+        try:
+            with only(app, "pg") as stores:
+                db.run(f"alter role leaver {change or 'login'}")
+                stores.verify()
+                assert ["the role leaver" in gap for gap in stores.gaps] == ([True] if change else [])
+        finally:
+            db.run("drop role leaver")
