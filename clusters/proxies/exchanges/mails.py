@@ -9,6 +9,7 @@ import re
 from collections.abc import Sequence
 from email import message_from_bytes, policy
 from email.message import Message
+from email.utils import getaddresses
 
 # A longer mail is cut off, because the proxy parses it while other connections wait.
 MOST_BYTES = 8 * 2**20
@@ -18,6 +19,7 @@ MAX_LINE_BYTES = 256 * 1024
 _MAX_CHARACTERS = 2000
 # Up to this length a text is compared as such, so that masks can cover its ids and times. A longer one has a digest.
 _MAX_TEXT_BYTES = 32 * 1024
+_ADDRESS_HEADERS = ("from", "reply-to", "to", "cc")
 _MARKUP = re.compile(r"<style\b[^<>]*>[^<]*|<[^<>]*>", re.IGNORECASE)
 _LINK = re.compile(r"""\s(?:href|src|action)\s*=\s*(?:"([^"]*)"|'([^']*)'|([^\s>]+))""", re.IGNORECASE)
 _PARAMETER = re.compile(r"[?&#]([^?&#=]+)=([^&#]*)")
@@ -28,7 +30,9 @@ def row_of(recipients: Sequence[str], data: bytes) -> str:
     mail = message_from_bytes(data)
     parts = [part for part in mail.walk() if not part.is_multipart()]
     bodies = [part for part in parts if part.get_content_maintype() == "text" and not part.get_filename()]
-    text, *other_texts = [text for text in map(_text, bodies) if text] or [""]
+    # A mail may have its text in several versions, such as plain and HTML. The first is the main one.
+    texts = [text for text in map(_text, bodies) if text]
+    text = texts[0] if texts else ""
     summary = {
         "to": ", ".join(sorted(recipients)),
         "subject": str(policy.default.header_fetch_parse("subject", str(mail.get("subject", "")))),
@@ -38,7 +42,10 @@ def row_of(recipients: Sequence[str], data: bytes) -> str:
     }
 
     row: dict[str, object] = {name: value[:_MAX_CHARACTERS] for name, value in summary.items()}
-    rest = [text[_MAX_CHARACTERS:], *(other for other in other_texts if other != text)]
+    row["headers"] = {name: _header(mail, name) for name in _ADDRESS_HEADERS if name in mail}
+    # `more_text` holds what the column `text` has no room for: its end, and the versions that say something else.
+    differing_versions = [version for version in texts if version != text]
+    rest = [text[_MAX_CHARACTERS:], *differing_versions]
     row["more_text"] = [_content(more.encode(errors="replace")) for more in rest if more]
     row["links"] = [_link(url) for part in bodies for url in _urls(part)]
     row["attached"] = [_content(_payload(part)) for part in parts if part not in bodies]
@@ -46,6 +53,14 @@ def row_of(recipients: Sequence[str], data: bytes) -> str:
     has_cut_line = any(len(line) >= MAX_LINE_BYTES - 2 for line in data.split(b"\n"))
     row["is_cut"] = len(data) >= MOST_BYTES or has_cut_line
     return json.dumps({name: value for name, value in row.items() if value})
+
+
+def _header(mail: Message, name: str) -> str:
+    """Return the addresses of a header, sorted, because a program may take them from a set."""
+    addresses = getaddresses([str(value) for value in mail.get_all(name, [])])
+    return ", ".join(sorted(f"{person} <{address}>".strip() for person, address in addresses))[
+        :_MAX_CHARACTERS
+    ]
 
 
 def _payload(part: Message) -> bytes:

@@ -18,7 +18,7 @@ _MAX_SHOWN_VALUES = 16
 _MAX_VALUE_LENGTH = 60
 _MAX_COMPARED_PAIRS = 10_000
 # {a kind of store: the columns that earlier releases did not read}
-_LATER_COLUMNS = {"smtp": ("links", "attached", "more_text"), "file": ("mode", "owner")}
+_LATER_COLUMNS = {"smtp": ("headers", "links", "attached", "more_text"), "file": ("mode", "owner")}
 _FIELD = re.compile(r"[^\W\d]+(?:-[^\W\d]+)*")
 
 

@@ -108,3 +108,13 @@ def test_an_unknown_image_is_a_gap_once_another_service_calls_it(source, target,
 def test_a_mail_is_marked_if_a_line_reaches_the_limit(line_bytes, is_cut):
     row = row_of(["ann@example.org"], b"Subject: hello\n\n" + b"x" * line_bytes + b"\n")
     assert ("is_cut" in json.loads(row)) is is_cut
+
+
+def test_the_addresses_that_a_reader_sees_are_columns_in_any_order():
+    def row(headers):
+        return json.loads(row_of(["ann@shop.test"], f"{headers}\n\nHello\n".encode()))
+
+    usual = row("From: Shop <bills@shop.test>\nCc: a@shop.test, b@shop.test")
+    assert usual == row("From: Shop <bills@shop.test>\nCc: b@shop.test, a@shop.test")
+    assert usual != row("From: Shop <bills@other.test>\nCc: a@shop.test, b@shop.test")
+    assert usual != row("From: Shop <bills@shop.test>\nCc: a@shop.test, b@shop.test\nReply-To: x@other.test")
