@@ -66,7 +66,7 @@ class _Registration(NamedTuple):
 
 
 # Adding a checker is one line here.
-_REGISTRATIONS = (
+_ALL = (
     _Registration("coverage", coverage),
     _Registration("progress", progress, "others"),
     _Registration("committed-log", committed_log, "orchestrator", on_request=True),
@@ -85,13 +85,11 @@ _REGISTRATIONS = (
     _Registration("availability", availability, "orchestrator", on_request=True),
     _Registration("invariants", invariants, "simulator"),
 )
-CHECKERS: dict[str, Checker] = {entry.name: entry.checker for entry in _REGISTRATIONS}
+CHECKERS: dict[str, Checker] = {entry.name: entry.checker for entry in _ALL}
 
 
 def _names(*kinds: str, on_request: bool) -> tuple[str, ...]:
-    return tuple(
-        entry.name for entry in _REGISTRATIONS if entry.applies_to in kinds and entry.on_request == on_request
-    )
+    return tuple(entry.name for entry in _ALL if entry.applies_to in kinds and entry.on_request == on_request)
 
 
 # The checkers of every run of the orchestrator, the further ones in the simulator, and those of other systems.

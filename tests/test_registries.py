@@ -70,7 +70,7 @@ ADDED = {
     "checkers": (
         CHECKERS,
         "echoed, paused",
-        '_Entry("echoed", echoed), _Entry("paused", paused, on_request=True)',
+        '_Registration("echoed", echoed), _Registration("paused", paused, on_request=True)',
     ),
 }
 SYSTEMS = """
