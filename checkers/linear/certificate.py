@@ -13,8 +13,9 @@ def verify(model: Model, operations: Sequence[Operation], order: Sequence[int]) 
     A valid linearization contains each completed operation exactly once, and each crashed one at most once.
     It respects the real-time order, and the model allows each of its steps, starting from the initial state.
     """
-    taken = [False] * len(operations)
-    latest: Operation | None = None  # of the operations so far, the one that was invoked last
+    has_taken_effect = [False] * len(operations)
+    # Of the operations so far, this one was invoked last. Real time is violated if a later one returned before that.
+    last_invoked: Operation | None = None
     state = model.initial
     step = model.step
     count = len(operations)
@@ -22,19 +23,19 @@ def verify(model: Model, operations: Sequence[Operation], order: Sequence[int]) 
         if not 0 <= position < count:
             return f"position {position} is none of the {len(operations)} operations"
         operation = operations[position]
-        if taken[position]:
+        if has_taken_effect[position]:
             return f"{_name(operation)} takes effect twice"
-        taken[position] = True
-        if latest is None or operation.invoked > latest.invoked:
-            latest = operation
-        elif operation.returned < latest.invoked:
-            return f"{_name(operation)} had returned before {_name(latest)} was invoked, yet comes after it"
+        has_taken_effect[position] = True
+        if last_invoked is None or operation.invoked > last_invoked.invoked:
+            last_invoked = operation
+        elif operation.returned < last_invoked.invoked:
+            return f"{_name(operation)} had returned before {_name(last_invoked)} was invoked, yet comes after it"
         state = step(state, operation)
         if state is IMPOSSIBLE:
             return f"{_name(operation)} cannot have had its result where it stands in the order"
 
     for position, operation in enumerate(operations):
-        if not taken[position] and not operation.crashed:
+        if not has_taken_effect[position] and not operation.crashed:
             return f"{_name(operation)} returned, yet never takes effect"
     return None
 

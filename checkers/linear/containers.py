@@ -64,31 +64,33 @@ Deadlines = Callable[[Sequence[Operation], Sequence[Held], Sequence[Held], Seque
 def contents(
     operations: Sequence[Operation], put: str, take: str, algorithm: str
 ) -> Contents | Decision | None:
-    """Return the period that each value spent in the queue or stack.
+    """Pair the put of each value with its take, and return these pairs with the takes that returned no value.
 
     Return a NO decision if a value was removed twice, before its insertion, or without an insertion.
     Return None if the algorithm does not apply, for example because a value was inserted twice.
 
-    put, take: the names of the operations that insert and remove a value
+    put, take: the names of the operations that insert and remove a value, such as "enqueue" and "dequeue"
+    algorithm: the name of the algorithm, for the decision
     """
     puts: dict[Any, int] = {}  # {value: the position of its put}
     for position, operation in enumerate(operations):
         if operation.f == put:
+            # A take of None means "empty", so None cannot be an element. A repeated value has no unique put.
             if operation.argument is None or operation.argument in puts:
                 return None
             puts[operation.argument] = position
         elif operation.f != take:
             return None
 
-    takes: dict[Any, int] = {}
+    takes: dict[Any, int] = {}  # {value: the position of its take}
     empties: list[int] = []
-    spares: list[int] = []
+    crashed_takes: list[int] = []
     for position, operation in enumerate(operations):
         value = operation.result
         if operation.f == put:
             continue
         if operation.crashed:
-            spares.append(position)
+            crashed_takes.append(position)
         elif value is None:
             empties.append(position)
         elif value not in puts:
@@ -101,12 +103,13 @@ def contents(
             takes[value] = position
 
     taken = [stay(operations, puts[value], position) for value, position in takes.items()]
+    # A crashed put whose value nobody took is left out, because it may never have happened.
     left = [
         stay(operations, position, None)
         for value, position in puts.items()
         if value not in takes and not operations[position].crashed
     ]
-    return Contents(taken, left, empties, spares)
+    return Contents(taken, left, empties, crashed_takes)
 
 
 def stay(operations: Sequence[Operation], put: int, take: int | None) -> Held:
@@ -141,15 +144,19 @@ def empty_moments(
     moments = []
     for position in empties:
         operation = operations[position]
-        # If the operation was invoked within an interval, the container is empty only at the end of that interval.
-        interval = bisect_right(starts, operation.invoked) - 1
+        # A value is stored throughout each interval. So if the operation was invoked within one, the container can be
+        # empty only at the end of that interval.
+        interval = bisect_right(starts, operation.invoked) - 1  # the last that began by then, or -1
         moment = max(operation.invoked, ends[interval]) if interval >= 0 else operation.invoked
         if moment > operation.returned:
+            # The container was never empty during the operation. Blame it, and the values that were stored meanwhile.
             culprits = [position]
             for i in _cover(spans, operation):
                 culprits += held[i].positions
             return no(algorithm, "empty-while-held", culprits)
         moments.append((moment, operation.invoked, position))
+
+    # Operations with the same moment are sorted by their invocations, so that they keep their real-time order.
     return [(moment, position) for moment, _, position in sorted(moments)]
 
 
@@ -172,14 +179,15 @@ def lasts(one: Held) -> bool:
 
 
 def _cover(spans: Sequence[tuple[int, int, int]], operation: Operation) -> list[int]:
-    """Return the values of a smallest set of spans that together cover the operation's duration.
+    """Return the indices of the fewest values of which at least one was stored at each instant of the operation.
 
-    spans: (start, end, the number of the value), sorted by start
+    spans: (start, end, the index of a value that was stored from start to end), sorted by start.
+           Together they must cover the operation's duration without a gap
     """
     # Greedily take the span that reaches furthest among those that start in the part that is covered so far.
     chosen: list[int] = []
     covered_until = operation.invoked
-    best_value = -1
+    best_value = -1  # replaced by the first span that extends past the invocation, before anything is chosen
     best_end = operation.invoked
     for start, end, value in spans:
         if start > covered_until:
@@ -201,15 +209,21 @@ def decide(
     A crashed dequeue or pop may have removed any remaining value at any later time. Three cases are tried: no crashed
     operation took effect, only the necessary ones did, or all did.
 
+    found:     the result of `contents`
+    judge:     decides exactly, once each value has been given the take that removed it, or none
+    deadlines: returns, for each value that no completed take removed, the rank by which it must be gone
+
     Return YES if one of these cases is linearizable. Return NO if the history is invalid no matter which values the
     crashed operations removed. Otherwise return None.
     """
     taken, left, empties, crashed_takes = found
     none_happened = judge(operations, [*taken, *left], empties)
+    # Crashed takes can make a difference only if there are any, and if there are values for them to remove.
     if none_happened.validity is Validity.YES or not crashed_takes or not left:
         return none_happened
 
-    # Removing values keeps a valid history valid. So if it is invalid without them, no crashed take can help.
+    # Leaving values out keeps a valid history valid. So if it is invalid even without the values that are left, no
+    # crashed take can help.
     without_left = judge(operations, taken, empties)
     if without_left.validity is Validity.NO:
         return without_left
@@ -224,6 +238,8 @@ def decide(
             culprits = _invoked_before(operations, found, due[i])
             return no(algorithm, "left-too-long", culprits)
 
+    # First let crashed takes remove only the values that must go, and then as many values as they can. A value that
+    # gets no crashed take remains.
     all_left = set(range(len(left)))
     may_stay = sorted(all_left - set(must_go), key=lambda i: left[i].put_returned)
     for candidates in (must_go, [*must_go, *may_stay]):

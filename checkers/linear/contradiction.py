@@ -43,11 +43,13 @@ def explain(
 
     operations: all operations of one object
     positions:  the indices in `operations` of the operations that contradict each other, such as a counterexample
-    hint:       the indices to examine instead if `positions` is too long
+    hint:       the indices to examine instead if there are more than FEW positions
     """
     explanation = None
+    # The patterns yield the well-known contradictions of a model. They all rely on a known initial state.
     patterns = _PATTERNS.get(model.name)
-    if patterns is not None and not isinstance(model.initial, Unwritten):
+    is_initial_state_known = not isinstance(model.initial, Unwritten)
+    if patterns is not None and is_initial_state_known:
         examined = hint if hint and len(positions) > FEW else positions
         explanation = next(patterns(Scene.of(model, operations, examined)), None)
 

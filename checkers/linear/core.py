@@ -129,7 +129,12 @@ class _Shrinker:
         self._reserved_s = limits.left_s() / 2
 
     def run(self, hint: Sequence[int]) -> list[int]:
-        """Return the positions of a small invalid part, or of all operations if none was found in time."""
+        """Return the positions of a small invalid part, or of all operations if none was found in time.
+
+        hint: the positions of the operations that the first algorithm blamed
+        """
+        # Finding the shortest invalid prefix of a long history is slow. So try two shortcuts there: first the hint
+        # alone, and then the hint with the operations that it depends on (its closure).
         is_long = len(self._operations) > _LONG_HISTORY
         if is_long and self._is_self_contained(hint):
             positions = sorted(hint)
@@ -153,6 +158,7 @@ class _Shrinker:
 
         history, recent = self._recent_operations(whole, prefix, last)
         if history is whole:
+            # `last` is a position in the prefix so far, and must become one in the whole history.
             last = prefix.positions[last]
         return self._widened(whole, self._minimal(history, recent, last))
 
@@ -164,14 +170,15 @@ class _Shrinker:
         """
         if self._model.step is not register.step or not 0 < len(hint) <= _SMALL_HINT:
             return False
+        # For each operation, the values that it saw, or None if its result may depend on any write.
         observed = [register.observes(self._operations[position]) for position in hint]
-        seen = {value for values in observed for value in values or ()}
-        writes = (
+        seen_values = {value for values in observed for value in values or ()}
+        writes_of_seen_values = (
             position
             for position, op in enumerate(self._operations)
-            if not seen.isdisjoint(register.produces(op))
+            if not seen_values.isdisjoint(register.produces(op))
         )
-        return None not in observed and set(hint).issuperset(writes)
+        return None not in observed and set(hint).issuperset(writes_of_seen_values)
 
     def _is_invalid(self, history: _Part, kept: Collection[int]) -> bool:
         part = history.removals.part(kept)
@@ -187,20 +194,22 @@ class _Shrinker:
         Return None if no prefix is known to be invalid.
         """
         returns = sorted(operation.returned for operation in self._operations if not operation.crashed)
-        # Bisect the indices into `returns`. The shortest invalid prefix ends after `valid`, and by `invalid`.
-        valid = -1
-        invalid = len(returns) - 1
+        # Bisect the indices into `returns`. The shortest invalid prefix ends after `valid_index`, and at
+        # `invalid_index` at the latest. The empty prefix, with the index -1, is always valid.
+        valid_index = -1
+        invalid_index = len(returns) - 1
         guesses = self._guesses(hint, returns)
-        if invalid < 0 or not self._is_invalid_by(returns[invalid]):
+        if invalid_index < 0 or not self._is_invalid_by(returns[invalid_index]):
             return None
-        while invalid - valid > 1 and self._limits.left_s() > self._reserved_s:
+        while invalid_index - valid_index > 1 and self._limits.left_s() > self._reserved_s:
+            # A guess saves steps if it is right. If none is left, or it is out of range, take the middle.
             guess = next(guesses, -1)
-            middle = guess if valid < guess < invalid else (valid + invalid) // 2
+            middle = guess if valid_index < guess < invalid_index else (valid_index + invalid_index) // 2
             if self._is_invalid_by(returns[middle]):
-                invalid = middle
+                invalid_index = middle
             else:
-                valid = middle
-        return returns[invalid]
+                valid_index = middle
+        return returns[invalid_index]
 
     def _is_invalid_by(self, rank: int) -> bool:
         _, prefix = cut(self._model, self._operations, rank)
@@ -252,9 +261,12 @@ class _Shrinker:
     def _minimal(self, history: _Part, kept: set[int], last: int | None) -> list[int]:
         """Remove operations from an invalid part while it stays invalid, and return the remaining positions.
 
-        Stop early when time runs out. The operation `last` is never removed, since the part is usually valid
-        without it.
+        Stop early when time runs out.
+
+        kept: the positions in `history` of the invalid part. The result has positions in the whole history
+        last: an operation that is never removed, since the part is usually valid without it
         """
+        # The operations in `fixed` belong to every part, so they cannot be removed.
         removable = [
             position
             for position in sorted(kept)
@@ -266,8 +278,10 @@ class _Shrinker:
             has_shrunk = len(smaller) < len(kept)
             kept = smaller
             removable = [position for position in removable if position in kept]
-            # Single operations are tried again for as long as that removes any.
-            if chunk_size > 1 or not has_shrunk:
+            # Halve the chunks after each pass, until their size is 0. But repeat the pass over single operations for
+            # as long as it removes any.
+            should_repeat = chunk_size == 1 and has_shrunk
+            if not should_repeat:
                 chunk_size = min(chunk_size, len(removable)) // 2
         return [history.positions[position] for position in history.removals.part(kept)]
 

@@ -29,12 +29,15 @@ ALGORITHM = "depth-first"
 # The search visits this many configurations in the calling thread, without checking the time.
 _FIRST_CONFIGURATIONS = 20_000
 _NO_LIMIT = 1 << 60
+# The table of configurations starts with a row for each operation, and this many more.
+_EXTRA_ROWS = 64
 
 
 def depth_first(model: Model, operations: Sequence[Operation], limits: Limits) -> Decision | None:
     """Decide whether a register's operations are linearizable, using the compiled depth-first search.
 
-    Return UNKNOWN with the reason if a limit is reached, and None if more than SLOTS operations are concurrent.
+    Return UNKNOWN with the reason if a limit is reached. Return None if more operations are concurrent than fit into
+    the 64-bit masks of the search.
     """
     search = DepthFirst(Registers(model, operations), limits)
     try:
@@ -98,12 +101,14 @@ class DepthFirst:
 
         if not self._has_enough_slots:
             return None
-        rows, heads = room(64 + len(self._problem.operations), self._guard_bits.size)
+        # `rows` stores the visited configurations, and `heads` is a hash table of them.
+        rows, heads = room(_EXTRA_ROWS + len(self._problem.operations), self._guard_bits.size)
         while True:
             status = self._run(rows, heads)
             if status == layout.STOPPED:
                 raise TimeIsUp
             if status == layout.BUDGET:
+                # The first, short run did not decide. Continue without a limit; `_run` now watches the time instead.
                 self._search_state[layout.LIMIT] = _NO_LIMIT
             elif status == layout.FULL:
                 # The new arrays are four times as large, and the old ones are needed until they have been copied.
@@ -116,7 +121,7 @@ class DepthFirst:
     def _run(self, rows: Any, heads: Any) -> int:
         """Run the compiled search until it ends or pauses, and return its status.
 
-        The time limit can interrupt the search, except during its first _SOON configurations.
+        The time limit can interrupt the search, except during its first _FIRST_CONFIGURATIONS configurations.
         """
         from crosswind.checkers.linear.depth_first_kernels import run
         from crosswind.checkers.linear.depth_first_layout import LIMIT, STOP

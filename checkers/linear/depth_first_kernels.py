@@ -8,6 +8,15 @@
 - `rows` stores the configurations that were entered, and `heads` is a hash table of them.
 
 A set of pending operations is a bit mask, in which each operation has the bit of its SLOT.
+
+The kind of an operation is READ, WRITE, CAS or MISS (a compare-and-set that failed). A kind is also an index:
+
+- `values[value, kind]` is the mask of the pending operations of that kind which read, write or expect that value.
+- `values[value, REMAINING + kind]` counts such operations that have not returned yet, pending or not.
+- `search[kind]` and `search[REMAINING + kind]` are the same for all values together.
+
+In a configuration, STATE is the register's value. LINEARIZED is the mask of the pending operations that have taken
+effect. OVERWRITABLE marks the pending writes that may have taken effect unseen, just before another write.
 """
 
 from __future__ import annotations
@@ -88,6 +97,7 @@ def _advance(events: Any, operations: Any, classes: Any, values: Any, search: An
             bit = 1 << operations[op, SLOT]
             if not current[LINEARIZED] & bit:
                 value = classes[op_class, VALUE]
+                # A failed compare-and-set may depend on any value, so all that remain are counted.
                 is_still_expected = (
                     values[value, REMAINING + READ]
                     + values[value, REMAINING + CAS]
@@ -97,6 +107,7 @@ def _advance(events: Any, operations: Any, classes: Any, values: Any, search: An
                 if is_still_expected or not current[OVERWRITABLE] & bit:
                     current[POSITION] = position
                     return True
+            # The operation has returned, so its slot becomes free.
             current[LINEARIZED] &= ~bit
             current[OVERWRITABLE] &= ~bit
         go_past(operations, classes, values, search, event, 1)
@@ -143,6 +154,7 @@ def _remember(values: Any, search: Any, current: Any, guard_bits: Any, rows: Any
         values[state, REMAINING + READ] + values[state, REMAINING + CAS] + values[state, REMAINING + MISS]
         == 0
     ):
+        # The last row of `values` stands for all values that no operation expects any more.
         current[STATE] = values.shape[0] - 1
 
     bucket = find(rows, heads, current)
@@ -152,6 +164,7 @@ def _remember(values: Any, search: Any, current: Any, guard_bits: Any, rows: Any
             return False
         other = rows[other, NEXT_IN_BUCKET]
 
+    # Store the configuration at the front of its bucket's list, and make it the top of the search's path.
     row = search[ROW_COUNT]
     current[NEXT_IN_BUCKET] = heads[bucket]
     current[PARENT] = search[TOP]
@@ -181,9 +194,12 @@ def _is_useful_write(
     state = current[STATE]
     linearized = current[LINEARIZED]
     if value == state:
+        # The write is useful if another pending write has neither taken effect nor been marked as overwritable.
         return bool(search[WRITE] & ~linearized & ~current[OVERWRITABLE] & ~bit)
+    # Does a pending read or compare-and-set, crashed or not, expect the value?
     if values[value, CRASHED_CAS] > 0 or (values[value, READ] | values[value, CAS]) & ~linearized:
         return True
+    # Otherwise it can only serve a pending failed compare-and-set that expected a different value.
     kind = classes[returning_class, KIND]
     is_urgent = kind == MISS or (kind == WRITE and classes[returning_class, VALUE] == state)
     return is_urgent and bool(search[MISS] & ~values[value, MISS] & ~linearized)
@@ -208,10 +224,14 @@ def _is_first(operations: Any, search: Any, op: int, equal: int) -> bool:
 
 @leaf
 def _choices(operations: Any, classes: Any, values: Any, search: Any, current: Any, returning: int) -> int:
-    """Return a bit mask of the pending operations that are worth linearizing next."""
+    """Return a bit mask of the pending writes and compare-and-sets that are worth linearizing next.
+
+    returning: the operation that returns next, and has not taken effect yet
+    """
     state = current[STATE]
     returning_class = operations[returning, CLASS]
     choices = 0
+    # A compare-and-set is a candidate only if it expects the register's current value.
     candidates = (search[WRITE] | values[state, CAS]) & ~current[LINEARIZED]
     while candidates:
         bit = candidates & -candidates  # the lowest bit
@@ -220,10 +240,14 @@ def _choices(operations: Any, classes: Any, values: Any, search: Any, current: A
         op_class = operations[op, CLASS]
         kind = classes[op_class, KIND]
         value = classes[op_class, VALUE]
-        is_required = kind == CAS or (op == returning and value != state)
-        if is_required or _is_useful_write(classes, values, search, current, returning_class, value, bit):
-            equal = values[value, kind] & ~current[LINEARIZED]
-            if _is_first(operations, search, op, equal):
+        # A compare-and-set is always tried, because the value that it expects may never come back. So is the returning
+        # write, because this is its last chance. But a write of the current value is already marked as overwritable,
+        # and can return without a step of its own.
+        is_always_tried = kind == CAS or (op == returning and value != state)
+        if is_always_tried or _is_useful_write(classes, values, search, current, returning_class, value, bit):
+            # Of equal operations, only the one that returns first is tried. They share their kind and their value.
+            similar_ops = values[value, kind] & ~current[LINEARIZED]
+            if _is_first(operations, search, op, similar_ops):
                 choices |= bit
     return choices
 
@@ -274,6 +298,7 @@ def _next_crashed(
         kind = classes[op_class, KIND]
         value = classes[op_class, VALUE]
         written = value if kind == WRITE else classes[op_class, NEW_VALUE]
+        # The configuration counts the crashed operations of this class that took effect, in a bit field.
         used = (current[classes[op_class, WORD]] >> classes[op_class, SHIFT]) & classes[op_class, FIELD_MASK]
         if used >= classes[op_class, CRASHED_INVOKED]:
             continue  # all that have been invoked so far have taken effect
@@ -285,8 +310,9 @@ def _next_crashed(
         while pending and not has_pending_twin:
             has_pending_twin = operations[search[OPERATION + lowest(pending)], CLASS] == op_class
             pending &= pending - 1  # clears the lowest bit
+        no_slot = 0  # a crashed operation has no bit in the masks
         if not has_pending_twin and _is_useful_write(
-            classes, values, search, current, returning_class, written, 0
+            classes, values, search, current, returning_class, written, no_slot
         ):
             return i
     return NONE
@@ -315,7 +341,11 @@ def _try_next_choice(
 ) -> bool:
     """Apply the next untried choice of the stored configuration `row`. Return False if no choice is left.
 
-    The configuration `current` must equal that row.
+    The configuration `current` must equal that row. These columns of the row record how far its choices have got:
+
+    NEXT_CRASHED: NONE while the first choice is untried, and then the index of the next crashed class to try
+    UNTRIED:      the mask of the pending operations that are still to be tried
+    TRIED:        the latest choice, from which the linearization is reconstructed in the end
     """
     event = events[current[POSITION]]
     returning = event >> 1
@@ -342,6 +372,7 @@ def _try_next_choice(
         if i == NONE:
             return False
         rows[row, NEXT_CRASHED] = i + 1
+        # A crashed class is stored as -2 - class, to tell it from an operation (0 or more) and from NONE (-1).
         rows[row, TRIED] = -2 - classes[i, CRASHED_CLASS]
         _linearize(classes, search, current, classes[i, CRASHED_CLASS], 0)
     return True
@@ -368,6 +399,7 @@ def run(
 
     After FULL, BUDGET or STOPPED, another call continues the search.
     """
+    # These three arguments keep their released names. The rest of this module calls them as follows.
     search = now
     current = here
     guard_bits = spare
@@ -386,6 +418,7 @@ def run(
             row = search[TOP]
             returning = events[current[POSITION]] >> 1
             rows[row, UNTRIED] = _choices(operations, classes, values, search, current, returning)
+            # If the returning write may have been overwritten unseen, NONE makes `_try_next_choice` try that first.
             may_be_unseen = (current[OVERWRITABLE] >> operations[returning, SLOT]) & 1
             rows[row, NEXT_CRASHED] = NONE if may_be_unseen else 0
 

@@ -38,9 +38,8 @@ CLASS_FIELDS = 8
 
 # The array `values` has a row for each value, and a last row that stands for all values that no operation expects any
 # more. The column `kind` is a mask of the pending operations of that kind with this VALUE.
-REMAINING = (
-    4  # the column REMAINING + kind counts the operations of that kind with this VALUE that have not returned
-)
+# The column REMAINING + kind counts the operations of that kind with this VALUE that have not returned.
+REMAINING = 4
 CRASHED_CAS = 8  # counts the crashed compare-and-sets that have been invoked, and that expect this value
 VALUE_FIELDS = 9
 

@@ -3,9 +3,12 @@
 Columns are copied element by element, since numba is slow to compile array assignments.
 `depth_first_layout.py` describes the tables. The input has an entry for each operation or class in these arrays:
 
-kind: READ, WRITE, CAS or MISS
-a:    the number of the value that it reads, writes or expects
-b:    the number of the value that a compare-and-set writes
+kind:     READ, WRITE, CAS or MISS (a compare-and-set that failed)
+a:        the number of the value that it reads, writes or expects
+b:        the number of the value that a compare-and-set writes
+returned: the rank of its return among all events, or NEVER if it crashed
+
+An event is 2 * i for the invocation of operation i, and 2 * i + 1 for its return.
 """
 
 from __future__ import annotations
@@ -62,7 +65,7 @@ def _matters(kind: Any, a: Any, b: Any, returned: Any, values: int) -> Any:
     compare-and-set failed, all crashed updates are kept, since any of their values may have caused the failure.
     """
     is_needed = np.ones(kind.size, np.bool_)
-    observers = np.zeros(values, np.int64)  # by value
+    observers = np.zeros(values, np.int64)  # for each value, how many needed operations expect it
     has_miss = False
     for i in range(kind.size):
         has_miss |= kind[i] == MISS
@@ -91,6 +94,8 @@ def register_classes(kind: Any, a: Any, b: Any, returned: Any, values: int) -> A
     """Group a register's operations into classes of equal operations.
 
     Return the class of each operation (NONE if the search can ignore it), then the kind, `a` and `b` of each class.
+
+    values: the number of distinct values
     """
     is_needed = _matters(kind, a, b, returned, values)
     class_of = np.full(kind.size, NONE, np.int64)
@@ -112,6 +117,7 @@ def register_classes(kind: Any, a: Any, b: Any, returned: Any, values: int) -> A
         op_kind = READ if kind[i] == CAS and a[i] == b[i] else kind[i]
         new_value = b[i] if op_kind == CAS else 0
 
+        # The constants only mix the bits. Any hash would do, since the loop compares the classes themselves.
         hashed = (((op_kind * 1000003 + a[i]) * 1000003 + new_value) * 2654435761) >> 8
         bucket = hashed & (size - 1)
         while table[bucket] != NONE:
@@ -153,9 +159,10 @@ def _events_in_order(class_of: Any, invoked: Any, returned: Any) -> Any:
 def _operations_table(class_of: Any, returned: Any, events: Any) -> Any:
     """Build the table of operations, and give each completed operation a slot that no concurrent one uses.
 
-    Return the table, and whether there were enough slots.
+    A slot is the operation's bit in the masks of pending operations. It is taken at the invocation, and freed at the
+    return. Return the table, and whether there were enough slots.
     """
-    operations = np.empty((class_of.size, 3), np.int64)
+    operations = np.empty((class_of.size, 3), np.int64)  # the columns are CLASS, RETURNED and SLOT
     for i in range(class_of.size):
         operations[i, CLASS] = class_of[i]
         operations[i, RETURNED] = returned[i]
@@ -167,7 +174,7 @@ def _operations_table(class_of: Any, returned: Any, events: Any) -> Any:
         if event & 1:  # a return
             free_slots[free_count] = operations[op, SLOT]
             free_count += 1
-        elif returned[op] < NEVER:
+        elif returned[op] < NEVER:  # the invocation of an operation that will return
             if free_count == 0:
                 return operations, False
             free_count -= 1
@@ -190,12 +197,16 @@ def _reserve_counters(classes: Any, crashed: Any, search: Any) -> Any:
 
     Each field has a guard bit above it, which lets one subtraction compare all fields of a word.
     Return a mask of these guard bits, in the layout of a configuration.
+
+    classes: gets the location of each field: its WORD (a column of the configuration), SHIFT and FIELD_MASK
+    crashed: the number of crashed operations of each class
     """
-    word = COUNTS
+    word = COUNTS  # the first column that is free for counters
     shift = 0
     guard_bits = np.zeros(COUNTS + 1 + crashed.size, np.int64)
     for op_class in np.nonzero(crashed)[0]:
-        width = 2  # in bits, with the guard bit
+        # Find the fewest bits that hold the count, and add one for the guard bit.
+        width = 2
         while crashed[op_class] >> (width - 1):
             width += 1
         if shift + width > 63:  # the sign bit stays unused
@@ -204,6 +215,7 @@ def _reserve_counters(classes: Any, crashed: Any, search: Any) -> Any:
         classes[op_class, WORD] = word
         classes[op_class, SHIFT] = shift
         classes[op_class, FIELD_MASK] = (1 << (width - 1)) - 1
+        # From row 0 on, the column CRASHED_CLASS lists the classes that have crashed operations. Append this one.
         classes[search[CRASHED_CLASS_COUNT], CRASHED_CLASS] = op_class
         search[CRASHED_CLASS_COUNT] += 1
         guard_bits[word] |= 1 << (shift + width - 1)
@@ -217,6 +229,9 @@ def tables(class_of: Any, kinds: Any, a: Any, b: Any, invoked: Any, returned: An
 
     Return (events, operations, classes, values, search, guard bits, initial configuration, whether there were enough
     slots). depth_first_layout.py describes the arrays.
+
+    class_of, invoked, returned: have an entry for each operation
+    kinds, a, b:                 have an entry for each class of equal operations
     """
     events = _events_in_order(class_of, invoked, returned)
     operations, has_enough_slots = _operations_table(class_of, returned, events)
@@ -226,9 +241,11 @@ def tables(class_of: Any, kinds: Any, a: Any, b: Any, invoked: Any, returned: An
         classes[op_class, VALUE] = a[op_class]
         classes[op_class, NEW_VALUE] = b[op_class]
 
+    # The extra row stands for all values that no operation expects any more.
     values = np.zeros((count + 1, VALUE_FIELDS), np.int64)
     search = np.zeros(NOW_FIELDS, np.int64)
     guard_bits = _reserve_counters(classes, _count_crashed(operations, kinds.size), search)
+    # Count the operations that remain, by kind: for each value, and for all values together.
     for op_class in class_of:
         if op_class != NONE:
             values[a[op_class], REMAINING + kinds[op_class]] += 1
@@ -250,7 +267,8 @@ def tables(class_of: Any, kinds: Any, a: Any, b: Any, invoked: Any, returned: An
 def go_past(operations: Any, classes: Any, values: Any, now: Any, event: int, by: int) -> None:
     """Update the tables of pending operations for one event: apply it if `by` is 1, and undo it if `by` is -1.
 
-    now: the state of the whole search
+    now: the state of the whole search. `now[kind]` is the mask of all pending operations of a kind, and
+         `values[value, kind]` is that for one value. The entries REMAINING + kind count those that have not returned
     """
     op = event >> 1
     op_class = operations[op, CLASS]
@@ -289,11 +307,14 @@ def room(capacity: int, width: int) -> Any:
 
 @leaf
 def find(rows: Any, heads: Any, one: Any) -> int:
-    """Return the hash table index for configurations with the same position, state and effects as `one`.
+    """Return the hash table's index for configurations with the position, state and linearized operations of `one`.
 
-    The entry at that index is empty if no such configuration is stored.
+    The entry at that index is NONE if no such configuration is stored.
+
+    rows:  the stored configurations
+    heads: the hash table. Each entry is the newest row of such a group of configurations
     """
-    # The table uses linear probing, and its size is a power of two.
+    # The table uses linear probing, and its size is a power of two. The constants only mix the bits.
     hashed = 1469598103934665603
     for column in (POSITION, STATE, LINEARIZED):
         hashed = (hashed ^ one[column]) * 7046029254386353131

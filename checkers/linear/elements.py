@@ -37,6 +37,7 @@ def taken_too_often(operations: Sequence[Operation], brings: str) -> list[int]:
         element = op.argument if is_insertion else op.result
         positions_by_element[element].append(position)
         copies[element] += 1 if is_insertion else -1
+        # A removal of None found the container empty, so it needs no insertion.
         if element is not None and copies[element] < 0:
             return sorted(positions_by_element[element])
     return []
@@ -101,6 +102,7 @@ class ElementSearch(ResumableSearch):
         """Search until all completed removals are linearized, no move is left, or a limit is reached."""
         elements = self._elements
         steps = 0
+        # `_fewest_left` counts the removals that the best path so far has not linearized. At 0, that path is complete.
         while self._fewest_left:
             steps += 1
             if steps % STEPS_PER_CHECK == 0:

@@ -51,6 +51,7 @@ def _overtaken(held: Sequence[Held]) -> tuple[Held, Held] | None:
     # Of the values that were certainly enqueued before the current one, the one whose dequeue began last.
     last_dequeued: Held | None = None
     for value in sorted(held, key=lambda value: value.put_invoked):
+        # This loop stays within the list, because it ends at the value itself at the latest.
         while by_put_return[enqueued_count].put_returned < value.put_invoked:
             earlier = by_put_return[enqueued_count]
             if last_dequeued is None or earlier.take_invoked > last_dequeued.take_invoked:
@@ -97,7 +98,7 @@ def _in_order(held: Sequence[Held]) -> list[Held]:
     by_take_invoked = stack_by(take_invoked)
     by_take_returned = stack_by(take_returned)
 
-    # A value is ready once both its enqueue and its dequeue can come next.
+    # A value is ready once both its enqueue and its dequeue can come next, and half ready once one of them can.
     is_half_ready = [False] * len(held)
     ready: list[int] = []
     is_ordered = [False] * len(held)
@@ -109,8 +110,10 @@ def _in_order(held: Sequence[Held]) -> list[Held]:
         while is_ordered[by_take_returned[-1]]:
             by_take_returned.pop()
         take_deadline = take_returned[by_take_returned[-1]]
+        # A value is enqueued before it is dequeued, so the deadline for dequeues also binds enqueues.
         put_deadline = min(put_returned[by_put_returned[-1]], take_deadline)
 
+        # Pop the enqueues, and then the dequeues, that were invoked before their deadline.
         for waiting, invoked, deadline in (
             (by_put_invoked, put_invoked, put_deadline),
             (by_take_invoked, take_invoked, take_deadline),
@@ -128,20 +131,26 @@ def _in_order(held: Sequence[Held]) -> list[Held]:
 
 
 def _merged(values: Sequence[Held]) -> list[int]:
-    """Return the positions of the enqueues and dequeues of `values`, interleaved into one linearization.
+    """Interleave the enqueues and dequeues of `values` into one linearization, as positions in the history.
 
     The values keep their order. Each operation is placed right after the last invocation that must precede it.
     """
-    moments: list[tuple[int, bool, int]] = []  # (rank, whether it is a dequeue, position)
-    put_at = 0
-    take_at = 0
+    # Each entry is (that invocation's rank in real time, whether the operation is a dequeue, its position).
+    placements: list[tuple[int, bool, int]] = []
+    put_rank = 0
+    take_rank = 0
     for value in values:
-        put_at = max(put_at, value.put_invoked)
-        moments.append((put_at, False, value.put))
+        # `value.put` and `value.take` are the positions of its enqueue and of its dequeue, if it has one.
+        put_rank = max(put_rank, value.put_invoked)
+        placements.append((put_rank, False, value.put))
         if value.take is not None:
-            take_at = max(take_at, put_at, value.take_invoked)
-            moments.append((take_at, True, value.take))
-    return [position for _, _, position in sorted(moments, key=lambda moment: moment[:2])]
+            take_rank = max(take_rank, put_rank, value.take_invoked)
+            placements.append((take_rank, True, value.take))
+
+    # At the same rank, enqueues come first. The position is left out of the key, so that the stable sort keeps any
+    # further ties in the order of the values.
+    placements.sort(key=lambda placement: placement[:2])
+    return [position for _, _, position in placements]
 
 
 def _deadlines(
@@ -150,6 +159,10 @@ def _deadlines(
     """Return, for each value in `left`, the rank by which a crashed dequeue must have removed it, or NEVER.
 
     A value must be gone when a later dequeue returns empty, or when a dequeue returns a value enqueued after it.
+
+    taken:   the values that a completed dequeue returned
+    left:    the values that none returned
+    empties: the positions of the dequeues that returned empty
     """
     # Each of these says that whatever was enqueued before the first rank must be gone by the second.
     limits = sorted(
@@ -160,4 +173,6 @@ def _deadlines(
     for _, deadline in reversed(limits):
         earliest_from.append(min(earliest_from[-1], deadline))
     earliest_from.reverse()
+
+    # The limits that apply to a value are those that begin after its enqueue returned. The 0 only completes the pair.
     return [earliest_from[bisect_left(limits, (value.put_returned, 0))] for value in left]

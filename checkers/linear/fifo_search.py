@@ -107,6 +107,7 @@ class _Queue:
     def moves(self, now: _Configuration) -> Iterator[_Move]:
         """Yield the moves that are possible from `now`, starting with the dequeues that return earliest."""
         operations = self._operations
+        # A deadline is the first return of a remaining operation of that kind. The next must take effect by then.
         takes, take_deadline = self._next_candidates(self._takes, now.takes)
         puts, put_deadline = self._next_candidates(self._puts, now.puts)
 
@@ -146,11 +147,14 @@ class _Queue:
     ) -> Iterator[_Move]:
         """Yield a move for each enqueue whose element the dequeue `take` may have removed, crashed enqueues last.
 
+        take:       the position of that dequeue in the history
         after_take: the configuration in which that dequeue has taken effect, but its enqueue has not been chosen
         puts:       the numbers of the completed enqueues that may come next
+        put_deadline, take_deadline: the ranks by which the next enqueue and the next dequeue must take effect
         """
         operations = self._operations
         dequeue = self._operations[take]
+        # The element is enqueued before it is dequeued, so its enqueue must meet both deadlines.
         deadline = min(put_deadline, take_deadline)
         crashed_puts = [
             number
@@ -163,6 +167,7 @@ class _Queue:
             for number in numbers:
                 position = positions[number]
                 put_moment = max(after_take.put_moment, operations[position].invoked)
+                # The result of a crashed dequeue is unknown, so it matches any element.
                 element_matches = dequeue.crashed or operations[position].argument == dequeue.result
                 if put_moment > deadline or not element_matches:
                     continue
@@ -172,12 +177,12 @@ class _Queue:
                 after = after_take._replace(
                     put_moment=put_moment, take_moment=max(after_take.take_moment, put_moment)
                 )
-                if positions is self._puts:
+                is_completed_put = positions is self._puts
+                if is_completed_put:
                     yield _Move(position, take, after._replace(puts=after_take.puts.with_(number)))
                 else:
-                    yield _Move(
-                        position, take, after._replace(crashed_puts=after_take.crashed_puts.with_(number))
-                    )
+                    used_crashed_puts = after_take.crashed_puts.with_(number)
+                    yield _Move(position, take, after._replace(crashed_puts=used_crashed_puts))
 
     def _is_needless(self, position: int, tried: Sequence[int], moment: int) -> bool:
         """Return whether an operation can be skipped at `moment`, because an equivalent operation was already tried.
@@ -198,6 +203,9 @@ class _Queue:
         """Return the numbers of the operations that may be next, sorted by return time, and the first return's rank.
 
         An operation may be next if it is not in `done`, and was invoked before any remaining operation returned.
+
+        positions: the positions of the completed enqueues, or of the completed dequeues, in order of invocation
+        done:      the numbers (indices into `positions`) of those that have taken effect
         """
         operations = self._operations
         numbers = []
@@ -218,9 +226,8 @@ class _Queue:
         Elements that were never dequeued are enqueued last.
         """
         operations = self._operations
-        events: list[
-            tuple[int, int, bool, int]
-        ] = []  # (moment, element's number, whether it is a dequeue, position)
+        # Each event is (its linearization point, the element's number, whether it is a dequeue, its position).
+        events: list[tuple[int, int, bool, int]] = []
         put_moment = -1
         for number, (put, take, after) in enumerate(moves):
             put_moment = after.put_moment

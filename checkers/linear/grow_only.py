@@ -22,9 +22,9 @@ ALGORITHM = "grow-only"
 class _SetOperations:
     """The positions of a set's operations, by kind.
 
-    adds:  the additions of each element, in order of invocation
-    reads: the reads of the whole set, smallest first
-    asked: the operations that ask about one element
+    adds:    the additions of each element, in order of invocation
+    reads:   the reads of the whole set, smallest first
+    lookups: the `contains` operations, which ask about one element
     """
 
     adds: dict[Hashable, list[int]]
@@ -37,7 +37,8 @@ def grow_only(operations: Sequence[Operation]) -> Decision | None:
     calls = _collect(operations)
     if calls is None:
         return None
-    # The largest read has all elements that any read shows, unless reads are incompatible.
+    # Every element that was seen must have been added. Of the reads, only the largest is checked for that: it has all
+    # elements that any read shows, unless reads are incompatible, which is checked next.
     for position in [*calls.reads[-1:], *calls.lookups]:
         if not _seen_elements(operations[position]) <= calls.adds.keys():
             return no(ALGORITHM, "never-added", [position])
@@ -46,12 +47,12 @@ def grow_only(operations: Sequence[Operation]) -> Decision | None:
     levels: list[list[int]] = []
     level_of: dict[Hashable, int] = {}  # {element: the first level that shows it}
     for position in calls.reads:
-        previous = operations[levels[-1][0]].result if levels else frozenset()
-        seen = operations[position].result
-        if not previous <= seen:
+        previous_elements = operations[levels[-1][0]].result if levels else frozenset()
+        seen_elements = operations[position].result
+        if not previous_elements <= seen_elements:
             return no(ALGORITHM, "incompatible-reads", [levels[-1][0], position])
-        if not levels or previous != seen:
-            level_of.update(dict.fromkeys(seen - previous, len(levels)))
+        if not levels or previous_elements != seen_elements:
+            level_of.update(dict.fromkeys(seen_elements - previous_elements, len(levels)))
             levels.append([])
         levels[-1].append(position)
     return _constraints(operations, calls, levels, level_of).decide()
@@ -84,7 +85,11 @@ def _constraints(
 ) -> _ConstraintGraph:
     """Return the graph of the orderings that the results of the operations require.
 
-    Barriers separate the levels: barrier 2n, the adds that level n shows first, barrier 2n + 1, the reads of level n.
+    levels:   the positions of the reads, grouped by their result, from the smallest result to the largest
+    level_of: {element: the first level that shows it}
+
+    Barriers are extra nodes that separate the levels. The order is: barrier 2n, the adds of the elements that level n
+    shows first, barrier 2n + 1, the reads of level n, barrier 2n + 2.
     """
     graph = _ConstraintGraph(operations, 2 * len(levels) + 2)
     for level, reads in enumerate(levels):
@@ -92,22 +97,21 @@ def _constraints(
             graph.put_before(graph.barrier(2 * level + 1), read)
             graph.put_before(read, graph.barrier(2 * level + 2))
 
-    seen = (
-        frozenset().union(*(_seen_elements(operations[position]) for position in calls.lookups))
-        | level_of.keys()
-    )
+    looked_up = frozenset().union(*(_seen_elements(operations[position]) for position in calls.lookups))
+    seen = looked_up | level_of.keys()
     for element, (first_add, *later_adds) in calls.adds.items():
         completed_later_adds = [add for add in later_adds if not operations[add].crashed]
+        # If all adds of an element crashed and nobody saw it, they need not have happened, and stay out of the graph.
         was_added = completed_later_adds or element in seen or not operations[first_add].crashed
         if was_added:
-            level = level_of.get(
-                element, len(levels)
-            )  # an element that no read shows was added after all reads
+            # An element that no read shows was added after all reads.
+            level = level_of.get(element, len(levels))
             graph.put_before(graph.barrier(2 * level), first_add)
             graph.put_before(first_add, graph.barrier(2 * level + 1))
         for add in completed_later_adds:
             graph.put_before(first_add, add)
 
+    # A `contains` comes after the element's first add if it saw the element, and otherwise before it.
     for lookup in calls.lookups:
         operation = operations[lookup]
         graph.include(lookup)
@@ -169,7 +173,7 @@ class _ConstraintGraph:
         by_invocation.sort(key=lambda position: operations[position].invoked)
         by_return = sorted(by_invocation, key=lambda position: operations[position].returned)
 
-        # A node is ready if all its predecessors are done, and real time allows it. It always allows a barrier.
+        # A node is ready if all its predecessors are done, and real time allows it. Real time always allows a barrier.
         predecessors_left = [len(before) for before in self._before]
         is_allowed = [node >= first_barrier for node in nodes]
         is_done = [not included for included in self._included]

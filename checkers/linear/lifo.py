@@ -42,7 +42,11 @@ def lifo(operations: Sequence[Operation]) -> Decision | None:
 
 
 def _judge(operations: Sequence[Operation], held: Sequence[Held], empties: Sequence[int]) -> Decision:
-    """Decide whether a stack's history is linearizable, if it is known which pop removed each value."""
+    """Decide whether a stack's history is linearizable, if it is known which pop removed each value.
+
+    held:    for each value, the positions and the ranks of its push (put) and its pop (take)
+    empties: the positions of the pops that returned empty
+    """
     import numpy as np
 
     from crosswind.checkers.linear.lifo_kernels import peel
@@ -51,16 +55,18 @@ def _judge(operations: Sequence[Operation], held: Sequence[Held], empties: Seque
     if isinstance(moments, Decision):
         return moments
 
+    # Only the values that were certainly on the stack for a while need ordering. Any other value can be popped right
+    # after its push. Each of them becomes a row, and the kernel gets the four columns.
     lasting = sorted((value for value in held if lasts(value)), key=lambda value: value.put_returned)
     rows = [
         (value.put_invoked, value.put_returned, value.take_invoked, value.take_returned) for value in lasting
     ]
     put_invoked, put_returned, take_invoked, take_returned = np.array(rows, np.int64).reshape(-1, 4).T
     edges = np.concatenate((put_returned, take_invoked))
+    # `peel` finds the order by repeatedly removing the outermost value. If it gets stuck, `low` is not negative.
     order, low, high = peel(put_invoked.copy(), take_returned.copy(), edges, np.argsort(edges, kind="stable"))
-    if (
-        low >= 0
-    ):  # the values from `low` to `high` that are not in the order cannot have been on the stack together
+    if low >= 0:
+        # The values from `low` to `high` that are not in the order cannot have been on the stack together.
         stuck = set(range(low, high)) - set(order.tolist())
         return no(ALGORITHM, "out-of-order", [position for i in stuck for position in lasting[i].positions])
 
@@ -80,7 +86,8 @@ def _complete_order(
     Pops that returned empty are inserted at `moments`, where the stack is empty. A value whose push and pop are
     concurrent is popped right after it is pushed, which is valid at any point of the order.
 
-    steps: (a value, whether this is its push or its pop)
+    steps:   pairs of a value and True for its push, or False for its pop
+    moments: a pair (rank, position) for each pop that returned empty. They split the history into stages
     """
     step_values = [value for value, _ in steps]
     brief_values = [value for value in held if not lasts(value)]
@@ -89,6 +96,7 @@ def _complete_order(
     # The events of each stage, as (moment, a number that breaks ties, position). No step's moment is before that of
     # the step before it.
     events_by_stage: list[list[tuple[int, int, int]]] = [[] for _ in empties_by_stage]
+    # `stage_of` has the stages of the steps first, and then those of the brief values.
     for (value, is_push), stage in zip(steps, stage_of, strict=False):
         events = events_by_stage[stage]
         previous_moment = events[-1][0] if events else -1
@@ -118,6 +126,7 @@ def _deadlines(
     # the other was pushed.
     by_put_return = sorted(taken, key=lambda value: value.put_returned)
     pushed_count = 0
+    # The pops of the values that were pushed before the current one. `_add_take` keeps both lists in ascending order.
     take_invocations: list[int] = []
     take_returns: list[int] = []
     deadlines = [NEVER] * len(left)
@@ -138,6 +147,7 @@ def _deadlines(
     for _, returned in reversed(empty_pops):
         earliest_from.append(min(earliest_from[-1], returned))
     earliest_from.reverse()
+    # The first empty pop that applies to a value began after its push returned. The 0 only completes the pair.
     return [
         min(deadline, earliest_from[bisect_left(empty_pops, (value.put_returned, 0))])
         for deadline, value in zip(deadlines, left, strict=True)

@@ -39,18 +39,20 @@ def peel(  # noqa: PLR0915 — one loop over a stack of tasks
     # order of time. edge_of[i] is the start of value i, and edge_of[count + i] is its end.
     count = len(put_invoked)
     edge_of = np.empty(2 * count, np.int64)
+    # starts_before[edge] counts the starts before that edge. Values are sorted by start, so it is a value's index too.
     starts_before = np.zeros(2 * count + 1, np.int64)
     for edge in range(2 * count):
         edge_of[by_rank[edge]] = edge
         is_start = by_rank[edge] < count
         starts_before[edge + 1] = starts_before[edge] + is_start
+    # For each edge, this tree counts the remaining values that are certainly on the stack right after it.
     cover = _cover_tree(edge_of, count)
 
     # A value can be the outermost of a part if its put was invoked before the part starts, and its take returned after
     # the part ends. Values wait for the first condition in one tree, and then for the second in another.
     # The second tree has the ranks negated, since trees find minima.
     waiting_for_put = _min_tree(put_invoked, count)
-    waiting_for_take = _min_tree(put_invoked[:0], count)
+    waiting_for_take = _min_tree(put_invoked[:0], count)  # the empty slice makes a tree without any value
 
     order = np.empty(2 * count, np.int64)
     order_length = 0
@@ -101,6 +103,7 @@ def peel(  # noqa: PLR0915 — one loop over a stack of tasks
             task_count += 1
             value = _any_below(waiting_for_take, low, high, -end_rank)
 
+        # Order the rest of the part next. Its task lies above those of the takes, so it is done before them.
         tasks[task_count, 0] = first
         tasks[task_count, 1] = end
         task_count += 1
@@ -171,9 +174,13 @@ def _cover_tree(edge_of: Any, count: int) -> Any:
 
     Each node stores the minimum and the maximum count in its subtree, and an increment that applies to all leaves of
     that subtree. The true count of a leaf is its stored count plus the increments of all its ancestors.
+
+    edge_of: edge_of[i] is the event at which value i certainly is on the stack, and edge_of[count + i] the event from
+             which it may be gone
+    count:   the number of values
     """
     leaves = _leaves(2 * count)
-    cover = np.zeros((3, 2 * leaves), np.int64)
+    cover = np.zeros((3, 2 * leaves), np.int64)  # the rows are _MIN, _MAX and _INCREMENT
     # Enter each value's start and end, and then sum them up from left to right.
     for value in range(count):
         cover[_MIN, leaves + edge_of[value]] += 1
@@ -199,7 +206,8 @@ def _add_to_range(cover: Any, first: int, last: int, amount: int) -> None:
     leaves = cover.shape[1] // 2
     left = first + leaves
     right = last + leaves
-    # Climb from both ends, and add to the largest subtrees that lie within the range.
+    # Climb from both ends, and add to the largest subtrees that lie within the range. An odd end marks such a
+    # subtree, whose parent reaches outside the range.
     while left < right:
         if left & 1:
             _add(cover, left, amount)
@@ -238,7 +246,7 @@ def _next_leaf(cover: Any, start: int, covered: bool) -> int:
         inherited += cover[_INCREMENT, ancestor]
         ancestor //= 2
 
-    # Move right, climbing out of each right child, until a subtree has such a leaf.
+    # Move right, climbing out of each right child (an odd node), until a subtree has such a leaf. Node 1 is the root.
     while not _has_leaf(cover, node, inherited, covered):
         while node & 1:
             node //= 2

@@ -66,6 +66,8 @@ def search_lifo(operations: Sequence[Operation], limits: Limits) -> Decision | N
     def search(rng: random.Random | None = None) -> ElementSearch:
         return ElementSearch(Stack(operations, rng))
 
+    # One complete search alternates with short ones that try the operations in random orders. A short search visits
+    # only a few more configurations than a path without any wrong choice has.
     short_search_configurations = len(operations) + 100
     return take_turns(search(), search, short_search_configurations, limits)
 
@@ -84,14 +86,10 @@ class Stack:
         invoked = [op.invoked for op in operations]
         # The last moment at which each operation can have taken effect.
         self._last_moment = [bisect_left(invoked, op.returned) - 1 for op in operations]
-        self._longest_duration = max(
-            (
-                self._last_moment[position] - position
-                for position, op in enumerate(operations)
-                if not op.crashed
-            ),
-            default=0,
+        durations = (
+            self._last_moment[position] - position for position, op in enumerate(operations) if not op.crashed
         )
+        self._longest_duration = max(durations, default=0)
 
         # Masks of the completed pops, the crashed pops and the completed pushes. Then masks by element.
         self._pops = 0
@@ -112,7 +110,8 @@ class Stack:
         self._spare_copies = {value: self._count_spare_copies(value) for value in self._pushes_of}
         self._empties = self._empty_pops()
 
-        # Sort keys. The pop that returns first is tried first. Of the pushes the latest is, and crashed ones come last.
+        # Sort keys, of which the lowest is tried first. That is the pop that returns first, and the completed push
+        # that was invoked last. Crashed pushes have positive keys, so they come after all completed ones.
         self._pop_order = [float(last) for last in self._last_moment]
         self._push_order = [
             float(self.count - position if op.crashed else -position)
@@ -124,9 +123,8 @@ class Stack:
     def _randomize_order(self, rng: random.Random) -> None:
         """Add noise to the sort keys, in proportion to the mean duration of an operation."""
         returned = [position for position, op in enumerate(self._operations) if not op.crashed]
-        mean_duration = sum(self._last_moment[position] - position for position in returned) / max(
-            len(returned), 1
-        )
+        total_duration = sum(self._last_moment[position] - position for position in returned)
+        mean_duration = total_duration / max(len(returned), 1)
         push_spread = rng.choice((4, 20))
         crashed_come_last = rng.random() >= 0.2
         for position, op in enumerate(self._operations):
@@ -165,6 +163,7 @@ class Stack:
             elif not op.crashed and op.result == value:
                 change[self._last_moment[position]] -= 1
         copies = list(accumulate(change))
+        # A copy that is removed now is missing at all later moments too, so the later minimum is the limit.
         fewest_from_then_on = list(accumulate(reversed(copies), min))
         return fewest_from_then_on[::-1]
 
@@ -181,13 +180,14 @@ class Stack:
         for pop in pops:
             result = self._operations[pop].result
             moment = max(now.moment, pop)
-            if any(
+            has_tried_equal_pop = any(
                 self._operations[other].result == result
                 and other <= moment
                 and self._last_moment[other] <= self._last_moment[pop]
                 for other in tried
-            ):
-                continue  # an equal pop was tried, and the two could be exchanged
+            )
+            if has_tried_equal_pop:
+                continue  # that pop can take effect as early and returns no later, so the two could be exchanged
             tried.append(pop)
             if result is None:  # the stack was empty, so no remaining push may be placed before this moment
                 if moment <= deadline and self._forces_no_push_between(now.done, _NONE, moment):
@@ -199,7 +199,7 @@ class Stack:
         # Of the crashed pops, only the earliest is tried, since the others can do no more.
         crashed_pops = self._crashed_pops & ~now.done & ((2 << deadline) - 1)
         if crashed_pops:
-            earliest = (crashed_pops & -crashed_pops).bit_length() - 1
+            earliest = (crashed_pops & -crashed_pops).bit_length() - 1  # the lowest bit
             yield from self._pairings(now, earliest, deadline, self._returned_pushes)
 
     def _next_pops(self, pops: int) -> tuple[list[int], int]:
@@ -215,7 +215,7 @@ class Stack:
                 break
             candidates.append(pop)
             deadline = min(deadline, self._last_moment[pop])
-            pops &= pops - 1
+            pops &= pops - 1  # clears the lowest bit
         return sorted(candidates, key=self._pop_order.__getitem__), deadline
 
     def _pairings(self, now: _Configuration, pop: int, deadline: int, pushes: int) -> Iterator[_Move]:
@@ -227,14 +227,17 @@ class Stack:
         pushes:   a mask of the pushes whose elements fit the pop's result
         """
         operations = self._operations
-        last = self._last_moment
+        last_moment = self._last_moment
 
-        # Find the latest push whose element is certainly on the stack. No element can be popped that was certainly
-        # pushed before it. That rules out the completed pushes that began longer before it than any operation takes.
+        # Find the top push: the latest one whose element is certainly on the stack, or 0 if there is none.
         moment = max(now.moment, pop)
         earlier_pushes = _positions(self._returned_pushes & ~now.done & ((1 << moment) - 1))
-        top = next((push for push in earlier_pushes if last[push] < moment), 0)
-        not_buried = (-1 << max(top - self._longest_duration, 0)) | ~self._returned_pushes
+        top_push = next((push for push in earlier_pushes if last_moment[push] < moment), 0)
+
+        # An element that was certainly pushed before the top one is buried, and cannot be popped. That holds for each
+        # completed push that began more than the longest duration before it. `-1 << i` has all bits from i on.
+        oldest_reachable = max(top_push - self._longest_duration, 0)
+        not_buried = (-1 << oldest_reachable) | ~self._returned_pushes
         candidates = pushes & not_buried & ~now.done & ((2 << deadline) - 1)
 
         tried: list[tuple[int, int]] = []  # (push, its moment)
@@ -242,12 +245,13 @@ class Stack:
             element = operations[push].argument
             pop_moment = max(moment, push)
             done = now.done | (1 << push)
-            if operations[pop].crashed and self._spare_copies[element][
-                pop_moment
-            ] <= self._removed_by_crashed(now, element):
-                continue  # completed pops need the remaining copies of this element
+            if operations[pop].crashed:
+                spare_copies = self._spare_copies[element][pop_moment]
+                if spare_copies <= self._removed_by_crashed(now, element):
+                    continue  # completed pops need the remaining copies of this element
 
-            # If both operations completed, the pair changes nothing for empty pops after the next one.
+            # The stack must still be able to become empty for the pops that returned empty. If both operations
+            # completed, only the next such pop needs checking, since the pair changes nothing for later ones.
             has_crashed = operations[push].crashed or operations[pop].crashed
             if not self._can_be_empty(done | (1 << pop), later=has_crashed):
                 continue
@@ -258,13 +262,14 @@ class Stack:
                 operations[other].argument == element
                 and push_moment <= other_moment
                 and push <= other <= pop_moment
-                and last[other] <= last[push]
+                and last_moment[other] <= last_moment[push]
                 and (operations[push].crashed or not operations[other].crashed)
                 for other, other_moment in tried
             ):
                 continue  # an equal push was tried that leaves at least as many possibilities
             tried.append((push, push_moment))
 
+            # No remaining push may be placed strictly between this push and its pop.
             moments_between = max((1 << pop_moment) - (2 << push_moment), 0)
             after = _Configuration(done | (1 << pop), now.closed | moments_between, pop_moment)
             yield _Move(push, pop, push_moment, pop_moment, after)
@@ -276,9 +281,9 @@ class Stack:
 
     def _removed_by_crashed(self, now: _Configuration, element: Hashable) -> int:
         """Return how many copies of `element` crashed pops have removed in the configuration `now`."""
-        return (self._pushes_of[element] & now.done).bit_count() - (
-            self._pops_of[element] & now.done
-        ).bit_count()
+        pushed_and_popped = (self._pushes_of[element] & now.done).bit_count()
+        popped_by_completed = (self._pops_of[element] & now.done).bit_count()
+        return pushed_and_popped - popped_by_completed
 
     def _can_be_empty(self, done: int, *, later: bool) -> bool:
         """Return whether enough pops remain to empty the stack before the next pop that returned empty.
@@ -322,10 +327,12 @@ class Stack:
                 events.append((move.pushed, lasts, -number if lasts else number, move.push))
             events.append((move.popped, False, number, move.pop))
 
-        # The elements that were never popped.
+        # The elements that were never popped lie lowest, so -len(moves) puts them before the other lasting pushes.
         done, closed, _ = moves[-1].after if moves else self.begin
         for push in _positions(self._returned_pushes & ~done):
             events.append((self._latest_moment(push, self.count, closed), True, -len(moves), push))
+
+        # The position is left out of the key, so that the stable sort keeps an element's push before its pop.
         return [position for *_, position in sorted(events, key=lambda event: event[:3])]
 
 

@@ -85,6 +85,7 @@ class Objects:
         self.calls: dict[Hashable, Calls] = (
             _by_key(self._all_calls) if self.keyed else {ALONE: self._all_calls}
         )
+        # In a history with deletes, a read of nil is a real result, so it is never skipped as unrecorded.
         self._skips_nil = nil_is_unrecorded and not has_deletes(self._all_calls)
         self._fast_paths = {name: _fast_path(model, name) for name in self._all_calls.table.distinct("f")}
         self._ranks = array("I", [0]) * len(self._all_calls.table)  # by row of the table
@@ -102,9 +103,9 @@ class Objects:
                 self._convert(self._all_calls[start : start + _BATCH_SIZE])
             raise
         if operations:
-            self._first_rows[key] = next(
-                row for row in calls.rows if self._ranks[row] == operations[0].invoked
-            )
+            # Remember where the object first appears in the history, since `in_order` sorts the keys by that.
+            first_rank = operations[0].invoked
+            self._first_rows[key] = next(row for row in calls.rows if self._ranks[row] == first_rank)
         return operations
 
     def in_order(self) -> list[Hashable]:
@@ -118,11 +119,12 @@ class Objects:
         each object would take as long as all objects together.
         """
         index, time, types = calls.table.columns("index", "time_ns", "type")
-        ends = calls.ends
+        ends = calls.ends  # for the row of an invocation: the row of its completion, or OPEN if it has none
         ranks = self._ranks
         # An `info` completion is no return: the operation may still take effect later.
         return_rows = [ends[row] for row in calls.rows if ends[row] != OPEN and types[ends[row]] != "info"]
         if calls.is_sorted:
+            # The rows of the table are in real-time order already.
             rows = [*return_rows, *calls.rows]
             rows.sort()
         else:
@@ -133,7 +135,11 @@ class Objects:
             ranks[row] = rank
 
     def _convert(self, calls: Calls) -> list[Operation]:  # noqa: PLR0912 — a call for each operation would double the time
-        """Convert calls to operations, leaving out those that cannot have changed or revealed the state."""
+        """Convert calls to operations, leaving out those that cannot have changed or revealed the state.
+
+        `_meaning` can convert any call. For speed, the most common acknowledged calls take a fast path instead, which
+        gives the same result. Raises HistoryError for a call that does not fit the model.
+        """
         index, processes, types, functions, values, errors, witnesses = calls.table.columns(
             "index", "process", "type", "f", "value", "error", "witness"
         )
@@ -148,10 +154,13 @@ class Objects:
         result: Any
         for row in calls.rows:
             end = ends[row]  # the row of the completion
+            # A call without a completion has an unknown outcome, like one that completed with `info`.
             outcome, result = ("info", None) if end == OPEN else (types[end], values[end])
             f, fast_path = fast_paths[functions[row]]
+            # A failed call did not happen. Only a cas that found another value reveals the state, and a call without
+            # a fast path is left for `_meaning` to decide.
             if outcome == "fail" and fast_path != _NO_FAST_PATH and errors[end] != _MISMATCH:
-                continue  # it did not happen
+                continue
 
             # Remove the key from both values. The usual form is [key, value] in both.
             argument = values[row]
@@ -162,7 +171,7 @@ class Objects:
                 else:
                     _, argument, result = _split(calls.at(row), keyed)
 
-            called = ""
+            called = ""  # the name in the history, if the model has a misleading one for it, as for a delete
             if outcome != "ok":
                 fast_path = _NO_FAST_PATH
             if type(result) in _PLAIN and (
@@ -178,6 +187,7 @@ class Objects:
                 and type(argument) is list
                 and len(argument) == 2
             ):
+                # The completion repeats the invocation's [old, new], so one frozen pair serves as both.
                 argument = result = frozen(argument)
             else:
                 try:
@@ -190,6 +200,7 @@ class Objects:
                 if f in model.reads and (outcome == "info" or (result is None and self._skips_nil)):
                     continue  # a read whose result is unknown
 
+            # A process may also have a name instead of a number.
             process = processes[row] if isinstance(processes[row], int) else 0
             if outcome == "info":
                 operation = Operation(
@@ -279,6 +290,7 @@ def _looks_keyed(calls: Sequence[Call]) -> bool:
     functions, values = calls.table.columns("f", "value")
     for row in calls.rows:
         value = values[row]
+        # The exact type is tested first only because that is faster.
         if type(value) is not list and not is_list(value):
             return False
         if functions[row] == "cas":
@@ -296,6 +308,7 @@ def _expect_one_name(model: Model, calls: Iterable[Call], keyed: bool) -> None:
     for call in calls:
         if call.invoke.f in ("acquire", "lock"):
             key, name, _ = _split(call, keyed)
+            # `name` is the acquire's argument without the key. An acquire without one names no lock.
             if name is None:
                 continue
             first = first_acquires.setdefault(key, call.invoke)
@@ -322,14 +335,17 @@ def _split(call: Call, keyed: bool) -> tuple[Hashable, Any, Any]:
     if not keyed:
         return ALONE, call.invoke.value, completed
     if call.invoke.f == "cas" and _is_triple(call.invoke.value):
+        # A cas may be written as [key, old, new] instead of [key, [old, new]].
         key, *swap = call.invoke.value
-        return frozen(key), swap, completed[1:] if _is_triple(completed) else completed
+        completed_without_key = completed[1:] if _is_triple(completed) else completed
+        return frozen(key), swap, completed_without_key
     if not _is_pair(call.invoke.value):
         raise HistoryError(
             f"op {call.invoke.index}: value {shown(call.invoke.value)}; expected [key, value],"
             " since the history has several objects"
         )
     key, invoked = call.invoke.value
+    # The completion may repeat the key, or have only the result.
     if _is_pair(completed) and completed[0] == key:
         completed = completed[1]
     return frozen(key), invoked, completed
@@ -346,6 +362,8 @@ def failed_writes(
     keyed = is_keyed(model, calls, keyed)
     calls = Calls.of(calls)
     types = calls.table.column("type")
+    # Select the rows by the column first, since that is faster than building a Call for each. A call without a
+    # completion has no valid row in `ends`, so its type is checked again.
     for call in calls.only([row for row in calls.rows if types[calls.ends[row]] == "fail"]):
         if call.type == "fail" and call.invoke.value is not None and call.invoke.f not in model.reads:
             key, value, _ = _split(call, keyed)
@@ -394,6 +412,7 @@ def _meaning(
         else:
             return None
     elif completed is False and f in ("cas", "acquire", "release") and model.functions:
+        # The call was acknowledged with the result false. A model without `functions` takes any operation as it is.
         if f != "cas":
             return None  # it was refused
         f = "miss"
@@ -408,19 +427,23 @@ def _meaning(
     if invoked is None and outcome != "info" and f in model.blind and name not in _WITHOUT_ARGUMENT:
         invoked = completed  # some clients record the argument only with the answer
     if name in _STEPS:
+        # An increment or a decrement becomes an addition. Its amount is 1 unless it has an argument.
         invoked = _STEPS[name] * (1 if invoked is None else _number(name, invoked))
 
     argument = _argument(model, f, invoked)
     result = UNKNOWN if outcome == "info" else _result(model, f, argument, completed)
-    return f, argument, result, DELETE if deletes else ""
+    called = DELETE if deletes else ""
+    return f, argument, result, called
 
 
 def _argument(model: Model, f: str, invoked: Any) -> Hashable:
     """Return the operation's argument in frozen form, given the invocation's value. Raises ValueError."""
     if model.name == "semaphore":
         return None if invoked is None else _permits(f, invoked)
-    if (f in model.reads and f not in ("contains", "miss")) or f in ("dequeue", "pop", "acquire", "release"):
+    is_read_without_argument = f in model.reads and f not in ("contains", "miss")
+    if is_read_without_argument or f in ("dequeue", "pop", "acquire", "release"):
         return None
+    # A model without `functions` takes any operation, and its cas need not be a pair.
     if f in _PAIRS and model.functions:
         if not _is_pair(invoked):
             raise ValueError(f"{f} has the value {shown(invoked)}; expected a pair [old value, new value]")
@@ -442,7 +465,8 @@ def _result(model: Model, f: str, argument: Any, completed: Any) -> Any:
         return _number(f, completed)
     if f not in ("fetch-add", "contains"):
         return frozen(completed)
-    answer_value = completed[1] if _is_pair(completed) else completed  # with or without the argument
+    # These two have the result (argument, answer). The history may record that pair, or only the answer.
+    answer_value = completed[1] if _is_pair(completed) else completed
     if f == "fetch-add":
         return (argument, _number(f, answer_value))
     if not isinstance(answer_value, bool):
@@ -451,7 +475,7 @@ def _result(model: Model, f: str, argument: Any, completed: Any) -> Any:
 
 
 def _read_result(model_name: str, completed: Any) -> Any:
-    """Return what a read returned; None for nil."""
+    """Return the result of a read in the form of the model's states, or None for nil. Raises ValueError."""
     if completed is None:
         return None
     if model_name in _COUNTER_MODELS:
@@ -468,7 +492,7 @@ def _read_result(model_name: str, completed: Any) -> Any:
             )
         return elements
     members = frozenset(elements)
-    # No set has an element twice, so no state equals such a list.
+    # A result with duplicates stays a tuple. No state of a set equals a tuple, so that read is reported as impossible.
     return members if len(members) == len(elements) else elements
 
 

@@ -32,11 +32,15 @@ def explained(problem: Registers, found: Iterable[tuple[int, int]]) -> list[int]
     unchanging: dict[int, list[int]] = {}
     overwritten: dict[int, list[int]] = {}
     for op in range(len(class_of)):
+        # Skip the operations that the search ignored (class -1), those that it placed, and the other crashed ones.
         if class_of[op] < 0 or op in placed or problem.returned[op] >= NEVER:
             continue
+        # Start at the gap in which the operation was invoked.
         gap = bisect_right(state_ends, problem.invoked[op])
         if kinds[class_of[op]] == WRITE:
             value = class_values[class_of[op]]
+            # Go on to a gap that has this value already, or that ends with a write which hides it. A cas cannot hide
+            # it, because a cas depends on the value before it.
             while states[gap] != value:
                 next_update, _ = path[gap]
                 if kinds[class_of[next_update]] == WRITE:

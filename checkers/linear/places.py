@@ -93,6 +93,7 @@ def append_by_content(operations: Sequence[Operation]) -> Decision | None:
         elif operation.returned != NEVER:
             reads.append(position)
 
+    # The longest read determines the order of the appends. As the witness of that order, it is part of every NO.
     longest = max(reads, key=lambda position: len(operations[position].result or ()), default=None)
     content: tuple[Hashable, ...] = () if longest is None else operations[longest].result or ()
     witnesses = () if longest is None else (longest,)
@@ -120,6 +121,7 @@ def append_by_content(operations: Sequence[Operation]) -> Decision | None:
         places[position] = place_of.get(element, place_if_unread)
 
     def kind_of_violation(earlier: Operation, later: Operation) -> str:
+        """Name the violation: `earlier` returned before `later` was invoked, but has a later place."""
         if later.f == "append":
             return "real-time-order" if earlier.f == "append" else "read-before-append"
         lost = earlier.f == "append" and earlier.argument not in place_of
@@ -138,7 +140,8 @@ def append_by_witness(operations: Sequence[Operation]) -> Decision | None:
     Unlike append_by_content, this also works if an element was appended twice. Return YES or None, but never NO,
     because another order may be valid where the order of the log indices is not.
     """
-    indexed_appends: list[int] = []  # those that reported a log index
+    # An operation's `witness` is the log index that it reported, or None.
+    indexed_appends: list[int] = []  # the appends that have one
     # The other appends, by element. The latest comes first, so that pop() returns the earliest.
     crashed_appends: dict[Hashable, list[int]] = {}
     reads: list[int] = []
@@ -148,7 +151,7 @@ def append_by_witness(operations: Sequence[Operation]) -> Decision | None:
             if not operation.crashed:
                 reads.append(position)
         elif operation.f != "append" or (operation.witness is None and not operation.crashed):
-            return None
+            return None  # an unknown operation, or an acknowledged append that cannot be ordered without an index
         elif operation.witness is None:
             crashed_appends.setdefault(operation.argument, []).append(position)
         else:
@@ -156,6 +159,7 @@ def append_by_witness(operations: Sequence[Operation]) -> Decision | None:
     indexed_appends.sort(key=lambda position: operations[position].witness or 0)
     reads.sort(key=lambda position: len(operations[position].result or ()))
 
+    # The longest read gives the list's content.
     content: tuple[Hashable, ...] = (operations[reads[-1]].result or ()) if reads else ()
     log = _log_order(
         operations,
@@ -203,12 +207,16 @@ def _log_order(
 
     Acknowledged appends are ordered by log index. Crashed appends are inserted where `content` has their elements.
 
-    read_indices: for each element of `content`, the lowest log index at which a read saw it
+    indexed_appends: the positions of the appends that reported a log index (their `witness`), in order of that index
+    crashed_appends: {element: the positions of its crashed appends without an index, the earliest last}
+    read_indices:    for each element of `content`, the lowest log index at which a read saw it
     """
     log: list[int] = []
     used = 0  # how many of the indexed appends are in `log`
     for element, read_index in zip(content, read_indices, strict=True):
         append = operations[indexed_appends[used]] if used < len(indexed_appends) else None
+        # The next indexed append can have added this element only if its index is not above that of a read which
+        # shows the element. Otherwise a crashed append must have added it.
         if append is not None and append.argument == element and (append.witness or 0) <= read_index:
             log.append(indexed_appends[used])
             used += 1
@@ -216,5 +224,5 @@ def _log_order(
             log.append(crashed_appends[element].pop())
         else:
             return None
-    # A crashed append that reported its log index need not have happened, if no read shows it.
+    # No read shows the remaining indexed appends, so they come last. Those that crashed need not have happened.
     return log + [position for position in indexed_appends[used:] if not operations[position].crashed]

@@ -15,7 +15,13 @@ def search_register(kind: Any, a: Any, b: Any, invoked: Any, returned: Any, valu
     DONE means that one exists, and BLOCKED that none does. BUDGET means that `limit` configurations were visited,
     and CROWDED that too many operations were concurrent.
 
-    The columns are as in zones_kernels.Calls, with kind 3 for a failed compare-and-set. Value 0 is the initial value.
+    The arrays have an entry for each operation:
+
+    kind:   READ, WRITE, CAS or MISS (a failed compare-and-set), from depth_first_layout
+    a, b:   the value that it read, wrote or expected, and the value that a compare-and-set writes
+    invoked, returned: ranks in the order of all events. A crashed operation has NEVER as its return
+
+    Values are numbered from 0 to `values` - 1, and 0 is the initial value.
     """
     class_of, kinds, class_values, class_new_values = register_classes(kind, a, b, returned, values)
     events, operations, classes, table, search, guard_bits, current, has_enough_slots = tables(
@@ -24,6 +30,7 @@ def search_register(kind: Any, a: Any, b: Any, invoked: Any, returned: Any, valu
     if not has_enough_slots:
         return CROWDED
     search[LIMIT] = limit
+    # Start with a row for each operation and a few more. Enlarge the table whenever the search has filled it.
     rows, heads = room(64 + kind.size, guard_bits.size)
     status = FULL
     while status == FULL:

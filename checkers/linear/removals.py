@@ -69,6 +69,10 @@ class Removals:
     """Finds the closed subsets of a history: those that contain every dependency of their operations.
 
     If a closed subset is not linearizable, the whole history is not linearizable either.
+
+    Dependencies are expressed through names, such as the values of a register. An operation depends on all operations
+    that produced a name which it observed. If its produced names are None, it can never be removed. If its observed
+    names are None, it depends on every operation that produced anything.
     """
 
     def __init__(self, model: Model, operations: Sequence[Operation]) -> None:
@@ -79,8 +83,8 @@ class Removals:
         self._observed = [names for _, names in all_effects]
         self.fixed = frozenset(position for position, names in enumerate(self._produced) if names is None)
         self._depend_on_all = [position for position, names in enumerate(self._observed) if names is None]
-        # Two indices from a name (see Effect) to the operations that changed it, and to those that depend on it.
-        # The wide observers are missing from the second.
+        # Two indices from a name to the operations that produced it, and to those that observed it. Operations that
+        # observed many names are listed in `_wide_observers` instead, since they would make the second index too large.
         self._wide_observers: list[int] = []
         self._producers: defaultdict[Hashable, list[int]] = defaultdict(list)
         self._observers: defaultdict[Hashable, list[int]] = defaultdict(list)
@@ -120,6 +124,7 @@ class Removals:
                     return None
                 removed.add(position)
                 if produced and not has_removed_change:
+                    # With the first operation that changed anything, all that may depend on any change must go too.
                     has_removed_change = True
                     unvisited += self._depend_on_all
                 for name in produced:
@@ -158,6 +163,7 @@ class Removals:
         while unvisited:
             position = unvisited.pop()
             kept.add(position)
+            # This check is only a shortcut, since it is faster than the loop for a read of many values.
             if visited_names.issuperset(self._seen(position)):
                 continue
             for name in self._seen(position):

@@ -33,6 +33,7 @@ def search(model: Model, operations: Sequence[Operation], limits: Limits) -> Dec
     """
     from crosswind.checkers.models import queue, stack
 
+    # The special searches assume a container that starts empty. They return None where they do not apply.
     for container, container_search in ((queue, search_fifo), (stack, search_lifo)):
         if model.step is container.step and model.initial == ():
             decision = container_search(operations, limits)
@@ -45,6 +46,7 @@ def search(model: Model, operations: Sequence[Operation], limits: Limits) -> Dec
 
     # A register is searched in plain Python first, until this process has spent enough on that to justify compiling.
     easy_configurations = _EASY_CONFIGURATIONS_PER_OPERATION * len(operations)
+    # The configurations that even an easy search needs count only in part, and those beyond them count in full.
     _plain_configurations_so_far += easy_configurations // _EASY_DISCOUNT
     if _plain_configurations_so_far < PLAIN_CONFIGURATIONS or find_compiler() is None:
         decision = wing_gong(model, operations, limits, PLAIN_CONFIGURATIONS + easy_configurations)

@@ -29,11 +29,13 @@ def stoppable(
     thread = threading.Thread(target=lambda: results.append(int(run(*arrays))), daemon=True)
     thread.start()
     try:
+        # The limit is in CPU time, which may pass more slowly than real time. So ask again after each wait.
         left_s = limits.left_s()
         while thread.is_alive() and left_s > 0:
             thread.join(left_s)
             left_s = limits.left_s()
     finally:
+        # If `run` has returned already, this does no harm. The flag is cleared so that the search can be resumed.
         control[stop] = 1
         thread.join()
         control[stop] = 0

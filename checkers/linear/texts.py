@@ -66,6 +66,7 @@ def texts(operations: Sequence[Operation]) -> Decision | None:
     if isinstance(groups, Decision):
         return groups
 
+    # The first group is that of the initial text. It is empty if no read began with that text.
     grouped = {position for group in groups for position in group.places}
     has_initial_group = bool(groups[0].places)
     if not has_initial_group:
@@ -88,6 +89,10 @@ def _groups(
     """Return one group for the initial text, and one group for each put whose text a read returned.
 
     Return a NO decision if the result of a read cannot be explained.
+
+    writes:  {text: the position of the put or append that wrote it}
+    lengths: the distinct lengths of those texts
+    gets:    the positions of the completed reads
     """
     # The start of a read's text shows which put it saw.
     by_put: dict[int, _Group] = {_INITIAL: _Group()}
@@ -107,9 +112,10 @@ def _groups(
     group_of_write: dict[int, _Group] = {}
     for group in by_put.values():
         group.reads.sort(key=lambda get: -len(operations[get].result or ""))
-        longest_read = group.reads[:1]
+        longest_read = group.reads[:1]  # a list, because the group of the initial text may have no read
 
         # Split the longest text into writes. The n-th write has the place 2n, and a read that ends with it 2n + 1.
+        # `place_by_length` gives the place of a read by the length of its text. An empty text comes before all writes.
         place_by_length = {0: 1}
         length = 0
         while length < len(group.longest):
@@ -169,6 +175,7 @@ def _order_groups(
     first_return = [operations[first].returned for first, _ in extremes]
     last_invocation = [operations[last].invoked for _, last in extremes]
     if has_initial_group:
+        # -1 is before all ranks, which makes this group the first.
         first_return[0] = -1
 
     # A group must precede another if its first return is before the other's last invocation.
@@ -188,6 +195,8 @@ def _order_groups(
     for _ in groups:
         invocation_index = first_remaining(by_invocation, invocation_index)
         return_index = first_remaining(by_return, return_index)
+        # The group whose last invocation is earliest can come next, unless the group that returned first must precede
+        # it. If these two are the same group, it is compared with the second to return instead.
         chosen = by_invocation[invocation_index]
         first_to_return = by_return[return_index]
         if chosen == first_to_return or last_invocation[chosen] > first_return[first_to_return]:

@@ -83,22 +83,24 @@ def take_turns(
 ) -> Decision:
     """Alternate between the main `search` and short randomized searches, and return the decision.
 
-    Each randomized search is limited to `short` configurations. `search` is closed at the end.
+    in_other_order: makes a new search that tries the operations in an order drawn from the given generator
+    short:          the number of configurations that each of those searches may visit
+
+    `search` is closed at the end.
     """
     rng = random.Random(0)
-    # All three variables count configurations. In each round, both kinds of search get `budget` of them.
+    # `budget` and the `visited_…` variables count configurations. In each round, both kinds of search get the budget.
     budget = short
     visited_by_short = 0
     with closing(search):
         while True:
-            decision = search.run(
-                limits, min(search.configurations + budget, max_configurations - visited_by_short)
-            )
+            # The main search counts its configurations over all rounds, so its limit is a total.
+            main_limit = min(search.configurations + budget, max_configurations - visited_by_short)
+            decision = search.run(limits, main_limit)
 
             visited_this_round = 0
-            while decision.validity is Validity.UNKNOWN and visited_this_round < min(
-                budget, _MAX_SHORT_SEARCHES * short
-            ):
+            short_budget = min(budget, _MAX_SHORT_SEARCHES * short)
+            while decision.validity is Validity.UNKNOWN and visited_this_round < short_budget:
                 if reason := search.exhausted(limits, max_configurations, visited_by_short):
                     return search.undecided(reason, visited_by_short)
                 with closing(in_other_order(rng)) as short_search:

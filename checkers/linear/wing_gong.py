@@ -32,8 +32,9 @@ from crosswind.checkers.verdict import Validity
 # inside it.
 _BYTES_PER_CONFIGURATION = 500
 _HEAD = 0
-# The configurations of a short search, unless the history is long.
+# A short search may visit this many configurations, or this many for each operation if that is more.
 _SHORT_SEARCH_CONFIGURATIONS = 1_500
+_SHORT_SEARCH_CONFIGURATIONS_PER_OPERATION = 4
 
 
 def wing_gong(
@@ -47,10 +48,12 @@ def wing_gong(
     A NO comes with a counterexample: the operations invoked before the latest return event that the search reached.
     These operations contradict each other even without the rest of the history.
     """
+    # Without an argument this makes the complete search, and with a random generator one of the short searches.
     search = partial(WingGong, model, operations)
-    return take_turns(
-        search(), search, max(_SHORT_SEARCH_CONFIGURATIONS, 4 * len(operations)), limits, max_configurations
+    short_limit = max(
+        _SHORT_SEARCH_CONFIGURATIONS, _SHORT_SEARCH_CONFIGURATIONS_PER_OPERATION * len(operations)
     )
+    return take_turns(search(), search, short_limit, limits, max_configurations)
 
 
 def _ids(keys: Iterable[Hashable]) -> list[int]:
@@ -87,6 +90,7 @@ class WingGong(ResumableSearch):
         super().__init__()
         self._model = model
         self._operations = operations
+        # If the model has this function, it maps all states that the operations cannot tell apart to one state.
         self._settle = model.settle(operations) if model.settle is not None else None
 
         # The linked list of the invocations and returns of the completed operations, between a head and a tail.
@@ -165,6 +169,7 @@ class WingGong(ResumableSearch):
             else:
                 self._undo()
 
+        # No order gets past the furthest return that the search reached, so the operations until then are to blame.
         culprits = [
             position for position, op in enumerate(self._operations) if op.invoked <= self._furthest_rank
         ]
@@ -176,17 +181,19 @@ class WingGong(ResumableSearch):
         state = self._state
         candidates, deadline = self._next_candidates()
         if self._random_priority is not None:
-            # Of equal operations, the one that returns first still has to come first.
+            # Of equal operations, the one that returns first still has to come first. It is first among the
+            # candidates, so going backwards leaves it in the dict.
             earliest = {self._outcome_id[position]: position for position in reversed(candidates)}
             candidates = sorted(earliest.values(), key=self._random_priority.__getitem__)
             # Crashed operations that drew an early priority come before the completed ones.
-            for position, next_state in self._crashed_choices(
-                deadline, {self._call_id[position] for position in candidates}
-            ):
+            candidate_calls = {self._call_id[position] for position in candidates}
+            for position, next_state in self._crashed_choices(deadline, candidate_calls):
                 _, drawn_rank = self._random_priority[position]
                 if drawn_rank <= deadline:
                     yield position, next_state
 
+        # Of completed operations with the same call and result, only the first is tried. A crashed operation is not
+        # tried if a completed one with the same call was.
         tried_outcomes = set()
         tried_calls = set()
         for position in candidates:
@@ -205,7 +212,7 @@ class WingGong(ResumableSearch):
     def _crashed_choices(self, rank: int, calls: Collection[int]) -> Iterator[tuple[int, Any]]:
         """Yield (position, resulting state) for each crashed operation that may take effect before the time `rank`.
 
-        Skip an operation if its function and argument are in `calls`: an equal completed operation is tried instead.
+        calls: the call IDs of completed operations that are tried instead of equal crashed ones
         """
         operations = self._operations
         state = self._state
@@ -217,7 +224,7 @@ class WingGong(ResumableSearch):
             position = group.positions[group.used]
             if operations[position].invoked < rank:
                 next_state = self._step(state, position)
-                # One that changes nothing need not have happened.
+                # A crashed operation that would change nothing is skipped, since it need not have happened.
                 if next_state is not IMPOSSIBLE and next_state != state:
                     yield position, next_state
 
@@ -257,7 +264,8 @@ class WingGong(ResumableSearch):
         for entry in (self._invocation[position], self._return[position]):  # unlink both entries
             self._next[self._previous[entry]] = self._next[entry]
             self._previous[self._next[entry]] = self._previous[entry]
-        # Bit 0 of the mask stands for the first operation without effect, which may now be a later one.
+        # Bit 0 of the mask stands for the first operation that has not taken effect. That may now be a later one, so
+        # the mask is shifted by the difference.
         bit = 1 << (self._number[position] - old_first)
         self._mask = (self._mask | bit) >> (self._first_missing() - old_first)
         self._linearized_count += 1
@@ -301,6 +309,8 @@ class WingGong(ResumableSearch):
 
         Operations whose result reveals nothing about the state are delayed most. Crashed operations normally come
         last, but some of them get an early priority.
+
+        A priority is (whether the operation is an update, a rank in time), and the lowest is tried first.
         """
         returned = [op for op in self._operations if not op.crashed]
         mean_duration = sum(op.returned - op.invoked for op in returned) / len(returned)
@@ -311,9 +321,8 @@ class WingGong(ResumableSearch):
                 delay = rng.uniform(0, 2 * mean_duration) if rng.random() < early_share else NEVER
                 priorities.append((True, op.invoked + delay))
             else:
-                delay = rng.uniform(0, mean_duration) + (
-                    2 * mean_duration if op.f in self._model.blind else 0
-                )
+                blind_delay = 2 * mean_duration if op.f in self._model.blind else 0
+                delay = rng.uniform(0, mean_duration) + blind_delay
                 priorities.append((is_update, rank + delay))
         return priorities
 

@@ -84,6 +84,7 @@ def explained_by_log(parts: Callable[[], Iterable[Any]], keys: int, elements: in
     from crosswind.checkers.linear import witness_kernels as kernels
 
     culprits = np.full(2, -1, np.int64)  # the kernels put up to two positions here
+    # Look ahead by two batches: a history that has only one is checked in a single call of a kernel.
     batches = iter(parts())
     first_two = list(islice(batches, 2))
     if len(first_two) == 1:
@@ -95,6 +96,7 @@ def explained_by_log(parts: Callable[[], Iterable[Any]], keys: int, elements: in
         culprits[:] = _positions(parts(), *culprits)
     pair = tuple(position for position in culprits.tolist() if position >= 0)
     if status in (kernels.REPEATED, kernels.UNTOLD):
+        # An element was appended twice, or an unread append has no log index. The log then gives no order.
         return Explained(None, pair)
     if status == kernels.YES:
         return Explained(Validity.YES)

@@ -187,9 +187,12 @@ def show(calls: Calls, lists: Lists, found: Any) -> int:
 
 @njit(cache=True)
 def _show(calls: Calls, reads: Any, lists: Lists, culprits: Any) -> int:
-    """Find each list's longest read among `reads`, and copy the elements that it adds into the list's slots."""
+    """Find each list's longest read among `reads`, and copy the elements that it adds into the list's slots.
+
+    Return YES, or NEVER_APPENDED if a read has more elements than were appended to its list.
+    """
     keys = calls.key
-    first = calls.first
+    first = calls.first  # the result of read i is at the offsets from first[i] to first[i + 1], less first[0]
     contents = calls.contents
     begin = calls.begin
     base = lists.base
@@ -207,9 +210,8 @@ def _show(calls: Calls, reads: Any, lists: Lists, culprits: Any) -> int:
 
     for key in range(longest_lengths.size):
         if longest_lengths[key] > old_lengths[key]:
-            if (
-                longest_lengths[key] >= base[key + 1] - base[key]
-            ):  # the read has more elements than were appended
+            # A list has one slot more than appends. So a read that fills all slots has too many elements.
+            if longest_lengths[key] >= base[key + 1] - base[key]:
                 culprits[0] = longest_reads[key]
                 return NEVER_APPENDED
             start = first[longest_reads[key] - begin] - first[0]
@@ -230,7 +232,10 @@ def settle(appends: Appends, lists: Lists, found: Any) -> int:
 
 @njit(cache=True)
 def _settle_shown(appends: Appends, lists: Lists, culprits: Any) -> int:
-    """Check that the elements of each longest read were appended, once and in log order, and fill in their slots."""
+    """Check that the elements of each longest read were appended, once and in log order, and fill in their slots.
+
+    Return YES, or the status of the first violation. `culprits` then gets the positions of its operations.
+    """
     append_of = appends.at
     rows = appends.rows
     seen = lists.seen
@@ -242,7 +247,7 @@ def _settle_shown(appends: Appends, lists: Lists, culprits: Any) -> int:
         # The last element so far whose append reported a log index, and that index.
         latest_element: Any = _NO_ELEMENT
         latest_index = NONE
-        end = base[key] + lists.known[key]
+        end = base[key] + lists.known[key]  # the slot after the list's longest read
         for place in range(base[key], end):
             slot = np.uint32(place)
             element = np.uint32(shown[place])
@@ -255,6 +260,7 @@ def _settle_shown(appends: Appends, lists: Lists, culprits: Any) -> int:
                 return SHOWN_TWICE
             seen[element] = True
 
+            # The index is negative if the append reported none. The two ranks start neutral; `_compare` fills them in.
             index = rows[element, _INDEX]
             slots[slot, _INDEX_BEFORE] = latest_index
             slots[slot, _INDEX_AFTER] = index
@@ -289,16 +295,19 @@ def _settle_others(appends: Appends, lists: Lists, culprits: Any) -> int:
     free_slots = ends.copy()
     latest = np.full(ends.size, NONE)
     unseen = _not_shown(appends, lists)
+    # _NO_INDEX is negative, so an append without an index is sorted first, and ends the check.
     for element in unseen[np.argsort(rows[unseen, _INDEX])]:
         key = rows[element, _LIST]
         index = rows[element, _INDEX]
         if index == _NO_INDEX:
             culprits[0] = append_of[element]
             return UNTOLD
+        # The longest read shows an append with at least this index, so it should have shown this one too.
         if index <= slots[ends[key], _INDEX_BEFORE]:
             culprits[0] = append_of[element]
             culprits[1] = lists.longest[key]
             return LOST
+        # Two appends to one list cannot have the same log index.
         if latest[key] != NONE and rows[latest[key], _INDEX] == index:
             culprits[0] = append_of[latest[key]]
             culprits[1] = append_of[element]
@@ -359,6 +368,8 @@ def _compare(calls: Calls, reads: Any, appends: Appends, lists: Lists, culprits:
         length = first[i + 1] - first[i]
         slot = np.uint32(begin + length)  # the first slot that the read does not show
         is_prefix = same(contents, first[i] - first[0], shown, begin, length)
+        # `witness` is the log index that the read reported, or -1. The read must show no append above that index, and
+        # lack none up to it.
         shows_too_much = witness[i] >= 0 and slots[slot, _INDEX_BEFORE] > witness[i]
         if not is_prefix or shows_too_much or slots[slot, _INDEX_AFTER] <= witness[i]:
             read = calls.begin + i
@@ -387,7 +398,10 @@ def _appended_at(appends: Appends, key: Any, index: int) -> int:
 
 @njit(cache=True)
 def in_order(appends: Appends, lists: Lists, found: Any) -> int:
-    """Check that the order of each list's operations respects real time. Return YES or OUT_OF_ORDER."""
+    """Check that the order of each list's operations respects real time. Return YES or OUT_OF_ORDER.
+
+    For OUT_OF_ORDER, `found` gets the ranks of the return and of the invocation that contradict the order.
+    """
     rows = appends.rows
     base = lists.base
     shown = lists.shown
@@ -401,7 +415,7 @@ def in_order(appends: Appends, lists: Lists, found: Any) -> int:
             slot = np.uint32(place)
             element = np.uint32(shown[place])
 
-            # First the reads that end right before this slot.
+            # First the reads that end right before this slot. No read ends after `end`, the end of the longest.
             if place <= end:
                 if slots[slot, _FIRST_RETURN] < last_invocation:
                     found[0] = slots[slot, _FIRST_RETURN]

@@ -39,6 +39,7 @@ def zones(operations: Sequence[Operation], initial: Hashable = None) -> Decision
         register = Register(operations, initial)
         order = register.order()
     except NoOrder as failure:
+        # A value that nobody wrote is a violation even if other values repeat, so it is looked for first.
         unwritten = _unwritten(operations, initial)
         if unwritten >= 0:
             return Decision(Validity.NO, ALGORITHM, culprits=(unwritten,), kind="never-written")
@@ -46,6 +47,7 @@ def zones(operations: Sequence[Operation], initial: Hashable = None) -> Decision
             return None
         return Decision(Validity.NO, ALGORITHM, culprits=in_chains(operations, failure.values))
 
+    # The order does not have the failed compare-and-sets ("misses") yet.
     misses = register.misses
     del register  # to free its memory
     full_order = _with_misses(operations, order, misses, initial) if misses else order
@@ -90,9 +92,8 @@ class Register:
         self._replaced_by: dict[Hashable, int] = {}
         self._replaced_twice: list[Hashable] = []
 
-        crashed: defaultdict[Hashable, list[int]] = defaultdict(
-            list
-        )  # crashed updates, by the value they write
+        # The crashed updates, by the value that they write.
+        crashed: defaultdict[Hashable, list[int]] = defaultdict(list)
         reads = self._reads
         record_update = self._record_update
         for position, operation in enumerate(operations):
@@ -102,9 +103,8 @@ class Register:
                     reads[operation.result].append(position)
             elif f == "miss":
                 self.misses.append(position)
-            elif (
-                f == "cas" and operation.argument[0] == operation.argument[1]
-            ):  # it changes nothing, like a read
+            elif f == "cas" and operation.argument[0] == operation.argument[1]:
+                # This cas changes nothing, so it counts as a read.
                 if operation.returned != NEVER:
                     reads[operation.argument[0]].append(position)
             elif operation.returned == NEVER:
@@ -113,6 +113,8 @@ class Register:
                 record_update(position, operation)
 
         self._record_seen_updates(crashed)
+        # Two compare-and-sets cannot both replace a unique value. That is raised only now, because it proves nothing
+        # if the loop finds that values repeat.
         if self._replaced_twice:
             raise NoOrder(Reason.TWO_CAS, self._replaced_twice[-1])
 
@@ -165,9 +167,8 @@ class Register:
             if first_returns[chain] < span_end:
                 reason = Reason.TWO_SPANS if lasts else Reason.INSIDE_A_SPAN
                 raise NoOrder(reason, self._roots[lasting_chain], self._roots[chain])
-            if (
-                moments[chain] < span_end
-            ):  # its instant falls into the span, so it is put off until the span ends
+            if moments[chain] < span_end:
+                # Its instant falls into the span, so it is put off until the span ends.
                 order[after_span:after_span] = members[starts[chain] : starts[chain + 1]]
             else:
                 order += members[starts[chain] : starts[chain + 1]]
@@ -223,6 +224,7 @@ class Register:
         if not failures:
             failures = dict.fromkeys(writer, Reason.CAS_CYCLE)
         if failures:
+            # Report the value that appears first in the history.
             value = next(value for value in self._values() if value in failures)
             raise NoOrder(failures[value], value)
         for emptied in (writer, reads, replaced_by):
@@ -318,15 +320,15 @@ def _with_misses(
     first_returns.reverse()
 
     insertions: list[tuple[int, int]] = []  # (gap, position of the miss)
-    open_misses: list[
-        tuple[int, int]
-    ] = []  # a heap of (return, gap) of the misses that may not have returned yet
+    # A heap of (return, gap) of the inserted misses that may not have returned yet.
+    open_misses: list[tuple[int, int]] = []
     min_gap = 0  # the last gap of a miss that has returned
     for miss in sorted(misses, key=lambda position: operations[position].invoked):
         operation = operations[miss]
         while open_misses and open_misses[0][0] < operation.invoked:
             _, earlier_gap = heappop(open_misses)
             min_gap = max(min_gap, earlier_gap)
+        # The miss must come after every operation that returned before it was invoked, other misses included.
         gap = max(min_gap, bisect_right(first_returns, operation.invoked))
         expected = operation.argument[0]
         while gap < len(states) and states[gap] == expected:
@@ -336,9 +338,8 @@ def _with_misses(
         insertions.append((gap, miss))
         heappush(open_misses, (operation.returned, gap))
 
-    insertions.sort(
-        key=lambda insertion: insertion[0]
-    )  # stable, so misses in one gap stay in order of invocation
+    # Sort by gap only. The sort is stable, so misses in one gap stay in order of invocation.
+    insertions.sort(key=lambda insertion: insertion[0])
     merged: list[int] = []
     copied = 0
     for gap, miss in insertions:

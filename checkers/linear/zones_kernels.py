@@ -75,6 +75,7 @@ def decide(calls: Calls, found: Any, certify: bool) -> Any:
             for nth, value in enumerate(failure.values):
                 chain = [operations[position] for position in in_chains(operations, [value])]
                 found[2 * nth] = min(chain, key=lambda op: op.returned).index
+                # The operations are in order of invocation, so the last of the chain was invoked last.
                 found[2 * nth + 1] = chain[-1].index
             return int(failure.reason), np.empty(0, np.int64)
     return YES, np.array(order if certify else [], np.int64)

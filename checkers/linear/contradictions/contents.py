@@ -49,7 +49,10 @@ def _repeated(element: Any, elements: tuple[Any, ...]) -> str:
 
 
 def _impossible_elements(read: Operation, appends: dict[Any, list[Operation]]) -> Iterator[Explanation]:
-    """Yield a contradiction for each element that a read shows although it was not appended, or not that often."""
+    """Yield a contradiction for each element that a read shows although it was not appended, or not that often.
+
+    appends: {element: the operations that appended it, in order of invocation}
+    """
     for element, times in Counter(_elements(read)).items():
         its_appends = appends.get(element, [])
         if not its_appends:
@@ -61,8 +64,7 @@ def _impossible_elements(read: Operation, appends: dict[Any, list[Operation]]) -
             yield Explanation(
                 "read-before-append",
                 f"{outcome(read)}, but {with_process(its_appends[0])}, the first of {value_text(element)},"
-                " began only after it had"
-                " ended",
+                " began only after it had ended",
             )
         elif times > len(its_appends):
             yield Explanation(
@@ -94,6 +96,8 @@ def _misplaced(read: Operation, appends: dict[Any, list[Operation]]) -> Iterator
     appends_in_list_order = [
         appends[element][0] for element in _elements(read) if len(appends.get(element, ())) == 1
     ]
+    # An append is misplaced if it completed before the start of one that precedes it in the list. Of those that
+    # precede it, only the one that started last needs to be compared.
     latest_so_far = list(accumulate(appends_in_list_order, _later))
     for earlier, op in zip(latest_so_far[:-1], appends_in_list_order[1:], strict=True):
         if precedes(op, earlier):
@@ -115,6 +119,7 @@ def _longer(one: Operation, two: Operation) -> Operation:
 
 def _diverging(reads: Sequence[Operation]) -> Iterator[Explanation]:
     """Yield a contradiction if one read is no prefix of a longer one, or if a later read is shorter."""
+    # A prefix of a prefix is a prefix too, so it is enough to compare neighbours in the order of length.
     ordered = sorted(reads, key=lambda op: len(_elements(op)))
     for shorter_read, longer_read in pairwise(ordered):
         if _elements(longer_read)[: len(_elements(shorter_read))] != _elements(shorter_read):
@@ -123,6 +128,7 @@ def _diverging(reads: Sequence[Operation]) -> Iterator[Explanation]:
                 f"{outcome(shorter_read)}, and {outcome(longer_read)}: neither is the beginning of the other",
             )
 
+    # Compare each read with the longest of the reads that completed before it started.
     by_return = sorted(reads, key=lambda op: op.returned)
     returns = [op.returned for op in by_return]
     longest_so_far = list(accumulate(by_return, _longer))
@@ -149,7 +155,8 @@ def sets(scene: Scene) -> Iterator[Explanation]:
             removes[op.argument].append(op)
 
     for op in scene.returned("read"):
-        if isinstance(op.result, tuple):  # a result stays a tuple only if it has duplicates
+        # A set's read normally has a frozenset as its result. It has a tuple only if an element occurs twice.
+        if isinstance(op.result, tuple):
             element, _ = Counter(op.result).most_common(1)[0]
             message = f"{outcome(op)}, which has {_repeated(element, op.result)}; a set has an element once"
             yield Explanation("duplicate-element", message)
@@ -157,8 +164,10 @@ def sets(scene: Scene) -> Iterator[Explanation]:
     observations = [_Observation(op) for op in scene.returned("read", "contains")]
     changed_elements = dict.fromkeys(op.argument for op in scene.core if op.f in ("add", "remove"))
     for observation in observations:
+        # Check the elements that were added or removed, and those that the operation mentions, each only once.
         for element in dict.fromkeys([*changed_elements, *observation.elements()]):
             is_present = observation.has(element)
+            # None means that a `contains` asked about another element, so there is nothing to check.
             if is_present is not None:
                 check = _wrongly_present if is_present else _wrongly_missing
                 yield from check(observation.op, element, adds.get(element, []), removes.get(element, []))
@@ -189,7 +198,10 @@ class _Observation:
 def _wrongly_present(
     read: Operation, element: Any, adds: list[Operation], removes: list[Operation]
 ) -> Iterator[Explanation]:
-    """Yield a contradiction if a read saw an element that was not added yet, or was removed after its last add."""
+    """Yield a contradiction if a read saw an element that was not added yet, or was removed after its last add.
+
+    adds, removes: all operations that added or removed that element, in order of invocation
+    """
     possible_adds = [op for op in adds if op.invoked < read.returned]
     if not adds:
         yield Explanation(
@@ -216,19 +228,23 @@ def _wrongly_present(
 def _wrongly_missing(
     read: Operation, element: Any, adds: list[Operation], removes: list[Operation]
 ) -> Iterator[Explanation]:
-    """Yield a contradiction if a read lacks an element that was added before the read, and after its last remove."""
+    """Yield a contradiction if a read lacks an element that was added before the read, and after its last remove.
+
+    adds, removes: all operations that added or removed that element, in order of invocation
+    """
     possible_removes = [op for op in removes if op.invoked < read.returned]
+    # Without any remove, -1 is before every invocation.
     last_remove_returned = max((op.returned for op in possible_removes), default=-1)
     for op in adds:
         if op.invoked > last_remove_returned and precedes(op, read):
             if possible_removes:
-                gone = f"{all_named(possible_removes)} completed before that started"
+                why_not_removed = f"{all_named(possible_removes)} completed before that started"
             else:
-                gone = "no remove of it had started"
+                why_not_removed = "no remove of it had started"
             yield Explanation(
                 "lost-element",
                 f"{outcome(read)} without {value_text(element)},"
-                f" but {with_process(op)} completed before it started, and {gone}",
+                f" but {with_process(op)} completed before it started, and {why_not_removed}",
             )
 
 
@@ -237,7 +253,7 @@ def _compare_observations(
 ) -> Iterator[Explanation]:
     """Yield a contradiction if the later read lost an element, or if each read has an element that the other lacks.
 
-    An element is ignored if its removal started before both reads had returned.
+    An element is ignored if its removal started before both reads had returned, since that explains the difference.
     """
     both_returned = max(first.op.returned, second.op.returned)
 
@@ -251,6 +267,7 @@ def _compare_observations(
 
     only_first = only_in(first, second)
     only_second = only_in(second, first)
+    # Either read may be the earlier one, so both directions are tried.
     for element, early, late in ((only_first, first.op, second.op), (only_second, second.op, first.op)):
         if element is not None and precedes(early, late):
             yield Explanation(
@@ -298,7 +315,10 @@ def _adds_up(text: str, parts: Collection[str]) -> bool:
 
 
 def _only_appended(scene: Scene) -> Iterator[Explanation]:
-    """Yield the contradictions for a string that only grew: a get lacks an append, or two gets disagree."""
+    """Yield the contradictions for a string that only grew: a get lacks an append, or two gets disagree.
+
+    Yield nothing if any operation may have replaced the string. A get of nil counts as a get of "".
+    """
     if any(op.f in ("put", "write", "cas") for op in scene.operations):
         return
     gets = [op for op in scene.returned("get") if isinstance(op.result or "", str)]

@@ -63,6 +63,7 @@ class _Container:
         self.vocabulary = vocabulary
         self.insertions: defaultdict[Any, list[Operation]] = defaultdict(list)
         self.removals: defaultdict[Any, list[Operation]] = defaultdict(list)
+        # The earliest invocation of a removal that crashed. From then on, any element may have been removed unseen.
         self._first_crashed_removal = NEVER
         for op in sorted(scene.operations, key=lambda op: op.invoked):
             if op.f == vocabulary.insert:
@@ -99,6 +100,7 @@ def _impossible_removals(container: _Container) -> Iterator[Explanation]:
     vocabulary = container.vocabulary
     for op in container.core_removals:
         if op.result is None:
+            # The operation found the container empty, which `_wrongly_empty` checks.
             continue
         insertions = container.insertions.get(op.result, [])
         removals = container.removals[op.result]
@@ -132,6 +134,7 @@ def _wrongly_empty(container: _Container) -> Iterator[Explanation]:
         if op.result is not None:
             continue
         for insertion in container.unique_insertions:
+            # The reason is "" if the element may have been removed by then.
             why_still_there = container.still_there(insertion.argument, op.returned)
             if precedes(insertion, op) and why_still_there:
                 yield Explanation(

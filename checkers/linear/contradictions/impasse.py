@@ -44,17 +44,18 @@ def explain_impasse(scene: Scene, operations: Sequence[Operation]) -> Explanatio
     """
     impasse = find(scene.model, operations)
     if impasse is None:
+        # There were too many orders to try, so the message can only list the operations.
         return Explanation(
             KIND, f"no order explains these {len(operations)} operations: {all_named(operations, outcome)}"
         )
     others = [op for op in operations if op is not impasse.blocked]
-    given = f", given that {all_named(others, outcome)}" if others else ""
+    given_clause = f", given that {all_named(others, outcome)}" if others else ""
     states = [_describe_state(scene.model, state) for state in impasse.states[:_MAX_STATES_SHOWN]]
     if len(impasse.states) > _MAX_STATES_SHOWN:
         states.append(f"{len(impasse.states) - _MAX_STATES_SHOWN} more")
     return Explanation(
         KIND,
-        f"no order explains that {outcome(impasse.blocked)}{given}: whatever order of these agrees with"
+        f"no order explains that {outcome(impasse.blocked)}{given_clause}: whatever order of these agrees with"
         f" everything that had returned before, the {scene.model.name} can only have been"
         f" {' or '.join(states)} when it took effect",
     )
@@ -86,9 +87,11 @@ def find(model: Model, operations: Sequence[Operation]) -> Impasse | None:
         return None
     budget = _MAX_CONFIGURATIONS
     # A configuration is a state, and the positions of the operations that have taken effect.
+    # The frontier holds the configurations that are possible after the returns so far.
     # The dicts serve as ordered sets.
     frontier: dict[tuple[Any, frozenset[int]], None] = {(model.initial, frozenset()): None}
     for returning, invoked in _returns(operations):
+        # Extend each configuration by operations that have been invoked, until the returning one has taken effect.
         visited = dict(frontier)
         unexplored = list(frontier)
         next_frontier: dict[tuple[Any, frozenset[int]], None] = {}

@@ -26,6 +26,7 @@ def mutex(scene: Scene) -> Iterator[Explanation]:
     """Yield the contradictions in the history of a plain lock, which any process may release."""
     releases = [op for op in scene.operations if op.f == "release"]
     acquires = scene.returned("acquire")
+    # Two acquires need a release between them, which must overlap the span from the first start to the last end.
     for acquire, other in combinations(acquires, 2):
         start = min(acquire.invoked, other.invoked)
         end = max(acquire.returned, other.returned)
@@ -40,26 +41,31 @@ def mutex(scene: Scene) -> Iterator[Explanation]:
 
 
 def _unbalanced(scene: Scene) -> Iterator[Explanation]:
-    """Yield a contradiction if, at some point, there were more releases than acquires, or at least two fewer."""
+    """Yield a contradiction where the counts of acquires and releases so far cannot belong to a lock.
+
+    At any time, a lock has been acquired as often as it has been released, or once more. At each return, the completed
+    operations of that kind (the fewest that took effect) are compared with the started operations of the opposite
+    kind (the most that took effect).
+    """
     functions = ("acquire", "release")
     invocations = {f: sorted(op.invoked for op in scene.operations if op.f == f) for f in functions}
     returns = {f: sorted(op.returned for op in scene.operations if op.f == f) for f in functions}
     for op in sorted(scene.returned(*functions), key=lambda op: op.returned):
-        completed = bisect_right(returns[op.f], op.returned)
+        completed_count = bisect_right(returns[op.f], op.returned)
         opposite = "release" if op.f == "acquire" else "acquire"
-        started = bisect_right(invocations[opposite], op.returned)
-        if op.f == "acquire" and completed > started + 1:
+        opposite_started_count = bisect_right(invocations[opposite], op.returned)
+        if op.f == "acquire" and completed_count > opposite_started_count + 1:
             yield Explanation(
                 "two-holders",
-                f"when {with_process(op)} completed, {completed} acquires had completed,"
-                f" but only {started} releases had"
+                f"when {with_process(op)} completed, {completed_count} acquires had completed,"
+                f" but only {opposite_started_count} releases had"
                 f" started, so two held the lock at the same time{_describe_holder(scene, op)}",
             )
-        elif op.f == "release" and completed > started:
+        elif op.f == "release" and completed_count > opposite_started_count:
             yield Explanation(
                 "released-while-free",
-                f"when {with_process(op)} completed, {completed} releases had completed,"
-                f" but only {started} acquires had"
+                f"when {with_process(op)} completed, {completed_count} releases had completed,"
+                f" but only {opposite_started_count} acquires had"
                 " started, so the lock was free",
             )
 
@@ -104,7 +110,10 @@ def reentrant_mutex(scene: Scene) -> Iterator[Explanation]:
 
 
 def _across_processes(scene: Scene, acquires: list[Operation]) -> Iterator[Explanation]:
-    """Yield the contradictions between acquires of different processes: they overlap, or their tokens do not grow."""
+    """Yield the contradictions between acquires of different processes: they overlap, or their tokens do not grow.
+
+    The result of an acquire is its token.
+    """
     held_until = _held_until(scene)
     for acquire, other in permutations(acquires, 2):
         if acquire.process == other.process:
@@ -112,6 +121,8 @@ def _across_processes(scene: Scene, acquires: list[Operation]) -> Iterator[Expla
         if overlaps := list(_two_holders(acquire, other, held_until)):
             yield from overlaps
         elif other.result <= acquire.result and acquire.returned < held_until(other):
+            # `acquire` completed before `other` gave up the lock, and they do not overlap, so `acquire` came first.
+            # The token of `other` should therefore have been the greater one.
             yield Explanation(
                 "token-not-growing",
                 f"{outcome(other)}, but {with_process(acquire)}, which returned {value_text(acquire.result)},"
@@ -157,6 +168,8 @@ def _released_unheld(scene: Scene) -> Iterator[Explanation]:
                 f"{outcome(release)}, but its process had never started to acquire the lock",
             )
             continue
+
+        # Look for another release between the process's last acquire and this release.
         last_acquired = max(op.returned for op in acquires)
         for other in same_process:
             if other.f == "release" and last_acquired < other.invoked and precedes(other, release):

@@ -64,21 +64,25 @@ def _out_of_bounds(scene: Scene, adds: Sequence[Operation]) -> Iterator[Explanat
     completed_decrements = _Sums([(op.returned, op.argument) for op in decrements])
 
     for op in scene.returned("read", "fetch-add"):
-        # A fetch-add sees the number without its own amount.
-        amount = op.argument if op.f == "fetch-add" else 0
-        highest = (
-            started_increments.below(op.returned) - max(amount, 0) + completed_decrements.below(op.invoked)
-        )
-        lowest = (
-            completed_increments.below(op.invoked) + started_decrements.below(op.returned) - min(amount, 0)
-        )
+        # The value is highest if every increment that had started took effect, but only the decrements that must have.
+        # For the lowest value it is the other way round. A fetch-add sees the number without its own amount, so that
+        # amount is taken out of the operations that had started.
+        own_amount = op.argument if op.f == "fetch-add" else 0
+        possible_increase = started_increments.below(op.returned) - max(own_amount, 0)
+        highest = possible_increase + completed_decrements.below(op.invoked)
+        certain_increase = completed_increments.below(op.invoked)
+        lowest = certain_increase + started_decrements.below(op.returned) - min(own_amount, 0)
         if lowest <= _value_before(op) <= highest:
             continue
 
         if _value_before(op) < lowest:
-            bound, added, subtracted = f"at least {lowest}", _COMPLETED, _STARTED
+            bound = f"at least {lowest}"
+            added = _COMPLETED
+            subtracted = _STARTED
         else:
-            bound, added, subtracted = f"at most {highest}", _STARTED, _COMPLETED
+            bound = f"at most {highest}"
+            added = _STARTED
+            subtracted = _COMPLETED
         message = f"{outcome(op)}, but it was {bound}, which is the sum of all additions that {added}"
         if decrements:
             message += f", less all subtractions that {subtracted}"
@@ -99,10 +103,14 @@ def _same_number(scene: Scene) -> Iterator[Explanation]:
 
 
 def _going_back(scene: Scene) -> Iterator[Explanation]:
-    """Yield a contradiction where an operation saw a lower number than an earlier one left. Nothing was subtracted."""
+    """Yield a contradiction where an operation saw a lower number than an earlier one left.
+
+    The caller has checked that no operation subtracts, so the counter can only grow.
+    """
     observers = sorted(scene.returned("read", "fetch-add"), key=lambda op: op.returned)
     returns = [op.returned for op in observers]
     greatest_so_far = list(accumulate(observers, _greater))
+    # Compare each operation with the one that left the greatest number among those that completed before it started.
     for late in observers:
         completed_before = bisect_left(returns, late.invoked)
         if not completed_before:

@@ -2,6 +2,9 @@
 
 Every condition is checked against all operations of the object, not only those of the counterexample.
 So each statement about a value holds for the whole history.
+
+Times are ranks in the order of all invocations and returns, so -1 is before all operations. An "observer" is an
+operation that saw a value: a read, or a cas that succeeded. A "miss" is a cas that found another value.
 """
 
 from __future__ import annotations
@@ -63,6 +66,7 @@ class Values:
 
     def __init__(self, scene: Scene) -> None:
         self._empty_is_nil = scene.model.name == "kv"
+        # The texts that were appended. A string that ends with one of them may be the result of appends.
         appended = {op.argument for op in scene.operations if op.f == "append" and op.argument != ""}
         self._endings = tuple(text for text in appended if isinstance(text, str))
         self.initial = self.of(scene.model.initial)
@@ -164,6 +168,7 @@ def _impossible(values: Values, observer: Operation) -> Iterator[Explanation]:
     if value != values.initial and not writes:
         message = f"{outcome(observer)}, but no successful write of {value_text(value)} is recorded"
         if values.initial is None and values.nothing_written_before(observer):
+            # No write had completed yet, so the likeliest cause is that the register did not start empty.
             message += f"; if {value_text(value)} was there at first, judge with --initial {_as_json(value)}"
         yield Explanation(_kind(observer, "never-written"), message)
     elif value != values.initial and not possible_writes:
@@ -179,7 +184,7 @@ def _impossible(values: Values, observer: Operation) -> Iterator[Explanation]:
 def _stale(values: Values, observer: Operation, writes: list[Operation]) -> Iterator[Explanation]:
     """Yield a contradiction if another write came between all `writes` of the value and the operation that saw it."""
     value = values.seen(observer)
-    # A crashed write never returns, so nothing can have overwritten it.
+    # A crashed write has NEVER as its return, so no write counts as having started after it.
     last_written = max((op.returned for op in writes), default=-1)
     overwriter = values.overwritten(last_written, observer)
     if overwriter is None:
@@ -187,28 +192,34 @@ def _stale(values: Values, observer: Operation, writes: list[Operation]) -> Iter
     message = f"{outcome(observer)}, but {with_process(overwriter)} completed before it started"
     if writes:
         write_names = named(writes[0]) if len(writes) == 1 else f"each of {all_named(writes)}"
-        f = overwriter.called or overwriter.f
+        overwriter_function = overwriter.called or overwriter.f
         message += (
-            f", and {write_names} completed before {f} #{overwriter.index} started,"
+            f", and {write_names} completed before {overwriter_function} #{overwriter.index} started,"
             f" so {value_text(value)} was gone"
         )
     elif value is not None:
+        # Without any write, the value is the initial one. For nil, that needs no further words.
         message += f", and no write of {value_text(value)} had started"
     yield Explanation(_kind(observer, "stale-read"), message)
 
 
 def _going_back(values: Values) -> Iterator[Explanation]:
-    """Yield a contradiction if an operation saw an older value than an earlier operation did."""
+    """Yield a contradiction if an operation (`late`) saw an older value than an earlier operation (`early`) did.
+
+    A value is certainly older if all its writes that `late` may have seen returned before the first write of the other
+    value started. Also yield a contradiction if `late` saw a value that a cas had replaced.
+    """
     for late in values.observers:
-        old = values.seen(late)
-        old_writes = [op for op in values.makers.get(old, ()) if op.invoked < late.returned]
-        old_written = max((op.returned for op in old_writes), default=-1)
+        old_value = values.seen(late)
+        old_writes = [op for op in values.makers.get(old_value, ()) if op.invoked < late.returned]
+        old_last_returned = max((op.returned for op in old_writes), default=-1)
         for early in values.observers:
-            new = values.seen(early)
-            if not precedes(early, late) or new in (old, values.initial):
+            new_value = values.seen(early)
+            # The initial value may have been there from the start, so it is never certainly the newer one.
+            if not precedes(early, late) or new_value in (old_value, values.initial):
                 continue
-            new_writes = values.makers.get(new)
-            if not new_writes or new_writes[0].invoked < old_written:
+            new_writes = values.makers.get(new_value)
+            if not new_writes or new_writes[0].invoked < old_last_returned:
                 continue  # the value that `early` saw is not certainly the newer one
 
             message = f"{outcome(early)}, and later {outcome(late)}"
@@ -218,10 +229,10 @@ def _going_back(values: Values) -> Iterator[Explanation]:
                 )
                 message += (
                     f", though {write_names} completed before {named(new_writes[0])} started,"
-                    f" so {value_text(old)} was gone"
+                    f" so {value_text(old_value)} was gone"
                 )
-            elif old is not None:
-                message += f", though no write of {value_text(old)} had started"
+            elif old_value is not None:
+                message += f", though no write of {value_text(old_value)} had started"
             yield Explanation(_kind(late, "reads-go-back"), message)
         yield from _replaced(values, late)
 
@@ -229,13 +240,14 @@ def _going_back(values: Values) -> Iterator[Explanation]:
 def _replaced(values: Values, late: Operation) -> Iterator[Explanation]:
     """Yield a contradiction if the operation `late` saw a value that a cas had already replaced.
 
-    This applies only to values that were written once.
+    This applies only to values that were written once, since any other value may have been written again.
     """
     value = values.seen(late)
     if not values.once(value):
         return
     for op in values.observers:
-        if op.f == "cas" and values.seen(op) == value != values.left(op) and precedes(op, late):
+        replaces_value = op.f == "cas" and values.seen(op) == value and value != values.left(op)
+        if replaces_value and precedes(op, late):
             yield Explanation(
                 _kind(late, "stale-read"),
                 f"{outcome(late)}, but {with_process(op)} succeeded before it started,"
@@ -248,17 +260,20 @@ def _replaced_twice(values: Values) -> Iterator[Explanation]:
     """Yield a contradiction if more compare-and-sets replaced a value than the register can have held it."""
     for value, observers in values.seers.items():
         swaps = [op for op in observers if op.f == "cas" and values.left(op) != value]
-        makers = values.makers.get(value, [])
-        at_first = value == values.initial
-        times_held = len(makers) + 1 if at_first else len(makers)
-        if len(swaps) <= times_held or not any(op in swaps for op in values.core):
+        writes = values.makers.get(value, [])
+        is_initial = value == values.initial
+        times_held = len(writes) + 1 if is_initial else len(writes)
+        if len(swaps) <= times_held:
             continue
-        times = "once" if len(makers) == 1 else f"{len(makers)} times"
-        written = f"was written only {times} ({all_named(makers)})" if makers else "was never written"
-        also = ", apart from being there at first" if at_first else ""
+        if not any(op in swaps for op in values.core):
+            continue  # this contradiction is not the one that the counterexample shows
+        times = "once" if len(writes) == 1 else f"{len(writes)} times"
+        written = f"was written only {times} ({all_named(writes)})" if writes else "was never written"
+        initial_clause = ", apart from being there at first" if is_initial else ""
         yield Explanation(
             "impossible-cas",
-            f"{all_named(swaps, with_process)} all succeeded in replacing {value_text(value)}, but it {written}{also}",
+            f"{all_named(swaps, with_process)} all succeeded in replacing {value_text(value)},"
+            f" but it {written}{initial_clause}",
         )
 
 
@@ -319,6 +334,7 @@ def _overlapping(values: Values) -> Iterator[Explanation]:
     lasting_zones = [zone for zone in zones if zone.lasts]
     brief_zones = [zone for zone in zones if not zone.lasts]
 
+    # Two spans that have a length must not overlap.
     for number, zone in enumerate(lasting_zones):
         for other in lasting_zones[:number]:
             if max(zone.start, other.start) < min(zone.last.invoked, other.last.invoked):
@@ -328,6 +344,7 @@ def _overlapping(values: Values) -> Iterator[Explanation]:
                     f" {values.written_once(zone.value)}, and {values.written_once(other.value)}",
                 )
 
+    # A value that needs only an instant must find one outside each such span.
     for lasting in lasting_zones:
         for brief in brief_zones:
             if _within(brief, lasting):
@@ -373,7 +390,8 @@ def _no_room(values: Values, long: _Zone, short: _Zone) -> Explanation:
 def _impossible_misses(values: Values) -> Iterator[Explanation]:
     """Yield a contradiction where a cas failed although the register can only have held the expected value.
 
-    A cas on a kv key treats nil and "" as different values.
+    A cas on a kv key treats nil and "" as different values, but `values` does not. So a cas that expected either
+    of the two is not judged there.
     """
     misses = [op for op in values.core if op.f == "miss" and not op.crashed]
     for miss in misses:
@@ -395,6 +413,7 @@ def _impossible_misses(values: Values) -> Iterator[Explanation]:
                 f"{outcome(miss)} than {value_text(value)}, but no write of another value had started",
             )
         for write in values.makers.get(value, ()):
+            # This write is the last one before the cas, so the register held the expected value.
             if precedes(write, miss) and write.invoked > last_other_returned:
                 yield Explanation(
                     "impossible-miss",
