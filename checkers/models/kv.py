@@ -21,10 +21,11 @@ LOST: Any = object()
 def step(state: Any, operation: Operation) -> Any:
     """Apply a `get`, a `put` of a value, an `append` of a text, or any operation of a register.
 
-    For a `get`, "" and nil both mean that the key holds nothing.
+    Return the new state, or IMPOSSIBLE. For a `get`, "" and nil both mean that the key holds nothing.
     """
     f = operation.f
     if state is LOST and f in ("get", "append"):
+        # No get returned a text that begins like the key's. So only a crashed get is possible, and appends cannot help.
         return LOST if f == "append" or operation.crashed else IMPOSSIBLE
     if f == "get":
         matches = operation.crashed or operation.result is ANYTHING or there(operation.result) == there(state)
@@ -50,6 +51,7 @@ def _effects(operations: Sequence[Operation]) -> list[Effect]:
     """
     if not any(op.f == "append" for op in operations):
         return sources.effects(operations, _produced, _observed)
+    # An Effect is (the texts that the operation wrote, the texts that it depends on).
     produced = [_produced(op) for op in operations]
     parts = {name for names in produced for name in names}
     lengths = sorted({len(part) for part in parts if isinstance(part, str)})
@@ -68,12 +70,10 @@ def _settle(operations: Sequence[Operation]) -> Callable[[Any], Any]:
     def settled(state: Any) -> Any:
         if not isinstance(state, str | None):
             return state
+        # In sorted order, the texts that begin with the state come right at or after its own place.
         nearest = bisect_left(expected_texts, state or "")
-        return (
-            state
-            if nearest < len(expected_texts) and expected_texts[nearest].startswith(state or "")
-            else LOST
-        )
+        is_prefix = nearest < len(expected_texts) and expected_texts[nearest].startswith(state or "")
+        return state if is_prefix else LOST
 
     return settled
 

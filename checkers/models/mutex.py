@@ -78,7 +78,9 @@ def effects(operations: Sequence[Operation]) -> list[Effect]:
     such section, and the release of the next such section. Only whole sections lie between the two. If the acquire,
     the release and those sections are removed, the remaining acquires and releases still alternate.
     """
-    effects: list[Effect] = [(None, ())] * len(operations)  # by default, an operation must stay
+    # An Effect is (the names that an operation produces, the names that it depends on). Operations that produce and
+    # depend on the same name are removed together. With None as its produced names, an operation must stay.
+    effects: list[Effect] = [(None, ())] * len(operations)
     # The positions of the operations that are removed together. The first is the acquire, which names the group.
     group: list[int] | None = None
     for number, section in enumerate(_sections(operations)):
@@ -105,7 +107,7 @@ def _sections(operations: Sequence[Operation]) -> list[list[int]]:
 
     Operations after the last such moment are left out.
     """
-    # An acquire counts from its return, and a release from its invocation.
+    # An acquire counts from its return, and a release from its invocation. So a crashed acquire never counts.
     moments = [
         (op.returned if op.f == "acquire" else op.invoked, position)
         for position, op in enumerate(operations)
@@ -152,6 +154,8 @@ def holder_effects(operations: Sequence[Operation]) -> list[Effect]:
     after all acquires have been released, so the remaining history stays valid. If operations of one process overlap,
     none of its operations can be removed, since their order is unknown.
     """
+    # An Effect is (the names that an operation produces, the names that it depends on). An acquire and its release
+    # share the acquire's position as a name. With None as its produced names, an operation must stay.
     effects: list[Effect] = [(None, ())] * len(operations)
     by_process: defaultdict[int, list[int]] = defaultdict(list)
     for position in sorted(range(len(operations)), key=lambda position: operations[position].invoked):

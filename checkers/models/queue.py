@@ -55,6 +55,7 @@ def needless(operations: Sequence[Operation], brings: str = "enqueue") -> Collec
     """
     inserted = Counter(op.argument for op in operations if op.f == brings)
     if None in inserted:
+        # With nil as an element, it is unknown whether a result of nil removed one. So all crashed operations stay.
         return ()
     removed = Counter(op.result for op in operations if op.f != brings and not op.crashed)
     crashed = [position for position, op in enumerate(operations) if op.f != brings and op.crashed]

@@ -35,6 +35,7 @@ def step(state: Any, operation: Operation) -> Any:
         return IMPOSSIBLE if state == expected else state
     if state == expected:
         return new
+    # The cas found another value, so it failed. That fits only a cas whose outcome is unknown.
     return state if operation.crashed else IMPOSSIBLE
 
 
@@ -60,8 +61,10 @@ def step_from_unknown(state: Any, operation: Operation) -> Any:
         return step(state, operation)
     if operation.f == "read" and (operation.crashed or operation.result is ANYTHING):
         return state
+    # The value that a read returned, or that a cas or a miss expected.
     seen = operation.result if operation.f == "read" else operation.argument[0]
     if operation.f == "miss":
+        # A cas that failed shows only that the register does not hold the expected value.
         return Unwritten(state.excluded | {seen})
     if seen in state.excluded:
         return state if operation.crashed else IMPOSSIBLE

@@ -56,6 +56,7 @@ class _Writes:
     def __init__(
         self, operations: Sequence[Operation], produced_values: Sequence[Sequence[Hashable]]
     ) -> None:
+        """Index the writes. `produced_values` has, for each operation, the one value that it wrote, or nothing."""
         self._operations = operations
         acknowledged = [
             position
@@ -88,13 +89,15 @@ class _Writes:
     ) -> Sequence[Hashable]:
         """Return the names of the writes whose value the operation may have seen.
 
-        seen: a sequence with the value that it saw; empty if it saw none, and None if it may have seen any value
+        seen:    a sequence with the value that it saw; empty if it saw none, and None if it may have seen any value
+        initial: the register's initial value, which needs no write
         """
-        # A write that returned before this rank was overwritten before the operation began.
+        # Take the latest invocation among the writes that completed before the operation began. A write that returned
+        # before that rank had been overwritten by then.
         completed_writes = bisect_left(self._returns, operation.invoked)
-        overwritten = self._latest_invocations[completed_writes - 1] if completed_writes else -1
+        overwritten_rank = self._latest_invocations[completed_writes - 1] if completed_writes else -1
         if seen is None:
-            return (*self._all.between(overwritten, operation.returned), _CRASHED)
+            return (*self._all.between(overwritten_rank, operation.returned), _CRASHED)
         if not seen:
             return ()
 
@@ -102,8 +105,10 @@ class _Writes:
         names: list[Hashable] = []
         writes = self._by_value.get(value)
         if writes is not None:
-            names += writes.between(overwritten, operation.returned)
+            names += writes.between(overwritten_rank, operation.returned)
             if not names and value != initial:
+                # No write can be the source, which is a violation. Keep one write of the value all the same, so that
+                # the shrunk history does not suggest that it was never written.
                 names.append(writes.nearest(operation.returned))
         if value in self._crashed_values:
             names.append((_CRASHED, value))
