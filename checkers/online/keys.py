@@ -90,7 +90,7 @@ class Keys:
 
     def __init__(self, read: Callable[[Sequence[tuple[int, int]]], list[Call]]) -> None:
         self._read = read
-        self._live: dict[Hashable, _Key] = {}
+        self._live: dict[Hashable, _Key] = {}  # the keys that are in memory, by name
         # Keys that are never retired: those without a proof, and one of each shape, so that the final check can tell
         # whether the history is vacuous.
         self._never_retired: set[Hashable] = set()
@@ -119,10 +119,12 @@ class Keys:
                 if key is None:
                     key = live[name] = _Key()
                 key.used_at = self._call_count
+                # A call without any effect only adds a hint to a message, so a key with many calls does not keep it.
                 if len(key.calls) < _MAX_CALLS_WITH_FAILED or not _is_void(call):
                     key.calls.append(call)
                     key.result = None
 
+        # A key with a call in flight is not retired, since that call may explain what the others saw.
         busy = {_key_of(op) for op in in_flight if op.f in FUNCTIONS}
         idle = [name for name, key in live.items() if key.used_at < self._call_count - IDLE_CALLS]
         for name in idle:
@@ -137,6 +139,7 @@ class Keys:
                 open_calls.setdefault(_key_of(op), []).append(Call(op, None))
         for name, key in self._live.items():
             if name in open_calls:
+                # Calls without a completion count as crashed. They will still complete, so this result is not cached.
                 result = self._judge(self._stored_proof(name), key.calls + open_calls[name])
             else:
                 if key.result is None:
@@ -167,6 +170,7 @@ class Keys:
         suspects = [call.invoke.index for call in calls if _key_of(call.invoke) in blamed_keys]
 
         if len(self._violated) >= MOST_WRONG:
+            # `_retire` drops keys unchecked from then on, so no verdict but NO can be trusted.
             if verdict.valid is not Validity.NO:
                 return None, []
             warning = f"judging ended after {MOST_WRONG} keys that are not linearizable; there may be more"
@@ -179,6 +183,7 @@ class Keys:
         # A history with both lists and registers has separate evidence for each.
         parts = [evidence["lists"], evidence["registers"]] if "lists" in evidence else [evidence]
         algorithms = sum((Counter(part.get("algorithms")) for part in parts), self._algorithms)
+        # None counts the retired keys without any operation, which are not objects for the summary.
         del algorithms[None]
         answered = self._answered + sum(part.get("answered", 0) for part in parts)
         figures: dict[str, Any] = {
@@ -197,13 +202,19 @@ class Keys:
         return replace(verdict, summary=summary, evidence=evidence)
 
     def _retire(self, name: Hashable) -> None:
-        """Check a key and move its proof to disk. Keep the key in memory for good if it has no proof or a new shape."""
+        """Check a key, store its proof on disk, and drop its calls from memory.
+
+        The key stays in memory for good if it has no proof, so that the final check can explain why. The first key of
+        each shape stays too, so that the final check can tell whether the history is vacuous.
+        """
         key = self._live.pop(name)
         if len(self._violated) >= MOST_WRONG:
+            # There are enough violations to report, so further keys are dropped unchecked.
             return
 
         old_proof = self._stored_proof(name)
         result = key.result or self._judge(old_proof, key.calls)
+        # The key may have been retired before. The new result covers those calls too, so it replaces the old proof.
         if old_proof is not None:
             self._count(old_proof, -1)
             self._query("DELETE FROM proofs WHERE key = ?", (ascii(name),))
@@ -281,11 +292,13 @@ def _extended(proof: _Proof, calls: Sequence[Call]) -> _Proof | None:
     Return None unless all of the calls are reads that are valid at the end of that linearization.
     """
     if proof.algorithm is None:
+        # The key had no operation so far, so there is no linearization to extend.
         return None
     # The invocation of a read has the value [key, None].
     if any(call.invoke.f != "read" or call.invoke.value[1:] != [None] for call in calls):
         return None
 
+    # Reads that were not acknowledged show nothing, and are valid anywhere.
     answers = [(call, call.completion) for call in calls if call.completion and call.completion.type == "ok"]
     for call, completion in answers:
         returns_final_state = frozen(completion.value) == (_key_of(call.invoke), proof.state)
@@ -312,6 +325,7 @@ def _prove(calls: Sequence[Call]) -> _Proof | Validity:
     # All calls are on one key, so there is at most one object.
     operations = next(iter(objects(model, calls, keyed=True).values()), [])
 
+    # Find a linearization, verify it independently, and replay it to get the key's final state.
     state = model.initial
     algorithm = None
     configurations = 0
@@ -329,12 +343,12 @@ def _prove(calls: Sequence[Call]) -> _Proof | Validity:
 
     answered = [op for op in operations if op.completed is not None]
     if any(op.result != op.argument for op in answered if op.f in ("write", "cas")):
-        return (
-            Validity.UNKNOWN
-        )  # the completion has another value than the invocation; leave that to the final check
+        # A completion has another value than its invocation. The final check deals with that.
+        return Validity.UNKNOWN
     shape = _Shape(
         is_list=model is APPEND,
         has_answer=bool(answered),
+        # Blind operations, such as writes, are possible in any state.
         could_show_violation=any(op.f not in model.blind for op in answered),
     )
     return _Proof(

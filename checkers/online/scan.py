@@ -44,11 +44,14 @@ class Scan:
         self._lines = 0
         self._calls = 0
         self._first_ns = 0
+        # The first and the last time are set when the first block is read.
         self._last_ns = 0
         self._open: dict[Any, Op] = {}  # {process: its invocation that has not completed yet}
         self._crashed_processes: set[Any] = set()
-        self._kinds: dict[Kind, int] = {}
-        self._nemesis: list[int] = []
+        self._kinds: dict[Kind, int] = {}  # a number for each combination of function, outcome and node
+        self._nemesis: list[int] = []  # the indices of the nemesis's operations
+
+        # The file LINES has the offset of each line as 8 bytes, and CALLS has a row for each call.
         folder.mkdir(exist_ok=True)
         (folder / LINES).write_bytes(bytes(8))  # the offset of the first line, which is 0
         (folder / CALLS).write_bytes(b"")
@@ -59,11 +62,14 @@ class Scan:
         with self._file.open("rb") as file:
             file.seek(self.bytes)
             block = file.read(BLOCK_BYTES) + file.readline()
+        # The run may still be writing the last line, so an incomplete one is left for the next call.
         block = block[: block.rfind(b"\n") + 1]
         if not block:
             return False
 
         ops = parse_ops(block, self._file, self._lines + 1)
+        # The offset in the file right after each line. Operations are later found by it, so each index must be the
+        # number of its line.
         line_ends = np.flatnonzero(np.frombuffer(block, np.uint8) == ord("\n")) + (self.bytes + 1)
         if [op.index for op in ops] != list(range(self._lines, self._lines + len(line_ends))):
             raise IrregularError(
@@ -90,6 +96,7 @@ class Scan:
 
     def finish(self) -> Digest:
         """Process the remaining lines, then write and return the Digest. Operations in flight count as crashed."""
+        # The stamp (size, time of modification) is taken first. If the file changes later, the digest is outdated.
         stamp = stamp_of(self._file)
         size, _ = stamp
         while self.bytes < size and self.advance():
@@ -107,7 +114,11 @@ class Scan:
         return digest
 
     def _paired(self, ops: Sequence[Op]) -> list[Call]:
-        """Pair each completion in `ops` with its invocation, and return the resulting calls."""
+        """Pair each completion in `ops` with its invocation, and return the resulting calls.
+
+        Each process must alternate between invocations and their completions. After an `info` completion it counts as
+        crashed, and must not invoke anything again. Raises IrregularError otherwise.
+        """
         calls = []
         open_invocations = self._open
         crashed_processes = self._crashed_processes

@@ -145,7 +145,8 @@ class CallTable:
     ) -> tuple[int, int, str | None]:
         """Count the calls that began and succeeded strictly between the two times.
 
-        Return the count, and the index and the node of the first such call.
+        Return the count, and the invocation's index and the node of the first such call. Without any, return
+        (0, -1, None).
 
         nodes:   count only calls at these nodes; None: at any node
         without: the functions to leave out
@@ -153,6 +154,7 @@ class CallTable:
         if isinstance(without, str):
             without = [without]
         without = without or ()
+        # A row's "kind" is an index into `self.kinds`, and so into this array.
         is_counted_kind = np.array(
             [
                 kind_outcome == "ok" and f not in without and (nodes is None or node in nodes)
