@@ -65,12 +65,15 @@ def agreed_log(history: History) -> AgreedLog:
         if known_entry is None:
             log.entries[index] = event
         elif (known_entry["term"], known_entry["digest"]) != (event["term"], event["digest"]):
+            # The later entry replaces the earlier one, whose outcomes no longer apply. Each index is reported once.
             log.entries[index] = event
             log.outcomes.pop(index, None)
             if index not in disputed:
                 disputed.add(index)
                 log.disagreements.append((known_entry, event))
         log.outcomes.setdefault(index, {}).setdefault(event["outcome"], event)
+
+    # The log can be replayed only up to its first gap.
     while log.end + 1 in log.entries:
         log.end += 1
     return log
@@ -136,6 +139,7 @@ class Replay:
         text = entry["command"]
         if entry["kind"] == "session":
             for client in _clients(text):
+                # A new session has run no command yet, so its last sequence number is -1. An existing one stays.
                 self._sessions.setdefault(client, -1)
                 self._idle.setdefault(client, 0)
         if entry["kind"] != "command":
@@ -144,6 +148,7 @@ class Replay:
             self._expire_sessions()
         parsed = _parse(text)
         if parsed is None:
+            # A tick, or another command that changes no list or register.
             return
 
         client, seq, want, expected = parsed
@@ -196,7 +201,10 @@ def _clients(text: str) -> Iterator[str]:
 
 
 def _parse(text: str) -> tuple[str, int, Want, str | None] | None:
-    """Parse an append, put or cas command from JSON text. Return None for any other command or for invalid text."""
+    """Parse an append, put or cas command from JSON text. Return None for any other command or for invalid text.
+
+    The result is (client, sequence number, (op, key, value), the value that a cas expects).
+    """
     try:
         command = json.loads(text)
         op = command["op"]

@@ -29,6 +29,7 @@ def at_most_once(history: History) -> Verdict:
     if not disagreements:
         anomalies = [*_wrong_outcomes(log, replay), *_wrong_answers(history, replay)]
 
+    # `copies` has the log indices of each command. All but the first are retries.
     duplicates = sum(len(indices) - 1 for indices in replay.copies.values())
     vacuous = []
     if not duplicates:
@@ -50,6 +51,7 @@ def _wrong_outcomes(log: AgreedLog, replay: Replay) -> list[Anomaly]:
         for outcome, event in log.outcomes[index].items():
             if outcome == command.outcome:
                 continue
+            # The index of the command's first copy in the log.
             first_index = replay.copies[command.client, command.seq][0]
             shown_events: tuple[dict[str, Any], ...] = (event,)
             command_name = f"command {command.seq} of {command.client} at index {index}"
@@ -58,6 +60,7 @@ def _wrong_outcomes(log: AgreedLog, replay: Replay) -> list[Anomaly]:
                 kind = "applied-twice"
                 objection = f"it is {command.outcome}: index {first_index} already holds the same command"
                 if first_index == index:
+                    # This is no retry, so the replay skipped it only because it arrived too late.
                     kind = "applied-stale"
                     objection = "a later command of the same session comes before it in the log"
                 shown_events = (log.entries[first_index], event)
@@ -77,12 +80,14 @@ def _wrong_answers(history: History, replay: Replay) -> list[Anomaly]:
     """
     anomalies = []
     for call in history.calls():
-        expected_command = want(call)
+        expected_command = want(call)  # the (op, key, value) that the log should have for it; None for a read
         effect_indices = replay.effects.get(expected_command, []) if expected_command is not None else []
         if len(effect_indices) > 1:
             message = f"{name_call(call)} took effect at log indices {', '.join(map(str, effect_indices))}"
             anomalies.append(Anomaly("applied-twice", message, (call.invoke.index,), (), call.invoke.time_ns))
 
+        # The witness is the log index in the response. If the log has another command there, the checker committed-log
+        # reports that.
         answered_index = call.completion.witness if call.completion is not None else None
         command = replay.commands.get(answered_index) if answered_index is not None else None
         if command is None or command.want != expected_command:

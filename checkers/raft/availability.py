@@ -92,11 +92,16 @@ class _Outages:
             yield start_ns, end_ns
 
     def _judge(self, fault: FaultWindow, silenced: Sequence[str], start_ns: int, end_ns: int) -> None:
-        """Check the length of each gap between acknowledged commands, including the last gap before `end_ns`."""
+        """Check the length of each gap between acknowledged commands, including the last gap before `end_ns`.
+
+        silenced:         the nodes that the fault paused or ended
+        start_ns, end_ns: a period in which this fault was the only one
+        """
         acknowledgements = map(_acknowledged_ns, self._invoked_between(start_ns, end_ns))
         acknowledged = sorted(at_ns for at_ns in acknowledgements if at_ns is not None and at_ns < end_ns)
 
-        # The first gap may include an election, unless the leader is known to have survived.
+        # The first gap may include an election, unless the leader is known to have survived. That is known only for a
+        # period that begins with the fault. (The injection began at `inject_ns`, and was complete at `injected_ns`.)
         leader = self._leader_at(fault.inject_ns)
         has_leader = start_ns == fault.injected_ns and leader is not None and leader not in silenced
         bound_ns = BOUND_NS if has_leader else LEADER_BOUND_NS
@@ -106,6 +111,7 @@ class _Outages:
         for at_ns in acknowledged:
             gap_ns = self._judge_gap(fault, silenced, since_ns, at_ns, bound_ns)
             if since_ns == start_ns:
+                # The first gap has a statistic of its own, since it may include an election.
                 self.slowest_ns = max(self.slowest_ns, gap_ns)
             else:
                 self.longest_gap_ns = max(self.longest_gap_ns, gap_ns)
@@ -137,6 +143,7 @@ class _Outages:
         ended_ns = min(until_ns, max(_completed_ns(call, until_ns) for call in commands))
         took_ns = ended_ns - began_ns
 
+        # `judge` takes into account how long the host itself stalled in that time.
         timeliness = judge(self._lag, began_ns, ended_ns, bound_ns)
         symptom = f"no command was acknowledged for {seconds(took_ns)}"
         during = f"during {fault.nemesis} of {listed(silenced)} (step {fault.step})"

@@ -52,9 +52,8 @@ def _check_commits(timeline: list[Event], nodes: list[str]) -> tuple[list[Anomal
     The key is the leader's term, because the leaders of all later terms must have the entry.
     """
     logs = {node: NodeLog() for node in nodes}
-    held_by: dict[
-        tuple[int, int], set[str]
-    ] = {}  # {(index, term): the nodes that have had this entry on disk}
+    # {(index, term): the nodes that have had this entry on disk}
+    held_by: dict[tuple[int, int], set[str]] = {}
     highest_commits: dict[int, _Commit] = {}
     anomalies: list[Anomaly] = []
     for event in timeline:
@@ -69,7 +68,8 @@ def _check_commits(timeline: list[Event], nodes: list[str]) -> tuple[list[Anomal
             term = event["term"]
             entry_term = logs[node].term(index)
             if entry_term is None:
-                # A majority of followers may have the entry on disk before the leader does.
+                # A majority of followers may have the entry on disk before the leader does. The entry is then a new
+                # one, so it has the leader's term.
                 entry_term = term
             if entry_term != term:
                 message = (
@@ -98,7 +98,9 @@ def _check_new_leaders(
 ) -> tuple[list[Anomaly], int]:
     """Find new leaders that lack an entry committed in an earlier term.
 
-    Return the anomalies and the number of elections.
+    highest_commits: {term: the highest entry that the leader of that term committed}
+
+    Return the anomalies, at most one for each election, and the number of elections.
     """
     logs: dict[str, NodeLog] = {}
     anomalies = []

@@ -87,12 +87,13 @@ class _LogComparison:
                 shown_events=(before, after),
             )
         self._judge_effects()
+
+        # `log.end` is the last index before the first gap in the known entries.
         unreachable_entries = len(self.log.entries) - self.log.end
         if unreachable_entries:
             self.unknown.append(
                 f"no node recorded log index {self.log.end + 1},"
-                f" so the {unreachable_entries} entries after it cannot be"
-                " replayed"
+                f" so the {unreachable_entries} entries after it cannot be replayed"
             )
 
     def _judge_effects(self) -> None:
@@ -111,6 +112,7 @@ class _LogComparison:
                     " cannot tell them apart"
                 )
 
+        # Only the keys that this history's calls use are judged. Commands on other keys are not expected in it.
         tested_keys = {str(call.invoke.value[0]) for call in self.calls}
         for command, indices in self.replay.effects.items():
             op, key, value = command
@@ -142,7 +144,9 @@ class _LogComparison:
                 self._judge_read(call)
             return
         if expected_command in self._ambiguous:
+            # Several calls have this command, which `_judge_effects` has reported as unknown.
             return
+        # The log indices at which the command took effect.
         effects = self.replay.effects.get(expected_command, [])
         if call.type == "ok":
             self._judge_acknowledged(call, expected_command, effects)
@@ -168,6 +172,8 @@ class _LogComparison:
                 )
             return
 
+        # The command had no effect. Either it is in the log at that index all the same, or the event logs are too
+        # incomplete to tell, or it was lost.
         command = self.replay.commands.get(index) if index is not None else None
         if command is not None and command.want == expected_command:
             self._judge_ineffective(call, command)
@@ -198,7 +204,12 @@ class _LogComparison:
         )
 
     def _judge_refused(self, call: Call, expected_command: Want, effects: list[int]) -> None:
-        """Check that a refused command had no effect, and that the log has it at the index in its answer, if any."""
+        """Check that a refused command had no effect, and that the log has it at the index in its answer, if any.
+
+        A refusal names a log index if the command was a cas that found another value.
+
+        effects: the log indices at which the command took effect in the replay
+        """
         index = _answered_index(call)
         if effects:
             self._add(
@@ -220,7 +231,9 @@ class _LogComparison:
                 call,
             )
         else:
-            self._place(call, self.replay.copies[command.client, command.seq][0])
+            # The refusal was decided by the command's first copy in the log. Later copies are retries.
+            first_index = self.replay.copies[command.client, command.seq][0]
+            self._place(call, first_index)
 
     def _judge_read(self, call: Call) -> None:
         """Check that a read returned what the replay gives at the log index in its answer."""
@@ -231,6 +244,8 @@ class _LogComparison:
             )
             return
         if index > self.log.end:
+            # The log cannot be replayed that far. That is an anomaly only if no event is missing, and no node applied
+            # the index.
             if self.gaps or index in self.log.entries:
                 self._add_beyond_event_logs(call)
             else:
@@ -249,6 +264,7 @@ class _LogComparison:
             if seen != expected:
                 self._add_wrong_list(call, index, expected, seen)
         else:
+            # The log stores the values of registers as text.
             expected_text = self.replay.register(key, index)
             if expected_text != (None if seen is None else str(seen)):
                 self._add(
@@ -277,6 +293,7 @@ class _LogComparison:
 
     def judge_order(self) -> None:
         """Report the calls that come in the log before a call that had completed when they started."""
+        # The `place` of a call is its log index. That of a read is the applied index from which it was answered.
         for earlier, later in out_of_order(self.placed):
             earlier_completion = _describe_completion(earlier)
             if later.is_command:

@@ -21,6 +21,7 @@ def single_leader(history: History) -> Verdict:
     """Check that each term has at most one leader, and that a majority voted for that leader."""
     anomalies: list[Anomaly] = []
     gaps = events.gaps(history)
+    # {term: {node: the evidence that it claimed to lead that term}}
     leaders = _leaders(history)
     for term, claims in sorted(leaders.items()):
         if len(claims) > 1:
@@ -55,6 +56,7 @@ def one_vote(history: History) -> Verdict:
             if candidate is None:
                 continue
             first_vote = first_votes.setdefault(event["term"], event)
+            # A later boot event may repeat a vote, so only the first in each term is counted.
             if first_vote is event:
                 votes += 1
             if _vote(first_vote) != candidate:
@@ -113,6 +115,8 @@ def _unelected(history: History, leaders: dict[int, dict[str, dict[str, Any]]]) 
     """Return an anomaly for each leader that did not get the votes of a majority.
 
     Nodes log a vote before they send it, so the event logs contain every vote that a leader received.
+
+    leaders: {term: {node: the event or Status response in which it claimed to lead that term}}
     """
     voters = events.nodes(history)
     votes_for: dict[tuple[int, str], set[str]] = {}

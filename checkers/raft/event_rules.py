@@ -54,7 +54,8 @@ class EventRules:
 
     The watchdog adds what no event log shows: the disks in `nodes`, and the messages of elections.
 
-    term_at, terms: as for the watchdog
+    term_at: (node, index) -> the term of that entry in the node's in-memory log, or None if there is no such entry
+    terms: node -> the terms of all entries of its log, from index 1 on, with None for compacted entries
     report: takes the kind, the message, the time and the node of a violation
     on_commit: is called whenever a node's commit index grows
     """
@@ -69,6 +70,7 @@ class EventRules:
     ) -> None:
         self._report = report
         self._on_commit = on_commit
+        # The reference state machine, after all entries that any node has applied.
         self.state = State()
         # (kind, command) of each entry of `state`.
         self.commands: list[tuple[str, str]] = []
@@ -76,7 +78,7 @@ class EventRules:
         self.quorum = len(nodes) // 2 + 1
         self._term_at = term_at
         self._terms = terms
-        self.leaders: dict[int, str] = {}
+        self.leaders: dict[int, str] = {}  # by term
         # {(term, candidate): the nodes that support its election}, and the candidates that asked for votes.
         self.supporters: dict[tuple[int, str], set[str]] = {}
         self.candidates: set[tuple[int, str]] = set()
@@ -116,14 +118,15 @@ class EventRules:
     def _check_recovered(self, node: str, time_ns: int, fields: dict[str, Any]) -> None:
         """Check that a restarted node recovered the log that was on its disk when it stopped."""
         observed = self.nodes[node]
-        base = fields["base_index"]
+        base = fields["base_index"]  # the last index in the node's snapshot
         last_index = fields["last_index"]
         last_term = fields["last_term"]
         # The records that it was writing may or may not have reached the disk.
         observed.before = observed.disk, _terms_after(observed.disk, self.ledger, observed.unsynced)
         possible_ends = [_last_entry(terms) for terms in observed.before]
 
-        # A leader's snapshot replaces a log that lacks the snapshot's last entry.
+        # A leader's snapshot replaces a log that lacks the snapshot's last entry, so such a log may be gone. The slice
+        # is empty if the log on the disk is too short.
         has_only_snapshot = base == last_index and base >= observed.snapshot_index
         is_replaced = has_only_snapshot and observed.disk[base - 1 : base] != [last_term]
         if (last_index, last_term) not in possible_ends and not is_replaced:
@@ -140,7 +143,8 @@ class EventRules:
         self._check_recovered(node, time_ns, fields)
         term = fields["term"]
         vote = fields["voted_for"]
-        # A candidate may crash when its disk holds the term, but before its event log does.
+        # A candidate may crash when its disk holds the term, but before its event log does. So this event may be the
+        # only sign that the term's election has begun.
         self.begun.add(term)
         if term < observed.promised:
             self._report(
@@ -238,7 +242,8 @@ class EventRules:
         commits = zip(self.ledger, self._committed_in, strict=True)
         for index, (entry_term, committed_in) in enumerate(commits, 1):
             # A term of None stands for an entry that is in the node's snapshot.
-            if committed_in < term and (index > len(terms) or terms[index - 1] not in (entry_term, None)):
+            lacks_entry = index > len(terms) or terms[index - 1] not in (entry_term, None)
+            if committed_in < term and lacks_entry:
                 held_entry = f"an entry of term {terms[index - 1]}" if index <= len(terms) else "no entry"
                 message = (
                     f"became leader of term {term} without entry {index} of term {entry_term}, which was"
@@ -249,20 +254,22 @@ class EventRules:
 
     def _append(self, node: str, time_ns: int, fields: dict[str, Any]) -> None:
         """Check that appended entries match those of other nodes, and that recovered ones were on the disk."""
+        # Whether the node read these entries from its disk after a restart.
         recovered = fields.get("recovered")
         observed = self.nodes[node]
         for index, term, _, digest in fields["entries"]:
             if recovered:
                 observed.hold(term)
+                # `before` has the two logs that the disk may have held. The slice is empty if a log is too short.
                 if all(terms[index - 1 : index] != [term] for terms in observed.before):
                     message = f"restarted with an entry {index} of term {term}, which its disk did not hold"
                     self._report("entries-lost", message, time_ns, node)
 
-            # If the log in memory has changed since, the entry before this one is unknown.
+            # Compare the entry, and the term before it, with the first sighting of the same index and term on any node.
+            # If the log in memory has changed since this event, the entry before this one is unknown.
             previous_term = self._term_at(node, index - 1) if self._term_at(node, index) == term else None
-            first_digest, first_previous_term = self._entries.setdefault(
-                (index, term), (digest, _UNKNOWN_TERM if previous_term is None else previous_term)
-            )
+            sighting = (digest, _UNKNOWN_TERM if previous_term is None else previous_term)
+            first_digest, first_previous_term = self._entries.setdefault((index, term), sighting)
             can_compare = previous_term is not None and first_previous_term > _UNKNOWN_TERM
             if first_digest != digest:
                 self._report(
@@ -312,8 +319,12 @@ class EventRules:
         observed.commit_index = index
 
     def _commit_one(self, node: str, time_ns: int, index: int, term: int) -> None:
-        """Check that an entry equals the one committed at its index before, or else that a majority has it on disk."""
+        """Check that an entry equals the one committed at its index before, or else that a majority has it on disk.
+
+        term: the node's current term, in which it commits the entry
+        """
         entry_term = self._term_at(node, index)
+        # `_terms` has None for a compacted entry. The slice is empty if the log does not reach the index.
         if entry_term is None and None in self._terms(node)[index - 1 : index]:
             return  # a snapshot has replaced the entry since
         if entry_term is None:
@@ -322,6 +333,7 @@ class EventRules:
             )
             return
 
+        # The ledger has the terms of all entries that any node has committed so far.
         if index <= len(self.ledger):
             if self.ledger[index - 1] != entry_term:
                 message = (
@@ -356,6 +368,7 @@ class EventRules:
         result = (fields["term"], fields["digest"], fields["outcome"])
         first_result = self._applied.get(index)
         if first_result is None:
+            # This node is the first to apply the entry, so only the reference state machine can check it.
             self._applied[index] = result
             self._check_outcome(node, time_ns, fields)
         elif first_result != result:

@@ -115,21 +115,16 @@ def gaps(history: History) -> list[str]:
     If there is a gap, checkers must not answer yes. They must also not report an anomaly that a missing event could
     explain.
     """
+    # The run recorded {node: how often it was started}, and {node: the number of events in the log of each boot}.
     starts = history.facts.get("starts")
     event_counts = history.facts.get("events")
     if starts is None:
         return [
-            (
-                "the run did not record how often each node was started, so a missing event log would go"
-                " unnoticed"
-            )
+            "the run did not record how often each node was started, so a missing event log would go unnoticed"
         ]
     if event_counts is None:
         return [
-            (
-                "the run did not record how many events each node wrote, so missing last events would go"
-                " unnoticed"
-            )
+            "the run did not record how many events each node wrote, so missing last events would go unnoticed"
         ]
 
     messages = []
@@ -155,6 +150,9 @@ def _name(node: str, boot: int) -> str:
 def _gaps_in_boot(name: str, number: int, boot: list[Event], length: int) -> Iterator[str]:
     """Yield a message for each part that is missing from the event log of one boot.
 
+    name:   how the messages refer to this event log
+    number: which boot of the node it should be, counted from 1
+    boot:   its events
     length: the number of events that the log had when it was collected
     """
     if not boot:
@@ -177,6 +175,7 @@ def _unwritten(history: History) -> Iterator[str]:
 
     A node reports only what it has already written to its event log, so some events must have been lost.
     """
+    # Both dicts map (node, the number of a boot) to the highest applied index.
     written = {
         (node, number): _last_applied(boot)
         for node in nodes(history)

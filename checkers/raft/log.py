@@ -27,6 +27,7 @@ def log_matching(history: History) -> Verdict:
         for boot in history.events.get(node, ()):
             logs.take_boot(node, boot)
     if not logs.anomalies:
+        # The replay needs one agreed log, so it is skipped if the nodes' logs already differ.
         logs.check_states()
     return conclude(
         NAME,
@@ -64,6 +65,7 @@ class _Logs:
         commit_index = applied_index = 0
         for event in boot:
             kind = event["event"]
+            # A truncation is checked before it is applied to `log`, while the deleted entries are still known.
             if kind == "truncate" and self.complete:
                 self._check_truncate(log, applied_terms, event)
             log.take(event)
@@ -76,7 +78,7 @@ class _Logs:
                     applied_index = event["index"]
             elif kind == "append":
                 for index, term, _, digest in event["entries"]:
-                    # A missing event may have put another entry there.
+                    # A missing event may have put another entry before this one, so its term then counts as unknown.
                     previous_term = log.term(index - 1) if self.complete else None
                     self._take_entry(index, term, digest, previous_term, event)
             elif kind == "commit":
@@ -112,18 +114,21 @@ class _Logs:
     def _take_entry(
         self, index: int, term: int, digest: str, previous_term: int | None, event: Event
     ) -> None:
-        """Check that an entry, and the term before it, are the same in each log that has its index and term."""
+        """Check that an entry, and the term before it, are the same in each log that has its index and term.
+
+        previous_term: the term of the entry before it in this node's log, or None if that is unknown
+        """
         known_digest, known_previous_term, first = self.entries.setdefault(
             (index, term), (digest, previous_term, event)
         )
         if known_digest != digest:
             message = (
                 f"{name_event(first)} and {name_event(event)} have different entries with index {index} and term"
-                f" {term}; a leader creates one entry"
-                " per index"
+                f" {term}; a leader creates one entry per index"
             )
             self._add("log-mismatch", message, first, event)
         elif known_previous_term is None:
+            # Keep this sighting instead of the first, since it may know the previous term.
             self.entries[index, term] = (digest, previous_term, event)
         elif previous_term is not None and known_previous_term != previous_term:
             message = (
@@ -147,6 +152,7 @@ class _Logs:
             )
             self._add("diverged-apply", message, first, event)
         else:
+            # The entry must also match those in the logs. An apply event does not show the term before it.
             self._take_entry(index, term, digest, None, event)
 
     def _take_snapshot(self, event: Event, applied_index: int) -> None:

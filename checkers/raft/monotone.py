@@ -68,6 +68,7 @@ class _PersistentState:
     def _take_boot(self, event: Event) -> None:
         """Check that a node restarts with its term, its vote and its durable entries."""
         self._take_term(event)
+        # Within the same term, a node that had voted must come back with the same vote.
         if event["term"] == self._term and self._voted_for not in (None, event["voted_for"]):
             vote = f"its vote for {event['voted_for']}" if event["voted_for"] else "no vote"
             message = (
@@ -76,23 +77,22 @@ class _PersistentState:
             )
             self._add("vote-lost", message, event)
         self._voted_for = event["voted_for"]
-        self._last_commit = None
+        self._last_commit = None  # the commit index is not persistent, so it may start lower after a boot
 
         last_index = event["last_index"]
-        lost = self._log.last_index - event["last_index"]
+        lost_count = self._log.last_index - event["last_index"]
         # Entries are lost only if the new log is a prefix of the old one. A log that ends in another entry may have
         # been truncated and overwritten just before the kill, before the event was written.
         # If events are missing, one of them may be a truncation.
-        if self._complete and lost > 0 and self._log.term(last_index) == event["last_term"]:
+        if self._complete and lost_count > 0 and self._log.term(last_index) == event["last_term"]:
             message = (
                 f"{name_event(event)} restarted with a log up to index {last_index}, but entries up to index"
-                f" {self._log.last_index} had been durable; {lost} are lost"
+                f" {self._log.last_index} had been durable; {lost_count} are lost"
             )
             self._add("log-lost", message, event)
 
     def _take_term(self, event: Event) -> None:
-        """Check the term of a boot, term, vote or role event. Nodes write these events once the term is
-        durable."""
+        """Check the term of a boot, term, vote or role event. Nodes write these events once the term is durable."""
         term = event["term"]
         if term < self._term:
             how = "restarted in" if event["event"] == "boot" else "went to"
@@ -102,6 +102,7 @@ class _PersistentState:
             else:
                 self._add("term-fell", message, event)
         if term != self._term:
+            # A vote holds for one term only.
             self._term = term
             self._voted_for = None
         if event["event"] == "vote" and term == self._term:
@@ -112,7 +113,8 @@ class _PersistentState:
         """Check that neither the index nor the term of a node's commits falls within one boot."""
         previous = self._last_commit
         if previous is not None and previous["boot"] != event["boot"]:
-            previous = None  # the event of the boot is missing
+            # The node has restarted, though the boot event is missing. Commits of two boots are not comparable.
+            previous = None
         if previous is not None and event["index"] < previous["index"]:
             message = (
                 f"{name_event(event)} lowered its commit index from {previous['index']} to {event['index']}"

@@ -24,12 +24,14 @@ class NodeLog:
         if kind == "append":
             for index, term, _, digest in event["entries"]:
                 if index <= self.last_index:
+                    # An entry that overwrites another also removes all entries after it.
                     self._cut(index)
                 self.entries[index] = (term, digest)
                 self.last_index = index
         elif kind == "truncate":
             self._cut(event["from_index"])
         elif kind == "snapshot" and event["restored"] and self.term(event["index"]) != event["term"]:
+            # A restored snapshot replaces the whole log, unless the log has the snapshot's last entry (Raft, §7).
             self.base_index = event["index"]
             self.base_term = event["term"]
             self.entries = {}

@@ -26,8 +26,10 @@ def out_of_order(placed: Iterable[Placed]) -> Iterator[tuple[Placed, Placed]]:
     `later` was invoked after `earlier` had completed, but does not come after it in the log. If several calls qualify
     as `earlier`, the one with the highest log position is reported.
     """
+    # `order` gives an operation's sort key in real time.
     by_invocation = sorted(placed, key=lambda candidate: order(candidate.call.invoke))
-    # At an info the client stopped waiting; the operation may still take effect later.
+    # A call that ended with `info` may still take effect later, so it never counts as completed. All calls in `ended`
+    # have a completion; the `or` only tells the type checker so.
     ended = [candidate for candidate in by_invocation if candidate.call.type in ("ok", "fail")]
     by_completion = sorted(
         ended, key=lambda candidate: order(candidate.call.completion or candidate.call.invoke)

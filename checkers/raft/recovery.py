@@ -83,14 +83,19 @@ def conclude_delays(
     """Combine the findings about delays into a verdict.
 
     The verdict is unknown if events are missing, since one of them may prove that the limit was met. It is also unknown
-    if a fault never healed, since that fault may have caused the delay.
+    if a fault never healed, since that fault may have caused the delay. In both cases, no anomaly is reported.
+
+    judged:  the checks whose findings are combined
+    vacuous: the reasons, if any, why the run could not have shown a delay
     """
-    doubts = [*events.gaps(history), *still_harmed(history)]
-    unknown = [*doubts, *(reason for delays in judged for reason in delays.unknown)]
+    reasons_to_withhold = [*events.gaps(history), *still_harmed(history)]
+    unknown = [*reasons_to_withhold, *(reason for delays in judged for reason in delays.unknown)]
     return conclude(
         checker,
         summary,
-        anomalies=[] if doubts else [anomaly for delays in judged for anomaly in delays.anomalies],
+        anomalies=[]
+        if reasons_to_withhold
+        else [anomaly for delays in judged for anomaly in delays.anomalies],
         unknown=unknown,
         vacuous=vacuous,
         evidence={"host_too_slow": only_too_slow(unknown), **evidence},
@@ -134,6 +139,7 @@ class _Leaders:
     def _moments(self) -> list[_Moment]:
         """Return the start, the kills that leave a majority running, and the heals, in order of time."""
         start = _Moment(_started_ns(self._history), "the start", None, is_mandatory=True)
+        # A kill is a fault that can remove the leader and that ends with a restart.
         kills = [
             _Moment(
                 fault.injected_ns,
@@ -144,6 +150,7 @@ class _Leaders:
             if fault.does.deposes and fault.does.restarts and self._majority_survives(fault)
         ]
 
+        # The time limit is mandatory after the last heal, provided that every fault was healed.
         healed = [(fault.healed_ns, fault) for fault in self._faults if fault.healed_ns is not None]
         final_heal_ns = None
         if len(healed) == len(self._faults):
@@ -168,11 +175,13 @@ class _Leaders:
         recovered_ns = self._leader_evidence.after(moment.at_ns)
         next_fault_ns = None if moment.is_mandatory else self._next_fault_ns(moment)
         if next_fault_ns is not None and (recovered_ns is None or recovered_ns > next_fault_ns):
+            # Another fault began before a leader was seen. If the time limit had not expired yet, nothing can be said.
             if judge(self._history.lag, moment.at_ns, next_fault_ns, LEADER_BOUND_NS) is Met.IN_TIME:
                 self.overtaken += 1
                 return
             recovered_ns = None  # the bound had passed before the next fault came
 
+        # Without a leader, the wait lasted until the next fault, or else until the end of the run.
         until_ns = recovered_ns
         if until_ns is None:
             until_ns = self._end_ns if next_fault_ns is None else next_fault_ns
@@ -234,13 +243,14 @@ class _LeaderEvidence:
     """The times at which there was proof of a leader."""
 
     def __init__(self, history: History) -> None:
+        """Collect the times of the leaders' commits, and of the calls that a leader answered."""
         self._commits = sorted(
             event["time_ns"]
             for node in events.nodes(history)
             for event in events.stream(history, node)
             if event["event"] == "commit" and event["role"] == "leader"
         )
-        # An answer that names no log index came from a worker.
+        # The witness is the log index in an answer. An answer without one came from a worker, and proves no leader.
         answered = [
             call
             for call in history.calls()
@@ -276,6 +286,7 @@ class _Followers:
         self.followed = 0
         self.slowest_ns = 0
 
+        # A node may still be catching up when a period begins, so each period counts only from when all have done so.
         applied = self._applied_at()
         self._fault_free_periods = [
             (_caught_up_ns(applied, start), end) for start, end in _fault_free_periods(history)
@@ -296,6 +307,7 @@ class _Followers:
             role = ""
             for event in events.stream(self._history, node):
                 if event["event"] in ("boot", "role"):
+                    # A boot event has no role, since a node always starts as a follower.
                     role = event.get("role", "follower")
                 elif event["event"] == "apply" and event["kind"] == "command" and role == "leader":
                     first = first_applies.setdefault(event["index"], event)
@@ -319,7 +331,11 @@ class _Followers:
         return times_by_node
 
     def _judge(self, event: Event, node: str, applied: dict[int, int]) -> bool:
-        """Return whether the node applied the leader's entry in time."""
+        """Return whether the node applied the leader's entry in time. If it did not, record the finding.
+
+        event:   the event in which the leader applied the entry
+        applied: {index: when `node` first applied it}
+        """
         at_ns = event["time_ns"]
         applied_ns = applied.get(event["index"])
         until_ns = applied_ns if applied_ns is not None else self._end_ns
@@ -350,7 +366,7 @@ def _fault_free_periods(history: History) -> list[tuple[int, int]]:
     """Return the fault-free periods (start, end): before the first fault, and after recovery from the last fault."""
     phases = history.facts["phases"]
     faults = [fault for fault in history.faults() if strikes_nodes(fault, history)]
-    start = phases.get("load")
+    start = phases.get("load")  # when the clients began, if they did
     end = phases["end"]
     if not faults:
         return [(start, end)] if start is not None else []
@@ -359,6 +375,7 @@ def _fault_free_periods(history: History) -> list[tuple[int, int]]:
         periods.append((start, min(fault.inject_ns for fault in faults)))
     recovered = phases.get("recovered")
     if recovered is not None and all(fault.healed_ns is not None for fault in faults):
+        # Every fault has a `healed_ns` here; the `or 0` only tells the type checker so.
         periods.append((max(recovered, *(fault.healed_ns or 0 for fault in faults)), end))
     return periods
 

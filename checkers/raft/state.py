@@ -28,6 +28,7 @@ def long_life() -> Iterator[tuple[str, str]]:
     """
     client = "long-lived é"
     other = "short-lived"
+    # The third entry opens a session that exists already.
     for name in (client, other, client):
         yield "session", _line({"client": name})
     for address in ("a:1", "a:2"):
@@ -88,7 +89,11 @@ class State:
         self._answers: dict[tuple[str, int], dict[str, Any]] = {}
 
     def apply(self, index: int, kind: str, command: str) -> str:
-        """Apply the next entry. Return its outcome."""
+        """Apply the next entry, whose `command` is JSON text, and return its outcome.
+
+        The outcome is "applied", "duplicate", "stale", "no-session" or "malformed". It is "none" for an entry that is
+        not meant for the state machine.
+        """
         self.index = index
         if kind not in ("command", "session"):
             return "none"

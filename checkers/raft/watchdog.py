@@ -128,6 +128,7 @@ class Watchdog:
         self.on_violation: Callable[[], None] | None = None
         self.steps = 0
         self.commits = 0
+        # `self.object` is the method that objects, that is, reports a violation.
         self._events = EventRules(nodes, term_at, terms, self.object, self._count_commit)
         self._nodes = self._events.nodes
         self.state = self._events.state
@@ -137,7 +138,7 @@ class Watchdog:
         self._first_request_ns: int | None = None
         self._last_request_ns = 0
         self._waiting = 0
-        self._timeouts: Counter[int] = Counter()
+        self._timeouts: Counter[int] = Counter()  # how often each election timeout was drawn
 
     def note(self, node: str, time_ns: int, event: str, fields: dict[str, Any]) -> None:
         """Check one event that a node has written to its event log (docs/event-log.md)."""
@@ -149,7 +150,10 @@ class Watchdog:
         self._first_request_ns = None
 
     def durable(self, node: str, time_ns: int, records: Iterable[Any]) -> None:
-        """Track and check the log records that a node has just synced to its disk."""
+        """Track and check the log records that a node has just synced to its disk.
+
+        The records are the system's own objects, so their kinds are told apart by their attributes.
+        """
         observed = self._nodes[node]
         for record in records:
             entry = getattr(record, "entry", None)
@@ -165,6 +169,7 @@ class Watchdog:
                     )
                     self.object("log-cut-early", message, time_ns, node)
                 self._check_rewrite(node, time_ns, record)
+                # `disk` has the terms from index 1 on. Those in the snapshot are taken from the committed entries.
                 observed.disk = self._events.ledger[: record.base_index]
                 for kept_entry in record.entries:
                     observed.hold(kept_entry.term)
@@ -205,6 +210,8 @@ class Watchdog:
     def saved(self, node: str, time_ns: int, index: int, data: bytes) -> None:
         """Record and check a snapshot up to entry `index`, which has become durable on the node's disk."""
         observed = self._nodes[node]
+        # The reference state can only move forward, and only over entries that some node has applied. A snapshot
+        # outside that range is not compared.
         if self._snapshot_state.index <= index <= self.state.index:
             # Bring the reference state up to this snapshot's index, and compare the two.
             new_commands = self._events.commands[self._snapshot_state.index : index]
@@ -268,6 +275,7 @@ class Watchdog:
             lowest_term = observed.first_held.get(index)
             is_held = index <= observed.snapshot_index or (lowest_term is not None and lowest_term <= term)
         else:
+            # Index 0 acknowledges an empty log, for which nothing needs to be on the disk.
             is_held = index == 0 or observed.holds(index, entry_term)
         if not is_held:
             past_end = index > len(observed.disk)
@@ -307,8 +315,10 @@ class Watchdog:
         since_ns, now_ns: a period in which no fault was injected or healed
         healthy: the number of nodes that were up and connected in that period
         """
+        # `_first_request_ns` is None if no client has sent a request since the last commit or read.
         if healthy < self._events.quorum or self._first_request_ns is None:
             return
+        # If no client is waiting now, the cluster had no reason to commit after the last request.
         until_ns = now_ns if self._waiting else self._last_request_ns
         waited_ns = until_ns - max(since_ns, self._first_request_ns)
         if waited_ns > bound_ns:
@@ -341,6 +351,7 @@ class Watchdog:
         if logged_index < index:
             message = f"applied entries up to {index}, but its event log ends at {logged_index}"
             self.object("untold", message, time_ns, node)
+        # The reference state is known only for the highest applied index. Other nodes are compared with each other.
         difference = self.state.difference(data) if index == self.state.index else ""
         if difference:
             self.object(
@@ -365,6 +376,7 @@ class Watchdog:
             outcome, answer = apply(index, kind, command)
             expected = self.state.apply(index, kind, command)
             expected_answer = self.state.last_answer(command)
+            # Only a command that ran, now or earlier, has an answer to compare.
             has_answer = expected_answer and outcome in ("applied", "duplicate")
             if outcome != expected or (has_answer and answer != expected_answer):
                 message = (
@@ -418,7 +430,9 @@ class Watchdog:
     ) -> None:
         """Check the register and the list that a read returned against the reference state machine.
 
-        index: the last entry that was applied to the state from which the node answered
+        index: the last entry that was applied to the state from which the node answered. The reference state is known
+               only for the highest applied index, so a read from an earlier state is not compared
+        seen:  the register and the list that the read returned
         """
         if index > self.state.index:
             message = f"answered a read from the state after entry {index}, which no node has applied"

@@ -34,6 +34,8 @@ POLL_NS = NS_PER_S
 HANDOVER_NS = 3 * NS_PER_S
 # No worker misses three heartbeats in a shorter time, not even in the simulator.
 SILENCE_NS = 4 * NS_PER_S
+# After a worker was first reported offline, this many responses may still show it online.
+_TOLERATED_ONLINE_REPORTS = 2
 # During an outage with only these effects, a worker can still reach the next leader.
 _PROCESS_HARMS = frozenset({"processes", "unsynced"})
 
@@ -61,12 +63,16 @@ def workers(history: History) -> Verdict:
             if worker in names:
                 checks.judge_stop(fault, worker)
 
-    caused = [anomaly for worker in names for anomaly in checks.caused_by_leaders(worker)]
+    # A new leader can know the workers' states only if the nodes share how long each worker was silent. If they do not,
+    # a healthy worker that is reported offline is only a warning.
+    offline_after_election = [anomaly for worker in names for anomaly in checks.caused_by_leaders(worker)]
     warnings = []
     if _shares_silence(history):
-        checks.anomalies += caused
-    elif caused:
-        warnings.append(f"{caused[0].message}; this run's nodes did not share the workers' silence")
+        checks.anomalies += offline_after_election
+    elif offline_after_election:
+        warnings.append(
+            f"{offline_after_election[0].message}; this run's nodes did not share the workers' silence"
+        )
 
     end_ns = (history.facts.get("phases") or {}).get("end", states[-1]["time_ns"])
     if end_ns - states[-1]["time_ns"] > RECENT_NS:
@@ -75,6 +81,7 @@ def workers(history: History) -> Verdict:
         for worker in names:
             checks.judge_end(worker)
 
+    # A fault that outlasted its heal may have caused any of the anomalies, so it makes the verdict unknown instead.
     lasting_faults = still_harmed(history)
     unknown = [*lasting_faults, *checks.unknown]
     noticed = checks.stops - checks.unnoticed
@@ -135,6 +142,7 @@ class _WorkerChecks:
         # The times of the last answer before each change of leader, and of the first one after it.
         self._leader_changes: list[tuple[int, int]] = []
         for earlier, later in pairwise(self._states):
+            # The same node may have been elected again, so a new term counts as a change too.
             has_new_term = any(
                 earlier["time_ns"] < at_ns <= later["time_ns"] for at_ns in elected_ns.values()
             )
@@ -159,6 +167,8 @@ class _WorkerChecks:
         """Return whether the worker may have missed three heartbeats before `at_ns` for an external reason.
 
         Such reasons are a fault, an exit of the worker, and an overloaded host.
+
+        since_ns: the start of the period in which such a reason counts
         """
         history = self._history
         if lag_within(history.lag, since_ns, at_ns) >= SILENCE_NS:
@@ -167,6 +177,7 @@ class _WorkerChecks:
             return True
 
         for fault in history.faults():
+            # A fault that only stops other processes does not keep the worker from reaching the next leader.
             only_stops_processes = fault.does.outage and _PROCESS_HARMS.issuperset(fault.does.harms)
             may_silence_worker = worker in fault.nodes or not only_stops_processes
             began_early_enough = fault.inject_ns <= at_ns - SILENCE_NS
@@ -195,7 +206,8 @@ class _WorkerChecks:
             for position, report in enumerate(since_offline)
             if report.is_online and (not was_offline_at_once or report.time_ns > since_ns + BOUND_NS)
         ]
-        if online_positions and online_positions[-1] > 2:
+        # Position 0 is the first report of being offline.
+        if online_positions and online_positions[-1] > _TOLERATED_ONLINE_REPORTS:
             at_ns = since_offline[online_positions[0]].time_ns
             message = f"{worker} was reported offline and then online again, although it was still stopped"
             self.anomalies.append(Anomaly("online-while-stopped", message, time_ns=at_ns))
@@ -216,6 +228,7 @@ class _WorkerChecks:
             return
         self.stops += 1
         last_ns = self._states[-1]["time_ns"]
+        # The heal began at `heal_ns`, and was complete at `healed_ns`. Both are None if the fault was never healed.
         until_ns = last_ns if fault.heal_ns is None else min(last_ns, fault.heal_ns)
         took_ns = self._check_transition(
             worker, fault.injected_ns, until_ns, online=False, is_mandatory=fault.heal_ns is None
@@ -224,6 +237,7 @@ class _WorkerChecks:
         self._judge_staying_offline(worker, fault.injected_ns, until_ns)
 
         if fault.healed_ns is not None:
+            # The worker must be reported online again, unless its next fault comes first.
             later_fault_times = [
                 other.inject_ns
                 for other in self._history.faults()
@@ -251,6 +265,8 @@ class _WorkerChecks:
             for fault in self._history.faults()
             if name in fault.nodes and fault.healed_ns is not None
         ]
+        # The time counts from when the worker was first reported offline, or from its last heal if that is later. The
+        # list runs backwards in time, and the 0 is there because max() needs a second argument.
         since_ns = max(offline_states[-1]["time_ns"], *heal_times, 0)
         took = seconds(last["time_ns"] - since_ns)
         description = f"at the end {last['node']} reported {name} as {last['workers'].get(name, 'unknown')}"
@@ -263,7 +279,9 @@ class _WorkerChecks:
     def _check_transition(
         self, worker: str, since_ns: int, until_ns: int, *, online: bool, is_mandatory: bool
     ) -> int:
-        """Return how long it took until a leader reported the worker's expected state; 0 if that is unknown.
+        """Check that a leader reported the worker's expected state in time, and record the finding if none did.
+
+        Return how long it took. Return 0, which adds nothing to the statistics, if it was late or was never seen.
 
         online: whether the expected state is online or offline
         is_mandatory: whether the verdict is unknown if the responses end before they show the expected state
@@ -274,19 +292,28 @@ class _WorkerChecks:
         last_wrong_ns = since_ns
         for at_ns, is_online in self._reports(worker, since_ns, until_ns):
             if is_online is online:
-                if self._is_late(worker, since_ns, last_wrong_ns, online):
+                was_late = self._record_if_late(worker, since_ns, last_wrong_ns, online)
+                if was_late:
                     return 0
                 return at_ns - since_ns
             last_wrong_ns = at_ns
-        if not self._is_late(worker, since_ns, last_wrong_ns, online) and is_mandatory:
+
+        # No response showed the expected state.
+        was_late = self._record_if_late(worker, since_ns, last_wrong_ns, online)
+        if is_mandatory and not was_late:
             self.unknown.append(
                 f"the leader's answers end too early to show whether {worker} {_describe_transition(online)} in time"
             )
         return 0
 
-    def _is_late(self, worker: str, since_ns: int, last_wrong_ns: int, online: bool) -> bool:
-        """Return whether the old state was still reported after the time limit. If so, record the finding."""
-        # Without a leader, a stopped worker cannot be told from a healthy one.
+    def _record_if_late(self, worker: str, since_ns: int, last_wrong_ns: int, online: bool) -> bool:
+        """Record a finding if the old state was still reported after the time limit, and return whether it was.
+
+        since_ns:      when the worker stopped, or ran again
+        last_wrong_ns: the time of the last response that showed the old state
+        online:        whether the expected state is online
+        """
+        # Without a leader, a stopped worker cannot be told from a healthy one. So that time extends the limit.
         bound_ns = BOUND_NS + (0 if online else self._leaderless_ns(since_ns, last_wrong_ns))
         timeliness = judge(self._history.lag, since_ns, last_wrong_ns, bound_ns)
         if timeliness is Met.LATE:
