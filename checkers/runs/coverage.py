@@ -64,19 +64,24 @@ def coverage(history: History) -> Verdict:
     faults = list(history.faults())
     invoked = calls.functions()
     ok = calls.functions("ok")
-    proven = sum(fault.took_effect for fault in faults)
+    proven_count = sum(fault.took_effect for fault in faults)
+    # Faults are counted by their name in a plan, such as "kill:api".
     fault_counts = Counter(fault.word for fault in faults)
     conditions = _describe_conditions(history, faults)
 
     unverified_end = list(_unverified_end(history))
+    # If several workloads share the run, `workload_coverage` counts the operations of each instead.
     too_few = [] if workloads_of(history) else list(_too_few(invoked, ok, history))
-    # Slow connects may explain either of these. If there is neither, they get a warning of their own.
+    # Slow connects may explain an unverified end or too few operations, so the hint is added to the first such reason.
+    # If there is no such reason, the hint becomes a warning of its own below.
     slow_hint = slow_connects(history)
     for reasons in (unverified_end, too_few):
         if slow_hint and reasons:
             reasons[0] += f"; {slow_hint}"
 
     no_effect = [*_no_effect(history, faults), *unproven_pairs(history)]
+    # If no maintenance action in the background succeeded, they had no effect. If only some never did, that is only a
+    # warning.
     has_background_actions = background_actions(history) > 0
     if not has_background_actions:
         no_effect += untested_in_background(history)
@@ -88,7 +93,8 @@ def coverage(history: History) -> Verdict:
 
     vacuous = [*refuted(history), *unproven_upgrades(history, faults, calls), *too_few]
     warnings = []
-    may_skip_faults = proven and history.facts.get("back_to_back", {}).get("may_skip")
+    # A run of a hunt may skip some faults, provided that at least one fault was proven.
+    may_skip_faults = proven_count and history.facts.get("back_to_back", {}).get("may_skip")
     if may_skip_faults:
         warnings += no_effect
     else:
@@ -211,10 +217,16 @@ def _too_few(invoked: Counter[str], ok: Counter[str], history: History) -> Itera
 
 
 def _no_effect(history: History, faults: list[FaultWindow]) -> Iterator[str]:
-    """Yield a message for each planned nemesis that injected no fault, and for each fault that lacks proof."""
+    """Yield a message for each planned nemesis that injected no fault, and for each fault that lacks proof.
+
+    A fault's `word` is its name as a plan writes it, such as "kill:api".
+    """
     planned = history.facts.get("nemeses") or ()
+    # "none" injects no fault, and a swarm injects faults under other names, so neither of the two can be missing.
     accounted_for = {"none", SWARM, *(fault.word for fault in faults)}
     missing = [nemesis for nemesis in planned if nemesis not in accounted_for]
+
+    # If faults run back to back, each nemesis has its turn. The run may have ended before some of those turns.
     turns = history.facts.get("back_to_back", {})
     unreached = [nemesis for nemesis in missing if nemesis in turns.get("not_reached", ())]
     if unreached:
@@ -229,8 +241,9 @@ def _no_effect(history: History, faults: list[FaultWindow]) -> Iterator[str]:
             yield f"{SWARM} was planned, but none of its {len(faults)} faults shows proof that it took effect"
         return
 
-    # Nodes of a user's system may have nothing to say to each other just then, so one proven fault of a kind is
-    # enough. But where users' own commands prove faults, all of them must succeed.
+    # The nodes of a user's system may have no traffic during a fault, so one proven fault of each kind is enough there.
+    # The same holds for routine work that harms nothing. But where a user's own commands prove faults (user-defined
+    # faults, or a cluster that was already running), every fault must be proven.
     proven_kinds = {fault.word for fault in faults if fault.took_effect}
     proven_kinds -= set(history.facts.get("own_faults", ()))
     may_be_quiet = "system" in history.facts and history.facts.get("cluster") != "running"

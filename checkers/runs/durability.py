@@ -36,12 +36,16 @@ class Commits:
         self._expected: defaultdict[Any, dict[Any, tuple[bool, int]]] = defaultdict(dict)
 
     def note(self, index: int, micro_ops: Any, process: int, completion: int) -> None:
-        """Add a committed transaction. index, completion: the indexes of its invocation and of its completion"""
+        """Add a committed transaction, whose micro-operations have the form (f, key, value).
+
+        index, completion: the indices of its invocation and of its completion in the history
+        """
         for position, (f, key, value) in enumerate(micro_ops):
             if f == "append":
                 self._expected[key][value] = True, index
             elif f == "w":
-                # A write replaces the initial value, what a model orders before it, and what its transaction has seen.
+                # After a write, a final read must not show the values that it replaced: the initial one (None), those
+                # that a model orders before it, and those that its own transaction has read or written earlier.
                 ordered_before = self._ordered_before(key, index, process)
                 seen_values = [seen for _, other_key, seen in micro_ops[:position] if other_key == key]
                 for replaced in (None, *ordered_before, *seen_values):
@@ -49,9 +53,8 @@ class Commits:
                     self._written[key].pop(replaced, None)
                 if self._orders_by_time or self._orders_by_process:
                     self._written[key][value] = process, completion
-            elif (
-                f != "r"
-            ):  # an insert, delete or move of a row; a move goes from the row `key` to the row `value`
+            elif f != "r":
+                # An insert, delete or move of a row. A move goes from the row `key` to the row `value`.
                 row_exists = f == "insert"
                 self._expected[key][key] = row_exists, index
                 if f == "move":
@@ -75,8 +78,10 @@ class Commits:
     def missed_by(self, read: Any) -> dict[str, Any] | None:
         """Check the result of a final read, which has one micro-operation, against the committed transactions.
 
-        Return None if it shows them all. Otherwise return a dict with a "writer" that it misses, and "what" is wrong.
+        Return None if it shows them all. Otherwise return a dict such as {"writer": 12, "what": "lacks 3 in x"}, with
+        the index of a transaction that the read misses.
         """
+        # The target is a key, or the bounds [low, high] of a range of rows.
         ((_, target, result),) = read
         returned = set(result) if isinstance(result, list) else {result}
         is_range = isinstance(target, list)

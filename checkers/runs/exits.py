@@ -10,6 +10,7 @@ NAME = "exits"
 
 def exits(history: History) -> Verdict:
     """Check that no process ended unless the run stopped it."""
+    # The processes that ended unexpectedly; None if the run did not record them.
     ended = history.facts.get("exits")
     anomalies = []
     for process in ended or ():

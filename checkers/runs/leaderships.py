@@ -64,8 +64,10 @@ def observed(history: History) -> list[Leadership]:
         for node, term in poll.claims.items():
             # A node that has never led counts as one whose last claim is long ago.
             claimed_ns, claimed_term = last_claims.get(node, (poll.time_ns - QUIET_NS, None))
+            # A node gets a new term only after it has denied being the leader.
             is_recent = poll.time_ns - claimed_ns < QUIET_NS
             never_stepped_down = term == claimed_term
+            # In a sharded system there are several leaders, so a node leads for as long as it does not step down.
             still_leads = node in current_leaders or (never_stepped_down and sharded)
             if not still_leads:
                 next_polls = polls[position : position + POLLS]
@@ -105,18 +107,21 @@ def _takes_over(
 ) -> bool:
     """Return whether a node's claim to be leader, in the first of `polls`, counts as a change of leader.
 
+    leaders:            the nodes that count as leaders so far
+    polls:              the poll with the claim, and the few that follow it
     is_recent:          the node has been leader before, and its last claim was within QUIET_NS
     never_stepped_down: the node has been leader before, and has never denied being leader since
     """
     # For each poll: whether none of the previous leaders claims to lead, and whether this node denies that it leads.
     unopposed = [leaders.isdisjoint(poll.claims) for poll in polls]
     denied = [node in poll.denials for poll in polls]
-    if never_stepped_down:  # such as a deposed leader that has just been resumed
+    if never_stepped_down:
+        # This may be a deposed leader that has just been resumed, so its claim needs the strongest evidence.
         return all(unopposed) and not any(denied)
 
-    # These are the three cases in the module's docstring.
+    # These are the three cases in the module's docstring. `unopposed[-1]` matters if no further poll follows.
     outlasts_leaders = unopposed[-1] and all(unopposed[1:]) and not any(denied)
-    is_fresh_claim = not is_recent and not any(denied[:2])
+    is_fresh_claim = not is_recent and not any(denied[:2])  # in this poll and in the next
     return all(unopposed) or outlasts_leaders or is_fresh_claim
 
 

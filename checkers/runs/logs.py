@@ -25,6 +25,7 @@ def judge_logs(nodes: Mapping[str, Mapping[str, Any]]) -> Verdict:
     """
     searched_nodes = {node for node, log in nodes.items() if log["patterns"]}
     patterns = list(dict.fromkeys(pattern for log in nodes.values() for pattern in log["patterns"]))
+    # The summary counts the lines that were searched, or all lines if no node has patterns.
     counted_nodes = searched_nodes or nodes.keys()
     lines = sum(nodes[node]["lines"] for node in counted_nodes)
     if patterns:
@@ -40,10 +41,11 @@ def judge_logs(nodes: Mapping[str, Mapping[str, Any]]) -> Verdict:
     warnings = []
     readable_logs = {}
     for node, log in nodes.items():
-        if not log["unread"]:
+        why_unreadable = log["unread"]
+        if not why_unreadable:
             readable_logs[node] = log
             continue
-        message = f"the logs of {node} cannot be read: {log['unread']}"
+        message = f"the logs of {node} cannot be read: {why_unreadable}"
         if node in searched_nodes:
             unknown.append(message)
         else:

@@ -23,7 +23,7 @@ def members(history: History) -> Verdict:
     anomalies = []
     unknown = []
 
-    # Each item is a recorded disagreement, and the event after which it was seen.
+    # Each item is a recorded disagreement, and the words for the event after which it was seen.
     disagreements = []
     for fault in changes:
         if recorded := fault.evidence.get("disagreements"):
@@ -32,8 +32,10 @@ def members(history: History) -> Verdict:
                 (first, f"{first['node']} was {first['change']}, with no other fault in force")
             )
 
+    # The poll at the end of the run is judged only if nothing was found so far, and no fault outlasted its heal.
     final_poll = history.facts.get("last_members")
     if final_poll and not disagreements and not still_harmed(history):
+        # {node: the members that it lists}. A node that did not answer has None.
         views = {node: listed for node, listed in final_poll["members"].items() if listed is not None}
         if len(set(map(tuple, views.values()))) > 1:
             disagreements.append((final_poll | {"members": views}, "the last fault"))
@@ -47,6 +49,7 @@ def members(history: History) -> Verdict:
         )
         until_ns = disagreement["time_ns"]
         limit_ns = int(disagreement["for_s"] * NS_PER_S)
+        # If the host stalled for more than half of the time that the nodes had, they cannot be blamed.
         if lag_within(history.lag, until_ns - limit_ns, until_ns) > limit_ns / 2:
             unknown.append(f"{TOO_SLOW}: {message}")
         else:

@@ -47,7 +47,12 @@ def unproven_pairs(history: History) -> Iterator[str]:
 def _missing_proof(
     pair: Mapping[str, Any], first: FaultWindow, second: FaultWindow, recovery_ns: float
 ) -> str:
-    """Return why there is no proof that the two faults ran as the pair was planned, or "" if there is proof."""
+    """Return why there is no proof that the two faults ran as the pair was planned, or "" if there is proof.
+
+    pair:        the plan. "node" is the node to hit, if any. "on" is "same" if both faults must hit it; otherwise only
+                 the second must. "when" is "during" if the second must begin while the first is in force
+    recovery_ns: how long a node counts as recovering after a heal
+    """
     for half in (first, second):
         if not half.took_effect:
             return f"{half.word} (step {half.step}) had no effect: {half.summary}"

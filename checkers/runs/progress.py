@@ -35,6 +35,7 @@ def progress(history: History) -> Verdict:
     """Check that clients were served during and after faults, and that a leader that was hit was replaced."""
     from crosswind.checkers.online.stored import table_of  # with numpy
 
+    # Routine work that harms nothing, such as maintenance, does not count as a fault here.
     faults = [fault for fault in history.faults() if fault.took_effect and fault.does.harms]
     calls = table_of(history)
     leaderships = observed(history)
@@ -44,14 +45,17 @@ def progress(history: History) -> Verdict:
         served_faults = sum(_served_during(history, fault, calls) for fault in faults)
         summary += f" during {served_faults} of {count(len(faults), 'fault')}, and after the last"
     if has_leaders(history):
+        # A sharded system may have several first leaders, which are all seen at the same time.
         changes = [leadership for leadership in leaderships if leadership.time_ns > leaderships[0].time_ns]
         summary += f"; the leader changed {count(len(changes), 'time')}"
 
+    # A roll call asks each node after the faults. Without one, it is known only whether any operation succeeded.
     anomalies, unknown = _stuck(history) if "roll_call" in history.facts else _no_recovery(history)
 
     vacuous = [] if calls.functions("ok") else ["no operation succeeded"]
     vacuous += _no_takeover(history, faults)
     warnings: list[str] = []
+    # Without replicas, a fault of one node may stop all service, so that is only a warning.
     if _has_replicas(history):
         vacuous += _no_service(history, faults, calls)
     else:
@@ -80,6 +84,7 @@ def workload_progress(history: History) -> Verdict:
     from crosswind.checkers.online.stored import table_of  # with numpy
 
     faults = [fault for fault in history.faults() if fault.took_effect and fault.does.harms]
+    # A roll call asks each node after the faults. Without one, it is known only whether any operation succeeded.
     anomalies, unknown = _stuck(history) if "roll_call" in history.facts else _no_recovery(history)
     return conclude(
         NAME,
@@ -109,11 +114,13 @@ def _has_replicas(history: History) -> bool:
 def _stuck(history: History) -> tuple[list[Anomaly], list[str]]:
     """Check that the nodes served clients again after the faults.
 
-    Return a list of anomalies, and a list of reasons for an unknown verdict.
+    This uses the roll call, in which the harness asks each node until it answers as it did before the faults. Return a
+    list of anomalies, and a list of reasons for an unknown verdict.
     """
     roll_call = history.facts["roll_call"]
     phases = history.facts["phases"]
     faults = list(history.faults())
+    # A node need not serve again if a fault damaged its data, or if the fault's evidence says so.
     excused_nodes = {node for fault in faults if _damages(fault) for node in fault.nodes}
     excused_nodes |= {node for fault in faults for node in fault.evidence.get("excused", ())}
 
@@ -134,8 +141,10 @@ def _stuck(history: History) -> tuple[list[Anomaly], list[str]]:
         if fault_in_force:
             unknown.append(f"{message}; but a fault was still in force")
         elif last_attempt["may_follow"]:
+            # The node refused, as healthy followers did, but with another error. So it may be a healthy follower.
             unknown.append(f"{message}; followers had refused in other words")
         elif lag_within(history.lag, phases["recovered"], until_ns) > limit_ns / 2:
+            # The host stalled for more than half of the time that the node had.
             unknown.append(f"{TOO_SLOW}: {message}")
         else:
             ops = () if last_attempt["op"] is None else (last_attempt["op"],)
@@ -175,6 +184,7 @@ def _no_recovery(history: History) -> tuple[list[Anomaly], list[str]]:
     Return a list of anomalies, and a list of reasons for an unknown verdict.
     """
     phases = history.facts.get("phases") or {}
+    # "recovered" is missing if the run did not get that far. Only False means that no operation succeeded.
     if history.facts.get("recovered") is not False or "heal" not in phases or "end" not in phases:
         return [], []
     if still_harmed(history) or any(fault.healed_ns is None for fault in history.faults()):
@@ -202,8 +212,9 @@ def _no_takeover(history: History, faults: list[FaultWindow]) -> Iterator[str]:
         yield "no leader was ever seen"
         return
 
-    hits = []
+    hits = []  # the faults that should have deposed a leader, but after which no other node took over
     for fault in _minority_faults(history, faults):
+        # The leaders when the fault began: all that claimed to lead in a sharded system, and otherwise the latest.
         if history.facts.get("sharded"):
             leaders = _leaders_at(history, fault.inject_ns)
         else:
@@ -244,6 +255,7 @@ def _no_service(history: History, faults: list[FaultWindow], calls: CallTable) -
         if fault.heal_ns is None or fault.heal_ns - fault.injected_ns >= failover_ns
     ]
     if windows and not any(_served_during(history, fault, calls) for fault in windows):
+        # The advice depends on the kind of system. If connecting was slow, that is the likelier cause instead.
         remedy = "if a failover takes longer, raise failover_s"
         if not _has_replicas(history):
             remedy = "whether the healthy shards should have served is not checked"
@@ -268,11 +280,11 @@ def _minority_faults(history: History, faults: list[FaultWindow]) -> list[FaultW
     minority_faults = []
     for fault in faults:
         if fault.word in facts.get("own_faults", ()):
-            continue  # what a user-defined fault leaves possible is not known
+            continue  # it is unknown what a system can still do during a user-defined fault
         if fault.does.at_points:
-            continue  # it ends at once
+            continue  # a fault at a crash point is over as soon as it has been injected
         if cuts_clients(fault):
-            continue  # its peers still hear the node, so none of them must take over
+            continue  # the node's peers still hear it, so none of them has to take over
         hits_by_role = Counter(map(roles.get, _hit_during(fault, faults)))
         if all(2 * hits < role_sizes[role] for role, hits in hits_by_role.items()):
             minority_faults.append(fault)

@@ -83,14 +83,17 @@ def with_refused_cas(verdict: Verdict, history: History) -> Verdict:
     """
     from crosswind.checkers.online.stored import streamed, table_of  # with numpy
 
+    # Only a run of a user-defined system has the key "system".
     if verdict.valid is not Validity.YES or "system" not in history.facts:
         return verdict
+    # The table tells cheaply whether any cas failed, which saves reading the whole history if none did.
     if not table_of(history).functions("fail")["cas"]:
         return verdict
     refusals = list(_refusals(streamed(history)))
     if not refusals:
         return verdict
 
+    # `history` may be the part of one workload. The calls of other workloads can cause conflicts too.
     workload_calls = table_of(history)
     all_calls = table_of(whole_of(history))
     unexplained = [
@@ -112,7 +115,7 @@ def with_refused_cas(verdict: Verdict, history: History) -> Verdict:
 def _refusals(ops: Iterable[Op]) -> Iterator[_Refusal]:
     """Yield each cas that returned False although the register held the expected value for its whole duration."""
     registers: defaultdict[str, _Register] = defaultdict(_Register)
-    invoked: dict[object, Op] = {}
+    invoked: dict[object, Op] = {}  # {process: its open invocation}
     # An operation's value is (key, value). That of a cas is (key, (expected value, new value)).
     for op in ops:
         if op.f not in ("read", "write", "cas", "delete"):
@@ -120,6 +123,7 @@ def _refusals(ops: Iterable[Op]) -> Iterator[_Refusal]:
         if op.type == "invoke":
             invoked[op.process] = op
             if op.f == "delete":
+                # Until a delete is acknowledged, it may take effect at any time.
                 registers[op.value[0]].deletes[op.index] = math.inf
             continue
 
@@ -132,12 +136,15 @@ def _refusals(ops: Iterable[Op]) -> Iterator[_Refusal]:
         elif op.type == "info" and op.f != "read":
             register.unknown_write_ns = op.time_ns
         elif op.f == "cas" and op.error == NOT_REPLACED and call.invoke.value[1][0] == register.value:
+            # A cas was refused although it expected the register's known value. That counts only if the value was known
+            # before the cas began. `_record_success` yields the refusal once the value has been seen again.
             before = register.shown_by
             was_shown_before = before is None or (
                 before.completion and before.completion.time_ns < call.invoke.time_ns
             )
             if was_shown_before:
-                register.refusals.append(_Refusal(call, op, before, register.unknown_write_ns is not None))
+                may_be_locked = register.unknown_write_ns is not None
+                register.refusals.append(_Refusal(call, op, before, may_be_locked))
 
 
 def _record_success(register: _Register, call: Call, completion: Op) -> Iterator[_Refusal]:
@@ -156,9 +163,11 @@ def _record_success(register: _Register, call: Call, completion: Op) -> Iterator
         for refusal in register.refusals:
             if refusal.completion.time_ns >= began_ns:
                 continue  # this operation did not start after the refusal
+            # Nil may have been overwritten and then restored by a delete, so seeing it again proves nothing.
             may_be_restored = old_value is None and register.may_be_deleted_since(refusal.before)
             if not may_be_restored:
                 yield refusal._replace(after=call)
+        # Keep only the refusals that still wait for a later operation.
         register.refusals = [
             refusal for refusal in register.refusals if refusal.completion.time_ns >= began_ns
         ]
@@ -171,6 +180,7 @@ def _record_success(register: _Register, call: Call, completion: Op) -> Iterator
     ):
         register.unknown_write_ns = None
 
+    # A delete starts afresh even if the value was nil already, since other writes may have come in between.
     if new_value != register.value or completion.f == "delete":
         register.value = new_value
         register.shown_by = call
@@ -188,9 +198,11 @@ def _is_undisturbed(
     """
     since_ns = refusal.cas.invoke.time_ns
     until_ns = refusal.completion.time_ns
+    # The cas itself is one of the calls in flight.
     if refusal.may_be_locked or all_calls.count_in_flight(since_ns, until_ns) > 1:
         return False
 
+    # The ends of the faults that had begun by then. A fault that was never healed has None, and so lasts for ever.
     spans = [(fault.inject_ns, fault.healed_ns) for fault in history.faults()] + background_spans(history)
     fault_ends = [end_ns or math.inf for start_ns, end_ns in spans if start_ns <= until_ns]
     if not fault_ends:

@@ -19,12 +19,14 @@ def refuted(history: History) -> Iterator[str]:
     if "system" not in history.facts:
         return
     faults = list(history.faults())
+    # A bypass is traffic between nodes that avoided the links which the harness controls. It refutes faults of links.
     link_nemesis = next((fault.nemesis for fault in faults if "links" in fault.does.harms), None)
     if link_nemesis:
         for bypass in history.facts.get("bypasses", ()):
             yield f"{link_nemesis} is not proven: {bypass}"
     yield from _only_at_clients(faults)
 
+    # A span is a period in which a fault should have silenced some nodes. Older runs did not store their spans.
     proven_by_step = {fault.step: fault for fault in faults if fault.took_effect}
     for span in history.facts.get("silences", _released_spans(faults)):
         fault = proven_by_step.get(span["step"])
@@ -36,15 +38,20 @@ def refuted(history: History) -> Iterator[str]:
 
 
 def unconfirmed(history: History, faults: Sequence[FaultWindow]) -> Iterator[str]:
-    """Yield a warning for each kind of fault whose effect cannot be cross-checked against the clients' operations."""
+    """Yield a warning for each kind of fault whose effect cannot be cross-checked against the clients' operations.
+
+    The cross-check needs "silences": the spans of time in which a fault should have kept some nodes from answering.
+    """
     facts = history.facts
-    if "system" not in facts or "silences" not in facts:  # earlier releases have stored no spans
+    # Only runs of user-defined systems are checked, and earlier releases stored no spans.
+    if "system" not in facts or "silences" not in facts:
         return
 
     kinds_by_step = {fault.step: fault.word for fault in faults if fault.took_effect}
     silencing_kinds = {
         kinds_by_step[span["step"]] for span in facts["silences"] if span["step"] in kinds_by_step
     }
+    # A user-defined fault that does not declare its effects has no span either.
     undeclared_kinds = {fault.word for fault in faults if fault.took_effect and "unknown" in fault.does.harms}
     for kind in sorted(undeclared_kinds.intersection(facts.get("own_faults", ())) - silencing_kinds):
         yield (
@@ -52,6 +59,7 @@ def unconfirmed(history: History, faults: Sequence[FaultWindow]) -> Iterator[str
             " silences a node, so that the operations can confirm that"
         )
 
+    # A span can be checked only if clients stay with their own node, or if it covers all nodes.
     silenced_all = any(set(span["nodes"]) >= set(facts["nodes"]) for span in facts["silences"])
     if silencing_kinds and not silenced_all and not facts.get("clients_stay"):
         yield (
@@ -100,6 +108,7 @@ def _silent_until_ns(span: Mapping[str, Any], faults: Sequence[FaultWindow]) -> 
         and set(other.nodes) & set(span["nodes"])
         and other.does.restarts
         and other.does.harms
+        # Maintenance actions are the faults without `harms`. A span without an end lasts for ever.
     ]
     return float(min([span.get("until_ns") or math.inf, *restarts_ns]))
 
@@ -118,9 +127,11 @@ def _served_meanwhile(
     nodes = None  # all of them
     hit_all_nodes = set(span["nodes"]) >= set(history.facts["nodes"])
     if not hit_all_nodes:
+        # The empty tuple matches no node, so that nothing is counted if clients may have turned to other nodes.
         nodes = span["nodes"] if history.facts.get("clients_stay") else ()
         hint = "; a client that turns to another node must keep that node in self.node"
 
+    # A client answers the "local" functions by itself, so their success shows nothing about the nodes.
     ignored_functions = list(history.facts.get("local", ()))
     if not history.facts.get("own_workload"):
         # A poll of the workload `watch` returns events that may have arrived before the fault.

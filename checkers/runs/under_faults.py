@@ -27,13 +27,13 @@ def under_faults(history: History, *, failed: bool = False) -> tuple[dict[str, A
     if not faults:
         return {}, []
 
-    # At each start and end of a fault, note whether any fault is active from then on.
-    changes = []
+    # Count the active faults over time. Each edge is (the start or end of a fault, whether any is active from then on).
+    count_changes = []
     for _, start_ns, end_ns in faults:
-        changes += [(start_ns, 1), (end_ns, -1)]
+        count_changes += [(start_ns, 1), (end_ns, -1)]
     active_faults = 0
     edges = []
-    for time_ns, change in sorted(changes):
+    for time_ns, change in sorted(count_changes):
         active_faults += change
         edges.append((time_ns, active_faults > 0))
 
@@ -92,6 +92,7 @@ def _faults(history: History) -> list[tuple[str, float, float]]:
         try:
             windows = [(fault.nemesis, *exposed(fault)) for fault in history.faults()]
         except HistoryError:
+            # The nemesis operations are malformed, so no fault is known.
             return []
     else:
         windows = [(fault["f"], fault["from_ns"], fault["until_ns"]) for fault in imported_faults]

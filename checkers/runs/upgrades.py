@@ -94,12 +94,14 @@ def failing_while_mixed(history: History, faults: Sequence[FaultWindow], calls: 
     mixed_spans = [
         (start, end) for start, end in fault_free if any(since <= start < until for since, until in mixed)
     ]
+    # The first part of each period is skipped, since the system is still recovering from the last fault then.
     mixed_calls = calls.kinds_within(mixed_spans, skip=RECOVERY)
     baselines = {
         "before the upgrade": [(start, end) for start, end in fault_free if start < first_mixed_ns],
         "with one version": [span for span in fault_free if span not in mixed_spans],
     }
 
+    # One warning is enough, so the first group of operations that collapsed is reported.
     for when, spans in baselines.items():
         for group, while_mixed, usual in _collapsed(mixed_calls, calls.kinds_within(spans)):
             warning = (
