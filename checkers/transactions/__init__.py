@@ -55,7 +55,7 @@ def transactions(
         raise HistoryError("lists start empty; only registers can have an initial value")
     names = split_names(consistency)
     for name in names:
-        model_of(name)
+        model_of(name)  # raises HistoryError for an unknown name, before any work is done
 
     columns = to_columns(history, kind, initial)
     limits = limits if limits is not None else Limits()
@@ -67,6 +67,7 @@ def transactions(
         outcome = judge_columns(columns, name, share)
         evidence = outcome.evidence | {"consistency": name}
         if outcome.found:
+            # "not" lists the weakest models that the anomalies rule out.
             evidence["not"] = ruled_out({anomaly.kind for anomaly in outcome.found})
         verdicts[name] = conclude(
             kind,
@@ -83,10 +84,12 @@ def transactions(
 def _together(verdicts: dict[str, Verdict]) -> Verdict:
     """Combine the verdicts for several consistency models. The result is vacuous only if all of them are vacuous."""
     meaningful_verdicts = [verdict for verdict in verdicts.values() if verdict.valid is not Validity.VACUOUS]
+    # The worst result counts. The verdicts that have it provide the summary, the anomalies and the evidence.
     valid = worst(meaningful_verdicts or verdicts.values())
     deciding = {name: verdict for name, verdict in verdicts.items() if verdict.valid is valid}
     first = next(iter(deciding.values()))
 
+    # An anomaly that breaks several models is reported once, with the names of all of them.
     broken_models: dict[Anomaly, list[str]] = defaultdict(list)
     for name, verdict in deciding.items():
         for anomaly in verdict.anomalies:

@@ -34,10 +34,10 @@ class Causes:
     """
 
     def __init__(self, facts: Facts, sessions: Iterable[Step]) -> None:
+        """Index the reads and writes. `sessions` has a step from each transaction to the next one of its process."""
         self._facts = facts
-        self._previous = {
-            step.target: step.source for step in sessions
-        }  # the previous transaction of the process
+        # {transaction: the previous transaction of its process}
+        self._previous = {step.target: step.source for step in sessions}
         self._reads: dict[int, list[Read]] = defaultdict(list)
         for reads in facts.reads.values():
             for read in reads:
@@ -73,6 +73,7 @@ class Causes:
             for read in self._reads.get(transaction, ()):
                 yield from self._overwritten(read, clock)
 
+            # A writer joins the chain of its process. After the process's last transaction, that chain becomes free.
             chain = None
             if transaction in self._previous:
                 chain = chain_after.pop(self._previous[transaction], None)
@@ -154,12 +155,14 @@ class Causes:
         """
         clock = self._clocks[writer]
         if chain is None:
+            # If the clock has seen all writers of a chain, then the chain's last writer precedes this one.
             reusable = (
                 other
                 for other, seen in clock.items()
                 if other in free_chains and seen == len(self._chains[other])
             )
-            chain = next(reusable, len(self._chains))
+            new_chain = len(self._chains)
+            chain = next(reusable, new_chain)
             free_chains.discard(chain)
         if chain == len(self._chains):
             self._chains.append([])

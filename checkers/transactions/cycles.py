@@ -25,6 +25,7 @@ def worst_cycles(graph: Graph, stuck: Collection[int]) -> list[Cycle]:
 
     Process and real-time dependencies are used only if the data dependencies alone form no cycle.
     """
+    # `time` is a bit mask of the ordering relations that a cycle may use besides those of its shape.
     for time in (0, PROCESS, PROCESS | REALTIME):
         cycles = []
         for shapes in _SHAPES:
@@ -42,20 +43,25 @@ def _shortest(graph: Graph, stuck: Collection[int], opening: int, others: int) -
     """Return the shortest cycle that starts with a dependency of type `opening` and continues with types `others`.
 
     If there are too many candidates, return the shortest cycle found within the budget. Return None if none is found.
+
+    stuck:           the nodes that a topological sort could not order
+    opening, others: bit masks of relations
     """
     allowed = opening | others
     candidates = _cycle_candidates(graph, stuck, allowed)
-    first_links = []
+    first_links = []  # (node, successor, step) for each link that may open the cycle
     for node in candidates:
         for successor, step in graph.out[node]:
             if step is not None and step.relation & opening and successor in candidates:
                 first_links.append((node, successor, step))
-    # Most steps lead forward in the history, but a cycle has one that leads back. So start with those that lead back.
+    # Most steps lead forward in the history, but a cycle has one that leads back. So start with those that lead back
+    # furthest. Nodes are numbered in order of invocation, so these have the lowest successor minus node.
     first_links.sort(key=lambda link: link[1] - link[0])
 
     visits = 0
 
     def links(node: int) -> Iterator[tuple[int, Step | None]]:
+        """Yield the links that the path may take from a node. A link without a step is no dependency, and is free."""
         nonlocal visits
         visits += 1
         for successor, step in graph.out[node]:
@@ -84,6 +90,7 @@ def _cycle_candidates(graph: Graph, stuck: Collection[int], allowed: int) -> set
     predecessors: dict[int, list[int]] = {node: [] for node in remaining}
     for node in remaining:
         for successor, step in graph.out[node]:
+            # A link without a step is no dependency, such as that from a transaction's start to its commit.
             if successor in remaining and (step is None or step.relation & allowed):
                 successors[node].append(successor)
                 predecessors[successor].append(node)
@@ -117,18 +124,25 @@ def _position_in_cycles(kind: str) -> int:
 
 
 def _kind(cycle: Cycle, rule: str) -> str:
-    """Return the name of a plain cycle's anomaly, without the suffix for process order or real time."""
+    """Return the name of a plain cycle's anomaly, without the suffix for process order or real time.
+
+    rule: the isolation level that is being checked, such as "serializable"
+    """
     relations = [step.relation for step in cycle.steps]
+    # A VIEW step means that a reader saw one write of a transaction, and missed another.
     if VIEW in relations:
         return "vanished-transaction" if rule == "monotonic-atomic-view" else "fractured-read"
     if RW not in relations:
         return "G1c" if WR in relations else "G0"
 
     of_one_key = len(relations) == 2 and cycle.steps[0].key == cycle.steps[1].key
+    # In a lost update, a transaction overwrites a write that it missed. Under cursor stability, that is the only kind
+    # of rw dependency that the search adds.
     if rule == "cursor-stability" or (of_one_key and set(relations) <= {RW, WW}):
-        return "lost-update"  # each wrote a key that it had read, or the later of the two did
+        return "lost-update"
     if relations.count(RW) == 1:
         return "G-single-item"
+    # The first relation is repeated at the end, because the last step of a cycle is next to the first.
     has_adjacent_rw = (RW, RW) in pairwise([*relations, relations[0]])
     return "G2-item" if has_adjacent_rw else "G-nonadjacent-item"
 

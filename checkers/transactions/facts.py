@@ -95,6 +95,7 @@ class _Observer:
         self.chosen = chosen
         self.facts = Facts(columns, model)
         self.allows_dirty_reads = not model.includes("read-committed")
+        # The columns, as lists. Transaction t has the micro-operations from first[t] up to first[t + 1].
         plain = columns.plain
         self.status = plain.status
         self.invoked = plain.invoked
@@ -161,7 +162,11 @@ class _Observer:
             self.report("non-repeatable-read", transaction, op, f"although it had read {before} before")
 
     def report_unwritten(self, transaction: int, op: int, version: int) -> None:
-        """Report a read of a value that no other transaction, committed or possibly committed, wrote."""
+        """Report a read of a value that no other transaction, committed or possibly committed, wrote.
+
+        Either nobody wrote it, or only the reader itself did so later, or its writers failed. The last of these is no
+        anomaly if the model allows dirty reads.
+        """
         value = self.value(version)
         key = self.key[op]
         writers = self.writers_of.get((key, version), [])
@@ -227,7 +232,7 @@ class _RegisterObserver(_Observer):
         """Find the writer of the version that a read returned, and record the read or report an anomaly."""
         all_writers = dict.fromkeys(self.writers_of.get((self.key[op], version), ()))
         writers = [writer for writer in all_writers if writer != transaction and self.status[writer] != FAIL]
-        # The newest write before the end of the read is the likeliest.
+        # Sort the likeliest writer first. That is the latest one among those invoked before the reader returned.
         writers.sort(
             key=lambda writer: (self.invoked[writer] > self.returned[transaction], -self.invoked[writer])
         )
@@ -241,6 +246,7 @@ class _RegisterObserver(_Observer):
             self.report_unwritten(transaction, op, version)
             return
 
+        # If values repeat, the caller tries the other candidates too, by passing them in `chosen`.
         if len(candidates) > 1:
             self.facts.unclear[op] = candidates
         writer = self.chosen.get(op, candidates[0])
@@ -273,11 +279,9 @@ class _ListObserver(_Observer):
                 if self.status[writer] in counted_statuses:
                     self.appender[version] = writer
                     break
-        self.hidden = (
-            {version for _, version in self.writers_of if version not in self.appender}
-            if self.allows_dirty_reads
-            else set()
-        )
+        self.hidden: set[int] = set()
+        if self.allows_dirty_reads:
+            self.hidden = {version for _, version in self.writers_of if version not in self.appender}
 
         self.longest: dict[int, tuple[int, list[int]]] = {}
         for transaction in acknowledged:
@@ -330,7 +334,12 @@ class _ListObserver(_Observer):
             self._read(transaction, op, from_others)
 
     def _check_elements(self, transaction: int, op: int, elements: list[int]) -> bool:
-        """Return whether the `elements` that a read returned are a possible state of the list. Report it if not."""
+        """Check the `elements` that a read returned, and report what is impossible about them.
+
+        Return False if an element was never appended or occurs twice, so that the read cannot be judged any further.
+        An order that contradicts other operations is reported too, but the result is then True.
+        """
+        # A list whose reads were all empty has no longest read, so this read stands in for it.
         longest_op, longest = self.longest.get(self.key[op], (op, elements))
         if elements != longest[: len(elements)]:
             other = self.columns.transaction_of(longest_op)
@@ -352,6 +361,7 @@ class _ListObserver(_Observer):
                     " which is which; give every append a value of its own"
                 )
         if self.facts.unknown:
+            # The remaining checks need unique elements.
             return True
 
         if len(set(elements)) < len(elements):
@@ -359,11 +369,13 @@ class _ListObserver(_Observer):
             return False
         self._check_appends(transaction, op, elements)
         if not self.allows_dirty_reads:
+            # A crashed transaction has committed if a read shows one of its elements.
             self.facts.committed.update(self.appender[version] for version in elements)
         return True
 
     def _check_appends(self, transaction: int, op: int, elements: list[int]) -> None:
         """Check that the elements which a read shows from each transaction are a prefix of its appends to the list."""
+        # For each writer: its appends to this list that the read has not shown yet, in order.
         remaining_appends: dict[int, Iterator[int]] = {}
         for version in elements:
             writer = self.appender[version]
@@ -374,6 +386,7 @@ class _ListObserver(_Observer):
                     if self._is_append_to(i, self.key[op])
                 )
             expected = next(remaining_appends[writer])
+            # The order of the reader's own appends is checked by `read_all`.
             if version != expected and writer != transaction:
                 text = (
                     f"although {named(self.columns, writer)} appended {self.value(expected)} before"
@@ -406,6 +419,7 @@ class _ListObserver(_Observer):
             self.record_read(transaction, op, INITIAL)
             return
 
+        # The read must not show what its own transaction appends only later. Reads have the version -1.
         key = self.key[op]
         later_versions = [
             self.version[i] for i in range(op + 1, self.first[transaction + 1]) if self.key[i] == key
@@ -415,6 +429,7 @@ class _ListObserver(_Observer):
         if future_appends:
             self.report_unwritten(transaction, op, future_appends[0])
         elif last_element in self.appender:
+            # The read saw the version that the writer of its last element left, unless that writer appended more.
             writer = self.appender[last_element]
             if self.last_written[key, writer] != last_element:
                 self.report_intermediate(transaction, op, last_element, writer)
@@ -439,6 +454,7 @@ def _is_subsequence(some: Sequence[int], elements: Sequence[int]) -> bool:
 
 def steps(facts: Facts) -> Iterator[Step]:
     """Yield the dependencies that the reads imply. They hold for every possible order of the remaining versions."""
+    # The writers of a list are in the order that reads show. Those that no read shows come after the last of them.
     for key, order in facts.orders.items():
         yield from (Step(earlier, later, WW, key) for earlier, later in pairwise(order))
         if order:
@@ -447,6 +463,8 @@ def steps(facts: Facts) -> Iterator[Step]:
                 for transaction in facts.unseen[key]
                 if transaction != order[-1]
             )
+
+    # Under weaker models, a read may miss a write, so rw dependencies do not have to hold.
     needs_rw = facts.model.includes("snapshot-isolation")
     for key, reads in facts.reads.items():
         yield from (
@@ -468,12 +486,16 @@ def _overwritten(facts: Facts, key: int, reads: Sequence[Read]) -> Iterator[Step
 
     for read in reads:
         if read.writer in next_writer:
+            # Reads of the list show which version came next.
             later_writers = [next_writer[read.writer]]
-        elif key in facts.unseen:  # the read saw the last known version of a list
+        elif key in facts.unseen:
+            # The read saw the last known version of a list, so all appends that no read shows came later.
             later_writers = facts.unseen[key][:_MAX_LATER_WRITERS]
         elif read.writer == INITIAL:
+            # Every write of a register comes after its initial value.
             later_writers = facts.writers[key][:_MAX_LATER_WRITERS]
         else:
+            # A transaction that read this version of a register and then wrote the key has written a later version.
             later_writers = updaters[read.writer][:_MAX_LATER_WRITERS]
         for writer in later_writers:
             if writer != read.transaction:

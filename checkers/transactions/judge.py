@@ -91,20 +91,23 @@ class _TransactionJudge:
 
     def run(self) -> None:
         """Try the fast check, then look for anomalies in single reads, and then search for an order."""
+        # If the history does not fit into memory, `_fits` records that as the reason for an unknown verdict.
         if self._is_decided_quickly() or not self._fits(_BYTES_PER_TRANSACTION):
             return
 
         facts = observe(self.columns, self.model)
         if facts.unknown:
-            # These two kinds hold whichever append a read saw.
+            # The reads of a list cannot be tied to single appends. These two kinds of anomaly hold all the same.
             self.outcome.found += [
                 anomaly for anomaly in facts.anomalies if anomaly.kind in ("garbage-read", "G1a")
             ]
+            # Without such an anomaly, a search for a serial order may still show that the history is valid.
             if self.outcome.found or not self._is_decided_serially(facts, []):
                 self.outcome.unknown.append(facts.unknown)
             return
 
-        # Only an intermediate read depends on which writer a read is assigned.
+        # A read is "unclear" if several transactions wrote its value. Only an intermediate read (G1b) depends on which
+        # of them it is assigned, so all other anomalies are certain.
         certain = [anomaly for anomaly in facts.anomalies if anomaly.kind != "G1b"]
         if certain:
             self.outcome.found += certain if facts.unclear else facts.anomalies
@@ -144,8 +147,9 @@ class _TransactionJudge:
                 facts = observe(self.columns, self.model, dict(zip(facts.unclear, writers, strict=True)))
             anomalies = self._judge(facts)
             if anomalies is None:
-                return
+                return  # the history is valid, or the search ran into a limit; `_judge` has recorded which
             if is_first:
+                # Before trying many more assignments, try a search that needs none.
                 if assignment_count > 1 and self._is_decided_serially(facts, anomalies):
                     return
                 first_anomalies = anomalies
@@ -153,6 +157,7 @@ class _TransactionJudge:
                 tries_all = False
                 break
 
+        # The history is invalid only if every assignment has failed. The anomalies of the likeliest are then reported.
         if tries_all:
             self.outcome.found += first_anomalies
         else:
@@ -181,7 +186,8 @@ class _TransactionJudge:
             return facts.anomalies
 
         if self.model.rule == "consistent-view":
-            # An order that satisfies snapshot isolation is faster to find, and usually there is one.
+            # An order that satisfies the stronger snapshot isolation is faster to find, and usually there is one.
+            # `run` returns [] if it has found an order, and None if its half of the time ran out.
             stronger = replace(facts, model=Model("snapshot-isolation"))
             search = OrderSearch(stronger, Limits.of(self.limits.left_s() / 2).left_s)
             if search.run() == []:
@@ -197,6 +203,7 @@ class _TransactionJudge:
             return None
 
         if not cycles and self.model.rule == "causal":
+            # Causal consistency adds dependencies, which can be computed only once the transactions are in order.
             causes = Causes(facts, search.sessions())
             order = [transaction for transaction, is_commit in search.order() if is_commit]
             try:
@@ -216,6 +223,7 @@ class _TransactionJudge:
                     tuple(
                         op_of(self.columns, transaction) for transaction in self._involved_transactions(cycle)
                     ),
+                    # A proof by cases has no single cycle to show.
                     cycle=() if cycle.cases else dependencies(self.columns, cycle.steps),
                 )
                 for cycle in cycles
@@ -229,7 +237,10 @@ class _TransactionJudge:
         anomalies: the anomalies that were found by assuming that each read saw its most likely writer, if there is one
         """
         columns = self.columns
+        # The search respects real time, so it needs the invocations. In a history without them, `invoked` is -1.
         lacks_real_time = min(columns.plain.invoked, default=0) < 0
+        # The order says nothing about which write each read saw. `verify` needs to know that for the models that are
+        # weaker than snapshot isolation, so it could not confirm the order for them.
         if not self.model.includes("snapshot-isolation") or lacks_real_time:
             return False
 
@@ -238,6 +249,9 @@ class _TransactionJudge:
         if decision.order is not None:
             self._conclude(facts, _starts_and_commits(decision.order))
             return True
+
+        # If no serial order respects real time, that refutes strict serializability, but no weaker model. The search
+        # has no anomaly of its own to show, so this is reported only if there are `anomalies`.
         if anomalies and decision.validity is Validity.NO and self.model == model_of("strict-serializable"):
             self.outcome.found += anomalies
             return True
@@ -310,11 +324,14 @@ class _TransactionJudge:
                     written_keys.add(plain.key[op])
                 elif plain.f[op] == READ and status == OK:
                     read_keys.add(plain.key[op])
+            # As soon as one key was both written and read, a wrong result was possible.
             if not read_keys.isdisjoint(written_keys):
                 return []
 
         if not read_keys:
             return ["no read was answered, so nothing could have looked wrong"]
+        # If the model also orders by time, then a transaction that returned before another was invoked is a constraint
+        # that could have been violated.
         if self.model.time and min(plain.returned) < max(plain.invoked):
-            return []  # some transaction returned before another was invoked
+            return []
         return ["no committed transaction wrote a key that was read, so no order could be wrong"]

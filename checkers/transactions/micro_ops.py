@@ -28,12 +28,12 @@ def to_columns(history: History, kind: Kind, initial: Any = None) -> Transaction
     or if a process runs two transactions at once. A history that has only completions is accepted, but its real-time
     order is then unknown.
     """
-    table = _ColumnBuilder(kind, initial)
+    builder = _ColumnBuilder(kind, initial)
     positions = {id(op): position for position, op in enumerate(history.ops)}
     for invoke, completion in _pairs(history):
-        table.add(invoke, completion, positions)
-    expect_keys(initial, table.key_names)
-    return table.columns(len(positions))
+        builder.add(invoke, completion, positions)
+    expect_keys(initial, builder.key_names)
+    return builder.columns(len(positions))
 
 
 def _pairs(history: History) -> Iterator[tuple[Op | None, Op | None]]:
@@ -80,9 +80,8 @@ class _ColumnBuilder:
         }
         self.process_names: list[Any] = []
         self._sessions: dict[object, int] = {}  # by process
-        self._interrupted: dict[
-            str, int
-        ] = {}  # the sessions that a new process may continue, by process name
+        # The sessions that a new process may continue, by process name.
+        self._interrupted: dict[str, int] = {}
 
         # The columns with an entry for each micro-operation, and their offsets.
         self.first = [0]
@@ -129,6 +128,8 @@ class _ColumnBuilder:
             self._expect_same_micro_ops(invoke, source)
         self.first.append(len(self.f))
 
+        # An `info` completion is no return, since the transaction may still take effect. The columns have -1 for a
+        # missing invocation or completion.
         has_returned = completion is not None and status != INFO
         timed_out = completion is not None and status == INFO
         self.rows["status"].append(status)
@@ -149,14 +150,12 @@ class _ColumnBuilder:
                 f" {len(requests)}, as op {invoke.index} asked for"
             )
         for number, (request, answer) in enumerate(zip(requests, answers, strict=True), 1):
-            compared = (
-                2 if answer[0] == "r" else 3
-            )  # of [f, key, value]; only the answer to a read has its value
+            # A micro-operation is [f, key, value]. The value of a read is only in the answer, so it is not compared.
+            compared = 2 if answer[0] == "r" else 3
             if request is answer:
                 continue
-            if not isinstance(request, list | tuple) or _atoms(request[:compared]) != _atoms(
-                answer[:compared]
-            ):
+            is_sequence = isinstance(request, list | tuple)
+            if not is_sequence or _atoms(request[:compared]) != _atoms(answer[:compared]):
                 raise HistoryError(
                     f"op {completion.index}: micro-operation {number} is {_shortened(answer)}; expected"
                     f" {_shortened(request)}, as op {invoke.index} asked for"
@@ -177,6 +176,7 @@ class _ColumnBuilder:
             self.version.append(self._register_version(key, value))
         elif f == "r":
             self.f.append(READ)
+            # The result of a read is known only if its transaction was acknowledged.
             self.version.append(self._read(op, key, value) if status == OK else -1)
         else:
             raise HistoryError(
@@ -207,7 +207,8 @@ class _ColumnBuilder:
         """
         longest_values, longest_versions = self.longest[key]
         common = min(len(longest_values), len(value))
-        # Other types than these may be equal although they are different values, such as 1 and True.
+        # The numbers can be reused only for ints and strings. Values of other types may compare as equal although they
+        # are different, such as 1 and True.
         if value[:common] != longest_values[:common] or not set(map(type, value)) <= {int, str}:
             self.elements.extend(self._version(key, element) for element in value)
             return
@@ -232,6 +233,7 @@ class _ColumnBuilder:
         return number
 
     def columns(self, events: int) -> TransactionColumns:
+        """Return the collected transactions as arrays. `events` is the number of operations in the history."""
         try:
             rows = {name: np.array(column, np.int64) for name, column in self.rows.items()}
         except OverflowError:

@@ -100,7 +100,7 @@ class Graph:
         predecessors_left = [len(predecessors) for predecessors in self.into]
         ready = [(hint[node], node) for node, count in enumerate(predecessors_left) if not count]
         heapq.heapify(ready)
-        self.place = [-1] * len(predecessors_left)
+        self.place = [-1] * len(predecessors_left)  # a node that cannot be sorted keeps the -1
         sorted_count = 0
         while ready:
             _, node = heapq.heappop(ready)
@@ -165,6 +165,7 @@ class Graph:
                 return self._steps(a, b, came_from)
             for successor, step in links(node):
                 new_distance = distance[node] if step is None else distance[node] + 1
+                # A node without a distance yet is entered only if it is within `most` steps.
                 if new_distance < distance.get(successor, most + 1):
                     distance[successor] = new_distance
                     came_from[successor] = (node, step)

@@ -40,7 +40,7 @@ def phantom(
     names = split_names(consistency)
     limits = limits or Limits()
     for name in names:
-        model_of(name)
+        model_of(name)  # raises HistoryError for an unknown name, before any work is done
 
     anomalies: dict[Anomaly, str] = {}  # {anomaly: the model that it violates}
     unknown: list[str] = []
@@ -51,23 +51,24 @@ def phantom(
         if any(group.within(*bounds) for _, _, bounds, _ in _reads(group)):
             tested_groups += 1
         if unknown or len(anomalies) >= ANOMALIES_NAMED:
-            continue  # the remaining groups are only counted
+            # A limit was reached, or there are as many anomalies as a verdict shows. Further groups are only counted.
+            continue
         for name in names:
             outcome = _GroupJudge(group, name, limits).run()
             anomalies |= dict.fromkeys(outcome.found, name)
             unknown += outcome.unknown
 
+    vacuous = [] if tested_groups else ["no committed transaction read a range into which a row was inserted"]
     return conclude(
         NAME,
         f"{count(transactions, 'transaction')} in {count(tested_groups, 'group')} of ranges,"
         f" each group {listed(names)}",
         anomalies=list(anomalies),
         unknown=unknown,
-        vacuous=[]
-        if tested_groups
-        else ["no committed transaction read a range into which a row was inserted"],
+        vacuous=vacuous,
         evidence={
             "transactions": transactions,
+            # The models that were violated, or all that were checked if none was.
             "consistency": listed(dict.fromkeys(anomalies.values()) or names),
         },
     )
@@ -106,7 +107,8 @@ class _GroupJudge:
         if anomaly:
             return Outcome([anomaly])
 
-        # Search depth-first for an explanation of each absent row. Each item of `pending` fixes some of them.
+        # An absent row has two explanations: the read came before its insert (False), or after its removal (True).
+        # Search depth-first for a valid choice. Each item of `pending` fixes some choices, and the rest are guessed.
         certain, guesses = self._absences()
         failure_to_report = None
         pending = [certain]
@@ -125,7 +127,8 @@ class _GroupJudge:
                 absence = _most_suspect(guesses.keys() - fixed.keys(), with_guesses.found[0])
                 pending += [fixed | {absence: guesses[absence]}, fixed | {absence: not guesses[absence]}]
             elif fixed is certain:
-                failure_to_report = without_guesses  # it rests on no guess
+                # The certain absences alone are invalid. That anomaly rests on no guess, so it is the better one.
+                failure_to_report = without_guesses
         assert failure_to_report is not None
         return Outcome([self._reworded(failure_to_report.found[0])])
 
@@ -156,14 +159,14 @@ class _GroupJudge:
         if self._allows_phantoms or not self._model.includes("read-atomic"):
             return
         group = self._group
-        was_present: dict[
-            tuple[int, int], bool
-        ] = {}  # {(transaction, row): whether its latest read returned the row}
+        # {(transaction, row): whether its latest read returned the row}
+        was_present: dict[tuple[int, int], bool] = {}
         for index, _, (low, high), rows in _reads(group):
             for row in group.within(low, high):
                 is_present = row in rows
                 has_changed = was_present.get((index, row), is_present) != is_present
                 was_present[index, row] = is_present
+                # A transaction may see its own changes, so only those of another transaction are a phantom.
                 writer = group.inserts.get(row) if is_present else group.removes.get(row)
                 if has_changed and writer and writer.invoke.index != index:
                     change = "has appeared" if is_present else "has gone"
@@ -183,19 +186,21 @@ class _GroupJudge:
         group = self._group
         certain = {}
         guesses = {}
-        returned: set[tuple[int, int]] = (
-            set()
-        )  # (transaction, a row that one of its reads so far has returned)
+        # The pairs (transaction, a row that one of its reads so far has returned).
+        returned: set[tuple[int, int]] = set()
         for index, position, bounds, rows in _reads(group):
             reader = group.calls[index]
             returned.update((index, row) for row in rows)
             snapshot_ns = self._snapshot_ns(reader, bounds, set(rows))
             for row in set(group.within(*bounds)).difference(rows):
+                # Where phantoms are allowed, a read may miss any row, except one that its transaction has inserted or
+                # has read before.
                 reader_knows_row = group.inserts[row] is reader or (index, row) in returned
                 if self._allows_phantoms and not reader_knows_row:
                     continue
                 remover = group.removes.get(row)
                 if remover is None or _end_ns(reader) < remover.invoke.time_ns:
+                    # No removal had begun, so the read came before the row's insert.
                     certain[index, position, row] = False
                 else:
                     # If the row's insert is in the snapshot, only its removal can explain that it is absent.
@@ -203,7 +208,10 @@ class _GroupJudge:
         return certain, guesses
 
     def _snapshot_ns(self, reader: Call, bounds: Sequence[int], rows: set[int]) -> float:
-        """Guess the time of the snapshot that a read saw. Each wrong guess about a stale read would cost a search."""
+        """Guess the time of the snapshot that a read saw, from its `bounds` and the `rows` that it returned.
+
+        A good guess saves time, because the caller needs another search for each absent row that it guesses wrong.
+        """
         inserts = self._group.inserts
         removes = self._group.removes
         possible_rows = self._group.within(*bounds)
@@ -215,7 +223,8 @@ class _GroupJudge:
         if snapshot_ns >= reader.invoke.time_ns:
             return reader.invoke.time_ns  # nothing shows that the read is stale
 
-        # If an absent row was removed only after the snapshot, the snapshot must be older than its insert too.
+        # If an absent row was removed only after the snapshot, the snapshot must be older than its insert too. The
+        # latest inserts come first, since each step back in time may affect the earlier rows.
         for row in sorted(possible_rows, key=lambda row: -_end_ns(inserts[row])):
             if row not in rows and row in removes and _end_ns(removes[row]) >= snapshot_ns:
                 snapshot_ns = min(snapshot_ns, _end_ns(inserts[row]))
@@ -242,6 +251,8 @@ class _GroupJudge:
             if f == "r" and call.type == "ok":
                 reads = []
                 for row in self._group.within(*target):
+                    # True if the row is absent because of its removal, and False if because it was not inserted yet.
+                    # None if the row was returned, or if its absence is to constrain nothing.
                     saw_removal = absences.get((call.invoke.index, position, row))
                     if saw_removal or row in (value or ()):
                         reads.append(["r", f"{_INSERT}{row}", _SEEN])
@@ -249,7 +260,8 @@ class _GroupJudge:
                             reads.append(["r", f"{_REMOVAL}{row}", _SEEN if saw_removal else _MISSED])
                     elif saw_removal is not None:
                         reads.append(["r", f"{_INSERT}{row}", _MISSED])
-                # The order of a scan is unknown. Missed writes first is the most lenient for a monotonic view.
+                # The order within a scan is unknown. The missed writes are put first, because a model with monotonic
+                # views objects only to a write that is missed after another was seen.
                 yield from sorted(reads, key=lambda read: read[-1] == _SEEN)
             if f in ("delete", "move"):
                 if call.type == "ok":  # it found the row
@@ -282,7 +294,10 @@ class _GroupJudge:
         return write if access == "wrote" else f"{outcome} that #{writer.invoke.index} {write}"
 
     def _reword_reason(self, step: Dependency) -> str:
-        """Explain a dependency by the range that was read and the row that was written."""
+        """Explain a dependency by the range that was read and the row that was written.
+
+        For example: "#4 read 1..9 and missed that #2 inserted row 3". Only rw and wr dependencies are reworded.
+        """
         # A relation has the form "rw insert of row 3".
         relation = step.relation.partition(" ")[0]
         if relation not in ("rw", "wr"):
@@ -302,6 +317,7 @@ class _GroupJudge:
             low, high = bounds
             if low <= row <= high and (row in (rows or ())) == returned_row:
                 return f"#{reader} read {low}..{high} and {'saw' if saw_write else 'missed'} that {write}"
+        # No read of a range fits, so the dependency comes from the row's removal.
         return f"#{reader} made or saw the removal of row {row}, after {write}"
 
 

@@ -52,8 +52,8 @@ class Group:
 
 
 def groups(history: History) -> Iterator[Group]:
-    """Yield the groups, the lowest numbers first. Raises HistoryError."""
-    spans = []
+    """Yield the groups of transactions that may touch the same rows, the lowest rows first. Raises HistoryError."""
+    spans = []  # for each transaction: (the lowest row or bound that it names, the highest, its call)
     for call in history.calls():
         if numbers := _numbers(call):
             spans.append((min(numbers), max(numbers), call))

@@ -24,6 +24,7 @@ def search_serial_order(c: TransactionColumns, limits: Limits) -> Decision:
         for transaction, status in enumerate(c.plain.status)
         if status != FAIL
     ]
+    # A crashed transaction that only reads has neither an effect nor a result, so it is left out.
     operations = [op for op in operations if op.f != "read" or not op.crashed]
     # A state has an entry for each key: the versions in its list, or the version in its register.
     initial_value = () if has_lists else INITIAL
@@ -36,6 +37,7 @@ def search_serial_order(c: TransactionColumns, limits: Limits) -> Decision:
         blind=frozenset({"write"}),
     )
     decision = wing_gong(store, operations, limits)
+    # An operation's `index` is the number of its transaction.
     order = None if decision.order is None else [operations[position].index for position in decision.order]
     return Decision(decision.validity, decision.algorithm, order, reason=decision.reason)
 

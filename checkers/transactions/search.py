@@ -73,9 +73,9 @@ class OrderSearch:
         self.facts = facts
         self.left_s = left_s
         self.rule = facts.model.rule
-        self.width = 2 if self.rule == "snapshot-isolation" else 1
+        self.width = 2 if self.rule == "snapshot-isolation" else 1  # the number of nodes for each transaction
         self.decisions: list[Choice] = []
-        self.keys = deque(facts.writers)
+        self.keys = deque(facts.writers)  # the written keys, in the order in which `_find_clash` checks them
         plain = facts.columns.plain
         self.status = plain.status
         self.process = plain.process
@@ -84,6 +84,7 @@ class OrderSearch:
 
         self.times = self._times() if facts.model.time == REALTIME else []
         self.graph = Graph(len(self.status), self.width, len(self.times))
+        # A transaction that had to see a write but read the initial value is an anomaly in any order.
         self.missed_write = next((step for step in views(facts) if step.target == INITIAL), None)
         self._link_all()
         self.hints = self._estimate_times()
@@ -113,6 +114,7 @@ class OrderSearch:
             for transaction in facts.committed:
                 graph.link(self.start(transaction), self.commit(transaction), None)
         for step in (*steps(facts), *views(facts), *self.sessions()):
+            # The initial state has no node. `run` reports a step into it as `missed_write`.
             if step.target != INITIAL:
                 graph.link(*self.ends(step), step)
 
@@ -120,6 +122,7 @@ class OrderSearch:
         for number, (returned, invoked) in enumerate(self.times):
             moment = graph.moment + number
             for transaction in returned:
+                # The step's target is -1 for now. A path through this point in time fills in the transaction.
                 graph.link(self.commit(transaction), moment, Step(transaction, -1, REALTIME))
             for transaction in invoked:
                 graph.link(moment, self.start(transaction), None)
@@ -132,6 +135,8 @@ class OrderSearch:
         Each point is a pair of lists: the transactions that returned just before it, and those invoked just after it.
         """
         committed = self.facts.committed
+        # Each event is (its position in the history, whether it is an invocation, its transaction). A history with only
+        # completions has -1 as each invocation.
         events = [
             (self.invoked[transaction], True, transaction)
             for transaction in committed
@@ -151,6 +156,7 @@ class OrderSearch:
             if is_invocation:
                 invoked.append(transaction)
                 continue
+            # A return that follows an invocation begins a new point.
             if invoked or not moments:
                 returned = []
                 invoked = []
@@ -189,10 +195,10 @@ class OrderSearch:
                 ended = began + 1
             hints[self.start(transaction)] = began + ended
             hints[self.commit(transaction)] = began + ended
+        # A point in time takes effect with the last return before it.
         for number, (returned, _) in enumerate(self.times):
-            hints[self.graph.moment + number] = 2 * max(
-                self.returned[transaction] for transaction in returned
-            )
+            last_return = max(self.returned[transaction] for transaction in returned)
+            hints[self.graph.moment + number] = 2 * last_return
         return hints
 
     # The search.
@@ -213,6 +219,7 @@ class OrderSearch:
             cycle = self._resolve(clash, {})
 
             # While no alternative is possible, undo the newest decision that is to blame, and rule out its choice.
+            # A cycle's `levels` are the numbers of the decisions that it relies on.
             while cycle is not None:
                 if not cycle.levels:  # the cycle relies on no decision, so it is a proof
                     return self._shortest(cycle)
@@ -251,6 +258,8 @@ class OrderSearch:
         """Add one of the clash's alternative dependencies that creates no cycle, and return None.
 
         If every alternative creates a cycle, return a Cycle that proves it.
+
+        refuted: {the index of an alternative that is ruled out: its cycle}. Further ones are added to this dict
         """
         possible = []
         for number, step in enumerate(clash.alternatives):
@@ -261,6 +270,7 @@ class OrderSearch:
                     possible.append(number)
                 else:
                     refuted[number] = Cycle((step, *path), _levels(path))
+        # The conclusion relies on all decisions that the clash and the refutations rely on.
         levels = clash.levels.union(*(cycle.levels for cycle in refuted.values()))
         if not possible:
             return self._failure(clash, refuted, levels)
@@ -271,6 +281,7 @@ class OrderSearch:
         if len(possible) == 1:  # the step is forced, and the refutations of the others are its proof
             since = tuple((clash.alternatives[other], cycle) for other, cycle in refuted.items())
         else:
+            # This is a new decision, which can be undone. The step relies only on it.
             self.decisions.append(Choice(clash, refuted, number, len(self.graph.trail)))
             since = ()
             levels = frozenset([len(self.decisions)])
@@ -286,7 +297,8 @@ class OrderSearch:
         """Combine the cycles of all refuted alternatives into one Cycle, which proves that none of them can hold."""
         cases = [(clash.alternatives[number], refuted[number]) for number in sorted(refuted)]
         if clash.shown:
-            # Each step of the forbidden cycle holds because the alternative that would remove it is refuted.
+            # Each step of the forbidden cycle holds because the alternative that would remove it is refuted. A step
+            # with the number -1 has no such alternative.
             steps = []
             for step, number in clash.shown:
                 steps.append(step._replace(since=(cases[number],)) if number >= 0 else step)
@@ -300,6 +312,7 @@ class OrderSearch:
 
     def _shortest(self, cycle: Cycle) -> list[Cycle]:
         """Return shorter cycles than `cycle` if the certain dependencies contain any; otherwise return [cycle]."""
+        # Two steps are the minimum. The attempt adds rw dependencies, which weaker models do not have to respect.
         read_count = sum(map(len, self.facts.reads.values()))
         if (
             len(cycle.steps) == 2
@@ -307,6 +320,8 @@ class OrderSearch:
             or not self.facts.model.includes("snapshot-isolation")
         ):
             return [cycle]
+
+        # Undo all decisions, so that only certain dependencies remain.
         if self.decisions:
             self.graph.undo(self.decisions[0].size)
         for step in list(self._certain_rw_steps()):
@@ -330,6 +345,7 @@ class OrderSearch:
                 if read.writer == INITIAL:
                     yield step
                 elif path := self.graph.path(self.commit(read.writer), self.start(overwriter)):
+                    # That path proves the order of the two writes: the reverse order would close a cycle with it.
                     reversed_order = Step(overwriter, read.writer, WW, key)
                     yield step._replace(since=((reversed_order, Cycle((reversed_order, *path))),))
 
@@ -355,9 +371,8 @@ class OrderSearch:
         """Return a Clash if the current order lets two writers of the key overlap, or lets a read miss a write."""
         place = self.graph.place
         writers = self.in_order(key)
-        if (
-            self.width == 2
-        ):  # under snapshot isolation, a writer must start after the previous one has committed
+        if self.width == 2:
+            # Under snapshot isolation, a writer must start after the previous one has committed.
             for first, second in pairwise(writers):
                 if place[self.start(second)] < place[self.commit(first)]:
                     return Clash((Step(second, first, WW, key), Step(first, second, WW, key)))
@@ -369,6 +384,7 @@ class OrderSearch:
             if overwriter is None or overwriter == reader:
                 continue
             if self.rule == "cursor-stability":
+                # A read may miss a write here, unless its transaction goes on to write the key.
                 is_forbidden = read.updates
             else:
                 is_forbidden = place[self.commit(overwriter)] < place[self.start(reader)]
@@ -386,6 +402,8 @@ class OrderSearch:
         """
         place = self.graph.place
         orders = {key: self.in_order(key) for key in self.facts.writers}
+        # The present order also orders the writers of each key. These ww links are tentative: the graph does not have
+        # them, so they can still be reversed.
         tentative_links: dict[int, list[tuple[int, Step]]] = {}
         for key, writers in orders.items():
             for first, second in pairwise(writers):
@@ -403,6 +421,7 @@ class OrderSearch:
             for read in self.facts.reads[key]:
                 overwriter = next_writer.get(read.writer)
                 reader = read.transaction
+                # A path can lead only forward in the present order.
                 if overwriter is None or overwriter == reader or place[overwriter] > place[reader]:
                     continue
                 path = self.graph.walk(overwriter, reader, partial(links_up_to, place[reader]))
@@ -428,8 +447,12 @@ def _view_clash(read: Read, later: int, path: tuple[Step, ...]) -> Clash:
 
     Each alternative reverses the order of two versions of one key. This is the key that was read, or a key on `path`
     whose version order the graph does not fix yet.
+
+    later: the writer whose version of the key the read missed
+    path:  the dependencies that lead from that writer to the reader
     """
     alternatives = list(_swapped_writers(read, later))
+    # Each step of the cycle comes with the index of the alternative that would remove it, or -1 if there is none.
     shown = [(Step(read.transaction, later, RW, read.key, read.op), 0 if alternatives else -1)]
     for step in path:
         if step.read == _TENTATIVE:

@@ -23,6 +23,7 @@ def serial_order(c: TransactionColumns, prove: bool) -> Longs | None:
         return None  # the real-time order is unknown
 
     transaction_of = np.repeat(np.arange(columns.transactions), np.diff(columns.first))  # by micro-operation
+    # `positions` has each element's position in the longest read of its list, or -1 if no read shows it.
     lengths, longest_lengths, positions = _lengths(columns, transaction_of)
 
     # A crashed transaction counts as committed if a read saw one of its appends.
@@ -35,7 +36,7 @@ def serial_order(c: TransactionColumns, prove: bool) -> Longs | None:
         committed, *transactions, columns.f, columns.key, lengths, longest_lengths
     )
     if len(order) < np.count_nonzero(committed):
-        return None
+        return None  # the search got stuck before it had ordered all of them
 
     if prove:
         micro_ops = (columns.f, columns.key, columns.version, columns.element_first, columns.elements)
@@ -57,15 +58,17 @@ def _lengths(columns: TransactionColumns, transaction_of: Longs) -> tuple[Longs,
     reads = np.flatnonzero((columns.f == READ) & (columns.status[transaction_of] == OK))
     # Sort the reads by key and then by length, so that the last read of each key is its longest.
     reads = reads[np.lexsort((lengths[reads], columns.key[reads]))]
+    # A read is the last of its key if the next read has another key, or if no read follows.
     longest_reads = reads[np.append(np.diff(columns.key[reads]) != 0, True)] if len(reads) else reads
     longest_lengths = np.zeros(columns.keys, np.int64)
     longest_lengths[columns.key[longest_reads]] = lengths[longest_reads]
 
     positions = np.full(columns.versions, -1, np.int64)
     for read in longest_reads:
-        positions[columns.elements[columns.element_first[read] : columns.element_first[read + 1]]] = (
-            np.arange(lengths[read])
-        )
+        elements = columns.elements[columns.element_first[read] : columns.element_first[read + 1]]
+        positions[elements] = np.arange(lengths[read])
+
+    # The position of an element is the length that its list had before the append.
     writes = columns.f == WRITE
     lengths[writes] = positions[columns.version[writes]]
     return lengths, longest_lengths, positions

@@ -38,9 +38,10 @@ def find_serial_order(  # noqa: PLR0912, PLR0915 — one loop over the transacti
 
     If at some point no transaction can come next, return the incomplete order.
 
-    length: (m,) for each micro-operation, the length of the list that it read or appended to; -1 for an append that
+    first:  transaction t has the micro-operations from first[t] up to first[t + 1]
+    length: for each micro-operation, the length of the list that it read or appended to; -1 for an append that
             comes after all reads
-    full:   (keys,) for each key, the length of its longest read
+    full:   for each key, the length of its longest read
     """
     committed, status, invoked, returned = _views(committed, status, invoked, returned)
     first, f, key, length, full = _views(first, f, key, length, full)
@@ -55,9 +56,8 @@ def find_serial_order(  # noqa: PLR0912, PLR0915 — one loop over the transacti
         for op in range(first[transaction], first[transaction + 1]):
             if f[op] == WRITE:
                 last_writer[key[op]] = transaction
-            elif (
-                status[transaction] == OK and last_writer[key[op]] != transaction
-            ):  # not after its own append
+            elif status[transaction] == OK and last_writer[key[op]] != transaction:
+                # A read after the transaction's own append is not counted, since no other append must wait for it.
                 waiting_reads[offset[key[op]] + length[op]] += 1
 
     order = np.empty(len(status), np.int64)
@@ -74,7 +74,7 @@ def find_serial_order(  # noqa: PLR0912, PLR0915 — one loop over the transacti
     candidate_count = 0
     next_invoked = 0
     while True:
-        first_return = 1 << 62
+        first_return = 1 << 62  # later than any return
         for i in range(candidate_count):
             first_return = min(first_return, returned[candidates[i]])
         while next_invoked < len(status) and invoked[next_invoked] < first_return:
@@ -86,6 +86,7 @@ def find_serial_order(  # noqa: PLR0912, PLR0915 — one loop over the transacti
         if candidate_count == 0:
             return order[:order_length]
 
+        # Try each candidate once. Those that do not fit yet are moved to the front of the list, for the next round.
         blocked_count = 0
         for i in range(candidate_count):
             transaction = candidates[i]
@@ -102,6 +103,7 @@ def find_serial_order(  # noqa: PLR0912, PLR0915 — one loop over the transacti
                     own_reads[k] = 0
                     new_length[k] = list_length[k]
                 if f[op] == WRITE:
+                    # An append that no read shows fits anywhere after the list's longest read.
                     position = length[op] if length[op] >= 0 else max(full[k], new_length[k])
                     reads_of_others = 0
                     if use[k] == _ONLY_READ and position <= full[k]:
@@ -170,9 +172,8 @@ def replay_lists(
             k = key[op]
             if f[op] == WRITE:
                 lists[k].append(version[op])
-            elif (
-                status[transaction] == OK
-                and elements[element_first[op] : element_first[op + 1]].tolist() != lists[k]
-            ):
-                return False
+            elif status[transaction] == OK:  # the reads of a crashed transaction have no result
+                result = elements[element_first[op] : element_first[op + 1]].tolist()
+                if result != lists[k]:
+                    return False
     return bool(has_run[acknowledged].all())

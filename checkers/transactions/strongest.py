@@ -49,12 +49,13 @@ def strongest(columns: TransactionColumns, known: Iterable[str], limits: Limits)
     names = [name for name in MODELS if name not in _SYNONYMS]
     satisfied: list[str] = []
     complete = True
+    # The more models a model implies, the stronger it is.
     strongest_first = sorted(names, key=lambda name: -sum(_implies(name, other) for other in names))
     for name in strongest_first:
-        if any(forbids(name, kind) for kind in anomaly_kinds) or any(
-            _implies(stronger, name) for stronger in satisfied
-        ):
-            continue
+        if any(forbids(name, kind) for kind in anomaly_kinds):
+            continue  # it is known to be violated
+        if any(_implies(stronger, name) for stronger in satisfied):
+            continue  # it holds, but is not among the strongest
         outcome = judge_columns(columns, name, Limits.of(limits.left_s() / 2, limits.memory_bytes))
         if outcome.found:
             anomaly_kinds.update(anomaly.kind for anomaly in outcome.found)

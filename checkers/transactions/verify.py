@@ -21,6 +21,7 @@ def verify(
 ) -> None:
     """Raise WrongOrderError unless the order shows that the history satisfies the model.
 
+    c:         the transactions
     order:     pairs (transaction, is_commit), where False stands for the transaction's start. Under models weaker than
                snapshot isolation, only the order of the commits matters. It defines the version order of every key
     writer_of: maps each register read (a micro-operation) to the transaction that wrote the value
@@ -30,7 +31,7 @@ def verify(
     starts = [transaction for transaction, is_commit in order if not is_commit]
     if len(set(commits)) < len(commits) or set(commits) != set(starts) or not acknowledged <= set(commits):
         raise WrongOrderError("the order does not contain every acknowledged transaction exactly once")
-    if model.time:
+    if model.time:  # 0 if the model demands neither the order of each process nor real time
         _check_time(c, model.time, order)
     if model.includes("snapshot-isolation"):
         _replay(c, order, is_serial=model.rule == "serializable")
@@ -89,6 +90,7 @@ def _replay(columns: TransactionColumns, order: Sequence[tuple[int, bool]], *, i
             if columns.plain.f[op] == WRITE:
                 own_writes.setdefault(key, []).append(columns.plain.version[op])
             elif columns.plain.status[transaction] == OK:
+                # The snapshot has the versions that the key had after its last commit before the transaction's start.
                 visible = next(size for commit, size in reversed(commits[key]) if commit <= snapshot)
                 _check_read(columns, op, written[key][:visible] + own_writes.get(key, []))
 
@@ -154,6 +156,7 @@ class _VersionOrder:
                 if columns.plain.f[op] == WRITE:
                     own_writes[columns.plain.key[op]].append(columns.plain.version[op])
             for key, versions in own_writes.items():
+                # The key's previous writer, if there is one, has a ww dependency to this transaction.
                 self.predecessors[transaction].update(self.writers[key][-1:])
                 self.writer_index[key, transaction] = len(self.writers[key])
                 self.writers[key].append(transaction)
@@ -192,8 +195,13 @@ class _VersionOrder:
 
         The causal past only grows within a session, so each transaction in it is visited once. The traversal goes no
         further back than the earliest write that one of the session's reads missed.
+
+        session:  the acknowledged transactions of one process, in order
+        previous: {transaction: a list with the previous transaction of its session, or an empty list}
+        reads:    {acknowledged transaction: its reads}
         """
         columns = self.columns
+        # This is an index in the order of commits. It stays past the end if no read missed a write.
         earliest_missed = len(self.commit_index)
         for transaction in session:
             for read in reads[transaction]:
@@ -223,6 +231,7 @@ class _VersionOrder:
                     unvisited += causes(cause)
                     for op in columns.micro_ops(cause):
                         key = columns.plain.key[op]
+                        # A cause that wrote the key must be seen, with all writers before it. One that did not adds 0.
                         must_see[key] = max(must_see[key], self.writer_index.get((key, cause), -1) + 1)
             if any(read.seen < must_see[read.key] for read in reads[transaction]):
                 raise WrongOrderError(
@@ -248,15 +257,16 @@ class _VersionOrder:
                 continue
 
             seen = self._writers_seen(op, key, own_writes[key])
+            # The last writer that the read saw. There is none if `seen` is 0, or None for an impossible read.
             writer = self.writers[key][seen - 1] if seen else None
-            if seen is None or (
-                writer is not None and self.commit_index[writer] > self.commit_index[transaction]
-            ):
+            commits_later = writer is not None and self.commit_index[writer] > self.commit_index[transaction]
+            if seen is None or commits_later:
                 raise WrongOrderError(
                     f"{read_in_words(columns, op)}, which no transaction before it had committed"
                 )
             if writer is not None and self.model.includes("read-committed"):
                 self.predecessors[transaction].add(writer)
+            # After the transaction's own write, a read of a register shows nothing of other transactions.
             if columns.kind == "list-append" or not own_writes[key]:
                 yield _Read(op, key, seen)
 
@@ -275,7 +285,9 @@ class _VersionOrder:
             prefix_length = len(elements) - len(own_writes)
             is_explained = prefix_length >= 0 and elements == written[:prefix_length] + own_writes
             if allows_dirty_reads:
+                # Here it may also show the committed list alone, if that has the transaction's appends in it.
                 return 0 if is_explained or elements == written[: len(elements)] else None
+            # A prefix that ends among the appends of one transaction is not in `writer_counts`, which gives None.
             return self.writer_counts[key].get(prefix_length) if is_explained else None
 
         version = self.columns.plain.version[op]
@@ -300,6 +312,7 @@ class _VersionOrder:
         if missed == transaction:
             missed = None  # the transaction itself wrote the next version
 
+        # Cursor stability: a transaction must not overwrite a key whose newer version it has missed.
         if model.includes("cursor-stability") and missed is not None:
             later_accesses = (
                 plain.f[i]
@@ -311,10 +324,13 @@ class _VersionOrder:
                     f"{named(columns, transaction)} overwrote a version that it had not seen"
                 )
 
+        # Read atomic: all reads of one key see the same version.
         is_atomic = model.includes("read-atomic")
         if is_atomic and any(other.key == read.key and other.seen != read.seen for other in reads):
             raise WrongOrderError(f"{named(columns, transaction)} saw two different versions of the same key")
 
+        # Atomic views: whoever saw one write of a transaction must see its other writes too. If views are only
+        # monotonic, that holds for later reads only. `seen` counts the writers of a key that a read saw.
         if model.includes("monotonic-atomic-view"):
             for other in reads:
                 if other.seen and (is_atomic or other.op < read.op):

@@ -77,7 +77,10 @@ def _describe_write(columns: TransactionColumns, transaction: int, key: int) -> 
 
 
 def step_in_words(c: TransactionColumns, step: Step, a: str = "", b: str = "") -> str:
-    """Explain why a dependency's source comes before its target. The text calls the source `a` and the target `b`."""
+    """Explain why a dependency's source comes before its target. The text calls the source `a` and the target `b`.
+
+    Both names default to the transactions' indices. An example for WR is "#4 read x = 1, after #2 wrote x = 1".
+    """
     source, target, relation, key, read, *_ = step
     a = a or named(c, source)
     b = b or named(c, target)
@@ -90,6 +93,8 @@ def step_in_words(c: TransactionColumns, step: Step, a: str = "", b: str = "") -
     if relation == RW:
         return f"{a} read {_describe_read(c, read)}, before {b} {_describe_write(c, target, key)}{_because(c, step)}"
     if relation == VIEW:
+        # A third transaction had to see the writes of both, and read the version of `b`. So `a` wrote first. For
+        # example: "#6 read x = 2, which #4 wrote, although it also read from #2, which wrote x = 1".
         return f"{read_in_words(c, read)}, which {b} wrote, although {_why_visible(c, step, a)}"
     assert relation == WW
     return f"{b} {_describe_write(c, target, key)} after {a} {_describe_write(c, source, key)}{_because(c, step)}"
@@ -137,6 +142,7 @@ def cycle_in_words(c: TransactionColumns, cycle: Cycle) -> str:
     if cycle.cases:
         return _cases_in_words(c, cycle)
     if cycle.steps[0].target == INITIAL:
+        # This is no real cycle: a transaction read the initial value, although it had to see a write.
         missed = cycle.steps[0]
         return f"{read_in_words(c, missed.read)}, although {_why_visible(c, missed, named(c, missed.source))}"
 
@@ -156,6 +162,7 @@ def cycle_in_words(c: TransactionColumns, cycle: Cycle) -> str:
 
     all_of_them = "both" if len(clauses) == 2 else "all of these"
     if len(clauses) > _MAX_STEPS:
+        # Of a long cycle, show the beginning and the step that closes it.
         clauses = [*clauses[: _MAX_STEPS - 2], f"and so on to {introductions[-1]}", clauses[-1]]
     return f"{'; '.join(clauses[:-1])}; but {clauses[-1]}. No order has {all_of_them}"
 
