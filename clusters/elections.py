@@ -25,6 +25,7 @@ async def elected(
             for node, status in statuses_by_node.items()
             if status["role"] == "leader"
         ]
+        # Several nodes may claim to lead, because a deposed leader may not know it yet. The highest term wins.
         term, node = max(leaders, default=(0, ""))
         return (node, term) if term > after_term else None
 

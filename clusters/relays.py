@@ -37,6 +37,11 @@ class Relays:
     """
 
     def __init__(self, ends: Mapping[str, End], ports: Ports, taps: Taps | None) -> None:
+        """Open the direct addresses, and the relays if there are taps. Raises ClusterError.
+
+        ends:  {name: its network namespace and addresses}, for each node and for the clients
+        ports: {node: {port name: number}}
+        """
         self._ends = ends
         self._taps = taps
         self._callers = {end.addresses[0]: name for name, end in ends.items()}
@@ -87,18 +92,19 @@ class Relays:
 
         prepare(caller)
         pair = (self._callers.get(address, address), node)
-        link = Link(
-            *pair, 0.0, Random(0), http2=False
-        )  # It has no delay and no faults. Those act on the packets.
+        # A Connection needs a link for each direction. One link without delay or faults serves for both, because
+        # between hosts those act on the packets.
+        link = Link(*pair, 0.0, Random(0), http2=False)
         connection = Connection(
             caller,
             server,
             link,
             link,
             self._connections.discard,
-            source_host=stand_in(address),
+            source_host=stand_in(address),  # A loopback address that represents the caller.
             new_socket=partial(_socket_on, self._ends[node].namespace),
         )
+        # A connection from an unknown address, such as a direct one, is relayed without being inspected.
         if self._taps and address in self._callers:
             connection.tap = self._taps.tap(pair, connection.reset, connection)
         self._connections.add(connection)

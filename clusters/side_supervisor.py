@@ -68,11 +68,15 @@ class SideSupervisor(Supervisor):
     ) -> None:
         """Open the relays. Call this before any of the user's programs starts.
 
-        holders: {container: {"pid", "addresses", "exits": the [address, port] that it may call outside}}
-        nodes:   {container with links: {"login": [port, user, password], "shared": paths that other services mount}}
-        is_new:  whether the holders have no nftables rules yet
-        certificate: that of the stubs, if any. tells_refusals: if not, a refused call counts as a stranger
-        links:   keyword arguments for Routes
+        holders:        {container: {"pid", "addresses", "exits"}}. The pid is that of the pause container which holds
+            the network namespace, and "exits" lists the [address, port] that the container may call outside the stack
+        nodes:          {container with links: {"login": [port, user, password], "shared": paths that others mount}}
+        is_new:         whether the holders have no nftables rules yet
+        harmless:       the sockets whose traffic may bypass the links
+        certificate:    the certificate with which the stubs of outside services answer HTTPS, or ""
+        tells_refusals: whether to send a notification for each refused call to the outside. If not, such calls are
+            collected for `strangers`
+        links:          keyword arguments for Routes
         """
         self._loop = asyncio.get_running_loop()
         self._holders = holders
@@ -85,13 +89,12 @@ class SideSupervisor(Supervisor):
         # The links between the containers, and the watch for calls that bypass them.
         taps = self._open_taps(self._crash, links["seed"], naming=True)
         self._network = self._routes = Routes([CLIENT, *nodes], taps=taps, **links)
-        self._routes.seen_within_s = 0.0  # a script causes its traffic only after a fault has begun
+        # A new fault must not wait to see traffic, because a script causes its traffic only after the fault has begun.
+        self._routes.seen_within_s = 0.0
         self._exits = {name: list(map(tuple, holder["exits"])) for name, holder in holders.items()}
+        report_refusal = (lambda *call: self._tell({"refused": call})) if tells_refusals else None
         self._escapes = Escapes(
-            self._owners,
-            Harmless(harmless, {name: {} for name in holders}),
-            self._exits,
-            (lambda *call: self._tell({"refused": call})) if tells_refusals else None,
+            self._owners, Harmless(harmless, {name: {} for name in holders}), self._exits, report_refusal
         )
 
         self._tls = unwrapping.context_of(certificate) if certificate else None
@@ -99,9 +102,8 @@ class SideSupervisor(Supervisor):
         self._tunnel = Tunnel(lambda *message: self._tell({"tunnel": message}))
         self._loopback = socket.create_server(("127.0.0.1", 0))  # It serves to make pairs of TCP sockets.
         self._pids: dict[str, int] = {}
-        self._starting: dict[
-            str, list[Callable[[], None]]
-        ] = {}  # {a starting node: its connections that wait}
+        # {a starting node: a function for each connection that waits for it}
+        self._starting: dict[str, list[Callable[[], None]]] = {}
         self._called: dict[str, int] = {}  # {node: the port at which it was last called}
         self._callers: set[str] = set()
 
@@ -160,7 +162,8 @@ class SideSupervisor(Supervisor):
             caller.close()
             return
 
-        source = self._owners.get(address, "")
+        source = self._owners.get(address, "")  # The calling container, or "" if the caller is none of them.
+        # A stub imitates an outside service. It speaks only HTTP, so HTTPS calls to it are decrypted here.
         stub_ports = self._nodes.get(node, {}).get("stub")
         if port == _HTTPS_PORT and stub_ports:
             # A task decrypts the connection into a socket pair, whose other end then calls the stub's HTTP port.
@@ -170,6 +173,7 @@ class SideSupervisor(Supervisor):
             task.add_done_callback(self._unwrapping.discard)
             caller, _ = self._loopback.accept()
             port = stub_ports[0]
+        # The server sees a loopback address that represents the calling container.
         source_host = stand_in(address) if source else None
         self._carry(caller, source, node, (socket.inet_ntoa(packed_host), port), source_host)
 
@@ -187,14 +191,17 @@ class SideSupervisor(Supervisor):
         self, caller: socket.socket, source: str, node: str, server: Address, host: str | None
     ) -> None:
         """Relay a connection from `source` to a node's `server`, calling from the address `host`."""
-        # While one of its ends is starting, the connection waits. A trap could not crash a node without its pid.
+        # A fault on this connection may have to crash one of its ends, which needs the pid of that node. So while an
+        # end is starting, the connection waits. `started` then calls this method again.
         if starting_ends := self._starting.keys() & {source, node}:
-            self._starting[starting_ends.pop()].append(
-                partial(self._carry, caller, source, node, server, host)
-            )
+            retry = partial(self._carry, caller, source, node, server, host)
+            self._starting[starting_ends.pop()].append(retry)
             return
-        if source == CLIENT or source in self._nodes:
-            self._called[node] = server[1]
+
+        has_link = source == CLIENT or source in self._nodes
+        if has_link:
+            _, port = server
+            self._called[node] = port
             self._callers.add(source)
         prepare(caller)
         new_socket = partial(self._socket_in, node)

@@ -40,6 +40,10 @@ if TYPE_CHECKING:
     from crosswind.clusters.proxies.lock_waits import LockWaits
 
 
+# How long `advance` waits for the system to become idle.
+_IDLE_WITHIN_S = 0.5
+
+
 class Supervisor(Tapping, ProcessVerbs):
     """Handles requests from the harness. Each public coroutine implements one kind of request.
 
@@ -97,13 +101,19 @@ class Supervisor(Tapping, ProcessVerbs):
     ) -> dict[str, Any]:
         """Lease one public address for each node (proxies/listeners.py), and open links between all pairs of nodes.
 
-        ports:    {name: number} for all nodes, or {node: {name: number}}
-        harmless: the sockets whose traffic may bypass the links (harmless.py)
-        clients:  whether clients have links, and connections have taps
-        scripted: whether a script drives the test. Then exchanges are named, and a new fault does not wait for traffic,
-                  because the script causes traffic only after the fault has begun
-        external, anonymous, binds_all: see Doors
+        A node listens on its real address. Others connect to its public address, where a proxy applies the faults.
         Return {"real": addresses, "public": addresses}, where addresses is {node: {port name: "ip:port"}}.
+
+        ports:         {name: number} for all nodes, or {node: {name: number}}
+        delay_s:       the one-way delay between any two nodes
+        stall_limit_s: how long a cut may stall a connection before the connection is reset
+        harmless:      the sockets whose traffic may bypass the links
+        clients:       whether clients have links too, and connections have taps, which parse requests and replies
+        scripted:      whether a script drives the test. Then requests get names, and a new fault does not wait for
+            traffic, because the script causes traffic only after the fault has begun
+        external:      {node: host} for servers that are already running
+        anonymous:     the pairs [caller, server] whose connections do not come from the caller's public address
+        binds_all:     the nodes that may bind their ports on all addresses
         """
         is_by_node = any(isinstance(value, dict) for value in ports.values())
         ports_by_node = {node: ports.get(node, {}) if is_by_node else ports for node in nodes}
@@ -163,7 +173,11 @@ class Supervisor(Tapping, ProcessVerbs):
         self._threads = threads
 
         def activity(left_out: Collection[str]) -> object:
-            """Return the result of Threads.activity without these nodes, or None while data is in transit."""
+            """Return a snapshot of the threads' activity, without the nodes in `left_out`.
+
+            Equal snapshots mean that no thread has run between them. Return None while a thread is busy, or while
+            data is in transit.
+            """
             skipped_roots = [root for root, name in self._groups().items() if name in left_out]
             return None if self.network.is_carrying() else threads.activity(skipped_roots)
 
@@ -178,17 +192,21 @@ class Supervisor(Tapping, ProcessVerbs):
     ) -> dict[str, Any]:
         """Release held requests, or wait up to `wait_s` for traffic. Then wait briefly for the system to become idle.
 
+        number:     the number of the held request to release, a list of such numbers, or None to release nothing
+        keep_reply: whether to hold the replies to these requests when they arrive
+
         Return a dict with these keys:
         quiet:  whether the system is idle
-        steps:  the result of Gate.report
+        steps:  a description of each request that is held, under way, blocked or just finished, in order of arrival
         lifted: whether requests are no longer held, because of a fault
         armed:  whether a fault is still waiting for the exchange that triggers it
-        pushes: the result of Pushes.report
+        pushes: a report on the messages that servers have sent without a request
         """
         step_numbers = [number] if isinstance(number, int) else number
         for step in step_numbers or ():
             self._gate.release(step, keep_reply=keep_reply)
-        is_quiet = await self._gate.rest(wait_s, 0.5)
+        # `rest` waits for the system to become idle, and returns whether it did.
+        is_quiet = await self._gate.rest(wait_s, limit_s=_IDLE_WITHIN_S)
         steps = self._gate.report()
         taps = self._taps
         return {
@@ -326,11 +344,13 @@ async def main(project: str | None) -> None:
     for signal_number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
         loop.add_signal_handler(signal_number, serving.cancel)
     await asyncio.wait([serving])
-    if serving.cancelled():
+    if (
+        serving.cancelled()
+    ):  # A signal or an internal error has ended it, so the harness may still need its files.
         return
 
     os.chdir("/")  # `scratch.clear` kills the processes that work in a directory that was left behind.
-    said_goodbye = serving.result()
+    said_goodbye = serving.result()  # Without a goodbye, the harness was killed, and has not cleaned up.
     if project and not said_goodbye:
         # Clear the directories meanwhile, since the removal of the project may have to wait for a killed `up`.
         Thread(target=scratch.clear, args=(scratch.UNMOUNTED_WITHIN_S, harness)).start()

@@ -39,18 +39,19 @@ def log_of(file: str, wanted: Sequence[str]) -> str | None:
 def find(directory: Path, wanted: Sequence[str]) -> dict[str, Source]:
     """Return {path: Source} for the files below `directory` that match a pattern in `wanted`.
 
-    Patterns and returned paths are relative to `directory`, even if they begin with "/".
+    Patterns and returned paths are relative to `directory`, even if they begin with "/". A returned path begins with
+    "/" if its pattern does. For example, "/log/db.log" finds "/log/db.log" and its rotated version "/log/db.log.1".
     """
     sources = {}
-    for name in wanted:
-        root = "/" if name.startswith("/") else ""
+    for wanted_pattern in wanted:
+        leading_slash = "/" if wanted_pattern.startswith("/") else ""
         # Only * is a wildcard. One more at the end finds the rotated versions, which `log_of` then checks.
-        literal_parts = name.removeprefix(root).split("*")
-        pattern = "*".join(map(glob.escape, literal_parts)).removesuffix("*") + "*"
-        for file in glob.glob(pattern, root_dir=directory, recursive=True, include_hidden=True):  # noqa: PTH207
+        literal_parts = wanted_pattern.removeprefix(leading_slash).split("*")
+        glob_pattern = "*".join(map(glob.escape, literal_parts)).removesuffix("*") + "*"
+        for file in glob.glob(glob_pattern, root_dir=directory, recursive=True, include_hidden=True):  # noqa: PTH207
             with contextlib.suppress(OSError):
-                if log_of(root + file, [name]) and (directory / file).is_file():
-                    sources[root + file] = Source(os.fspath(directory / file))
+                if log_of(leading_slash + file, [wanted_pattern]) and (directory / file).is_file():
+                    sources[leading_slash + file] = Source(os.fspath(directory / file))
     return sources
 
 

@@ -143,12 +143,13 @@ class _NodeLogs:
         return f"{FOLDER}/{log}", lines
 
     def _search(self, file: str, lines: bytes) -> None:
-        """Count the matches of each pattern in the next lines of a file, and keep the first one."""
+        """Count the matches of each pattern in the next lines of a file, and keep each pattern's first match."""
         first_line_number = self._line_counts[file] + 1
         self._line_counts[file] += lines.count(b"\n")
         if not self._settings.patterns:
             return
-        texts = _COLOUR.sub("", lines.decode(errors="replace")).replace("\r\n", "\n").split("\n")
+        plain_text = _COLOUR.sub("", lines.decode(errors="replace"))
+        texts = plain_text.replace("\r\n", "\n").split("\n")
         for pattern in self._settings.patterns:
             for line_number, match in enumerate(map(pattern.search, texts), first_line_number):
                 if match is None:

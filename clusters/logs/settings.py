@@ -28,10 +28,14 @@ class LogSettings:
             descriptions.append(role_description)
         files = [_checked_file(value, system) for part in descriptions for value in _listed(part.log_files)]
         patterns = [_checked_pattern(value) for part in descriptions for value in _listed(part.log_patterns)]
-        if (files or patterns) and (is_external or system.way == "nodes"):
+        # The backend ("way") called "nodes" connects to nodes that are already running.
+        is_started_by_others = is_external or system.way == "nodes"
+        if (files or patterns) and is_started_by_others:
             raise ClusterError(
                 "Crosswind cannot read the logs of nodes that it does not start; remove log_files and log_patterns"
             )
+
+        # Drop duplicates, and also the files of stdout and stderr, because those are searched in any case.
         files = [file for file in dict.fromkeys(files) if file not in OUTPUT]
         return cls(tuple(files), tuple(dict.fromkeys(patterns)))
 
@@ -58,6 +62,7 @@ def _checked_file(value: object, system: Description) -> str:
 
 
 def _checked_pattern(value: object) -> re.Pattern[str]:
+    """Compile an entry of `log_patterns`. Raises ClusterError if it is invalid, or if it matches an empty line."""
     text = value.pattern if isinstance(value, re.Pattern) else value
     if not isinstance(text, str):
         raise ClusterError(

@@ -91,7 +91,7 @@ class Tail:
             if name in changed_names or name not in files:
                 self._gone.append((name, self._progress.pop(name)))
 
-        # Rotated files come first, since their lines are older.
+        # Rotated files must come first, since their lines are older. Reverse order puts "a.log.1" before "a.log".
         changed_files = {name: files[name] for name in sorted(changed_names, reverse=True)}
         for name, file in self._opened(changed_files):
             self._progress[name] = self._recognized(name, file)
@@ -100,6 +100,7 @@ class Tail:
             if is_rotated:
                 self._progress[name].complete = True
 
+        # Remember only the files that went last. If an older one was not read to its end, its log may have lost lines.
         self._vanished |= self._incomplete_logs(self._gone[:-REMEMBERED])
         del self._gone[:-REMEMBERED]
 
@@ -123,15 +124,16 @@ class Tail:
         marks = [_START]
         for progress in gone + same_log:
             shared_marks = progress.shared_with(file)
-            if (
-                shared_marks == progress.marks
-            ):  # all that was read of that file is here, so nothing of it is lost
+            # If the file holds all that was read of the old one, it continues that one, and no line is lost.
+            if shared_marks == progress.marks:
                 progress.complete = True
             marks = max(marks, shared_marks, key=lambda candidate: candidate[-1].offset)
 
         end = marks[-1].offset
         start = file.seek(max(0, end - LAST_BYTES))
-        return _Progress(marks, file.read(end - start), complete=len(marks) > 1)
+        # The first mark is always the file's start, so further marks mean that the file is a known one.
+        is_known = len(marks) > 1
+        return _Progress(marks, file.read(end - start), complete=is_known)
 
     def _opened(self, files: Mapping[str, Source]) -> Iterator[tuple[str, BinaryIO]]:
         for name, source in files.items():
@@ -148,7 +150,10 @@ class Tail:
                     yield name, file
 
     def _read_rest(self, name: str, file: BinaryIO, ended: bool) -> Iterator[tuple[str, bytes]]:
-        """Yield (log name, lines) for what follows the last mark of a file, a chunk at a time."""
+        """Yield (log name, lines) for what follows the last mark of a file, a chunk at a time.
+
+        ended: whether the writing process has exited. A last line without a newline is then yielded too
+        """
         progress = self._progress[name]
         while True:
             offset, checksum = progress.marks[-1]
@@ -161,6 +166,7 @@ class Tail:
                 if whole_lines or not is_full:
                     chunk = whole_lines
 
+            # While the writer runs, new lines show that a file which seemed complete is still in use.
             progress.complete = ended or (progress.complete and not chunk)
             if not chunk:
                 return

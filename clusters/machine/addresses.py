@@ -89,8 +89,12 @@ def lease(nodes: Sequence[str], dials: Sequence[Pair], stores: Sequence[str] = (
 def plan(
     number: int, nodes: Sequence[str], dials: Sequence[Pair], stores: Sequence[str] = (), *, one_address: bool
 ) -> Book:
-    """Return the addresses of a block. They are in 127.77.<number>.0/24, or all on 127.0.0.1 if `one_address`."""
-    store_port = store_ports(number)[-1]
+    """Return the addresses of a block. They are in 127.77.<number>.0/24, or all on 127.0.0.1 if `one_address`.
+
+    dials:  the links, as (source, destination) pairs
+    stores: the object stores; at most one
+    """
+    store_port = store_ports(number)[-1]  # The last port is that of the S3 server.
     if one_address:
         ports = iter(range(_ONE_ADDRESS_PORT + number * _ONE_ADDRESS_PORTS, 2**16))
         return Book(
@@ -100,7 +104,9 @@ def plan(
             links={pair: ("127.0.0.1", next(ports)) for pair in dials},
         )
 
-    sites = dict.fromkeys([*nodes, *stores, *(site for pair in dials for site in pair)])
+    # Site i listens on <subnet>.i, and reaches site j through <subnet>.(100 + i), port LINK_PORT + j.
+    link_ends = [site for pair in dials for site in pair]
+    sites = dict.fromkeys([*nodes, *stores, *link_ends])
     index_of = {site: index for index, site in enumerate(sites, 1)}
     subnet = f"{NETWORK}.{number}"
     return Book(

@@ -43,8 +43,9 @@ def archive(sources: Mapping[str, Sequence[str]], *, compressed: bool = False) -
             for file in root.glob(pattern):
                 files[Path(*package.split("."), file.relative_to(root))] = file.read_bytes()
 
-    # The last parent of a path is the archive's root, which is no package.
-    empty_inits = {parent / "__init__.py": b"" for name in files for parent in list(name.parents)[:-1]}
+    # Each folder needs an __init__.py. The last parent of a path is left out, because it is the archive's root.
+    folders = [parent for name in files for parent in list(name.parents)[:-1]]
+    empty_inits = {folder / "__init__.py": b"" for folder in folders}
     compression = zipfile.ZIP_DEFLATED if compressed else zipfile.ZIP_STORED
     data = io.BytesIO()
     with zipfile.ZipFile(data, "w", compression, compresslevel=1) as packed:

@@ -49,6 +49,7 @@ class HostClock:
             _wait(done)
         except BaseException as error:
             if isinstance(error, KeyboardInterrupt):
+                # With this handler, a second Ctrl-C ends the process, and another process removes its files.
                 signal.signal(signal.SIGINT, scratch.leave)
             # `cancel` succeeds only if the thread has not started the coroutine yet.
             is_running = not done.cancel() and not done.done()

@@ -40,9 +40,8 @@ class Consent:
 
     def covers(self, entries: Collection[str], address: str, port: int) -> bool:
         """Tell whether an entry allows this address and port. If no known address fits, resolve the names again."""
-        servers = (
-            split(entry) for entry in entries if not entry.startswith(("/", "@"))
-        )  # not the Unix sockets
+        # An entry that begins with "/" or "@" is a Unix socket, which has no host and no port.
+        servers = (split(entry) for entry in entries if not entry.startswith(("/", "@")))
         hosts = [host for host, allowed_port in servers if allowed_port in (None, port)]
         if not any(canonical(address) in self._addresses[host] for host in hosts):
             for host in hosts:

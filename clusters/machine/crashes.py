@@ -22,13 +22,18 @@ _STACK = re.compile(r"\s|$|goroutine \d|created by |\S+\(.*\)$|\w+ +0x|#\d* ")
 
 
 def message(lines: Sequence[str]) -> str:
-    """Return the message of the crash with which a log ends, or "" if there is none."""
+    """Return the message of the crash with which a log ends, or "" if there is none.
+
+    The search goes backwards from the last line. It gives up after SURVIVED_LINES lines that are not part of a stack
+    trace, because a program that logs so much after an error has survived that error.
+    """
     ordinary_lines = 0
     for index in reversed(range(len(lines))):
         line = lines[index][:1000].rstrip()
         if line == "Traceback (most recent call last):":
-            # An exception may have any name. It is the first later line that is not indented.
-            return next((later for later in lines[index + 1 :] if later[:1].strip()), "")
+            # A Python exception may have any name. It is the first later line that is not indented.
+            unindented_lines = (later for later in lines[index + 1 :] if later[:1].strip())
+            return next(unindented_lines, "")
         if _MESSAGE.search(line):
             line_count = 2 if line.endswith(":") else 1  # Rust's message continues in the next line
             return " ".join(part.strip() for part in lines[index : index + line_count])

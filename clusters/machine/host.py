@@ -120,10 +120,11 @@ def reason(logs: Sequence[bytes], code: int, *, was_filled: bool = False) -> str
     log_ends = b"".join(log[-4096:] for log in logs)
     for error_number, problem in _HOST_PROBLEMS.items():
         error_text = os.strerror(error_number).encode()
-        is_our_fault = was_filled and error_number == errno.ENOSPC
-        if error_text not in log_ends or is_our_fault:
+        is_from_injected_fault = was_filled and error_number == errno.ENOSPC
+        if error_text not in log_ends or is_from_injected_fault:
             continue
-        if error_number == errno.EROFS:  # only the program's own words tell which path it is
+        # A read-only disk may be any disk. Only the program's own message names the path, so quote that message.
+        if error_number == errno.EROFS:
             lines = [line for line in log_ends.splitlines() if error_text in line]
             return f"{problem}: {lines[-1].decode(errors='replace').strip()[:500]}"
         return problem
@@ -150,8 +151,11 @@ async def watch(
 ) -> Supervision:
     """Start a supervisor that measures this host's lag.
 
-    own: whether this run owns the slot's containers, networks and volumes. If so, the supervisor removes them when
-        this process is killed
+    data_dir: the directory for the supervisor's log and the measurements
+    slot:     the leased subnets of a Docker cluster. The supervisor keeps the lease until it exits
+    own:      whether this run owns the slot's containers, networks and volumes. If so, the supervisor removes them
+        when this process is killed
+    on_end:   called when the supervisor has exited
     """
     data_dir.mkdir(parents=True, exist_ok=True)
     supervision = await Supervision.start(
@@ -162,6 +166,7 @@ async def watch(
         on_end=on_end,
     )
     try:
+        # A supervisor can start the measuring process only after `open`, so open it without any nodes or links.
         await supervision.ask("open", nodes=[], dials=[], delays_s=[], seed=0)
         await supervision.ask("measure", path=str(data_dir / LAG))
     except BaseException:

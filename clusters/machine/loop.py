@@ -116,6 +116,7 @@ class VirtualLoop:
         Raises RestlessError if the simulated time stops advancing, and StormError if it advances too slowly.
         """
         # Each round runs at most `most_events` events, which should take at least one simulated second.
+        # One slow round is tolerated, but not two in a row, nor one that takes under a simulated millisecond.
         was_slow = False
         while not task.done():
             since_ns = self.now_ns
@@ -135,7 +136,11 @@ class VirtualLoop:
             was_slow = True
 
     def _advance(self, task: asyncio.Task[Any]) -> None:
-        """Run events until the task is done, or until `most_events` events have run."""
+        """Run events until the task is done, or until `most_events` events have run.
+
+        Callbacks that are ready now run before the clock jumps to the next event. An error that no task has handled,
+        or that `halt` has stored, is raised here.
+        """
         ready = self._ready
         pending = self._events
         for _ in range(self.most_events):

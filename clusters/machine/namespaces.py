@@ -35,7 +35,7 @@ _LIBC = ctypes.CDLL(None, use_errno=True)
 
 
 def unshare(kinds: int) -> None:
-    """Move this thread into new namespaces.
+    """Move this thread into new namespaces. `kinds` is a bit mask, such as `USERS | MOUNTS`.
 
     In a new mount namespace, the thread's mounts are invisible outside, but outside unmounts still take effect inside.
     """
@@ -43,7 +43,7 @@ def unshare(kinds: int) -> None:
     gid = os.getegid()
     _call("unshare", kinds)
     if kinds & USERS:
-        # The user and the group keep their ids inside.
+        # The user and the group keep their ids inside. The kernel accepts gid_map only after setgroups is denied.
         id_files = {"setgroups": "deny", "uid_map": f"{uid} {uid} 1", "gid_map": f"{gid} {gid} 1"}
         for file, text in id_files.items():
             Path("/proc/self", file).write_text(text, encoding="ascii")

@@ -57,8 +57,10 @@ class Pipe:
         self._listening = asyncio.create_task(self._listen())
 
     async def ask(self, verb: str, *, timeout_s: float = 10.0, **arguments: Any) -> Any:
-        """Send a request. Raises ClusterError if the other end refuses, has ended, or does not answer in
-        time."""
+        """Call the handler named `verb` in the other process with these arguments, and return its result.
+
+        Raises ClusterError if the other process refuses, has ended, or does not answer in time.
+        """
         if self._listening.done():
             raise self._exit_error()
         assert self._process.stdin is not None
@@ -105,14 +107,16 @@ class Pipe:
                 message = json.loads(line)
             except ValueError:
                 message = None
-            if not isinstance(message, dict):  # such as an error of `docker exec`, which was to start it
+            # Other text may come from the command that starts the process, such as an error of `docker exec`.
+            # Keep it for the error that reports the exit.
+            if not isinstance(message, dict):
                 self._last_stray_line = line.decode("utf-8", "replace").strip()
                 continue
             if "id" not in message:
                 self._news(message)
                 continue
             answer = self._waiting.get(message["id"])
-            if answer is None or answer.done():
+            if answer is None or answer.done():  # Nobody waits for this answer, for example after a timeout.
                 continue
             if "error" in message:
                 answer.set_exception(_error(message["error"], message.get("traceback", "")))
@@ -148,9 +152,10 @@ def _error(message: str, crash: str) -> ClusterError:
 async def serve(requests: asyncio.StreamReader, verbs: object, tell: Tell) -> bool:
     """Answer each request by calling the async method of `verbs` that the request names.
 
+    `tell` sends an answer. Each request runs in its own task, so that a slow request does not delay the others.
     Return when there are no more requests: True if the sender sent GOODBYE, False if the pipe closed without it.
     """
-    answering: dict[asyncio.Task[None], None] = {}
+    answering: dict[asyncio.Task[None], None] = {}  # The running tasks, as an ordered set.
     try:
         while True:
             line = await requests.readline()
@@ -194,8 +199,10 @@ def cancel_on_error(serving: asyncio.Task[Any]) -> None:
 
     def handle(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
         error = context.get("exception")
-        # A task that watches a process may outlive it, and then meets such an error.
-        expected = (OSError, ClusterError) if "future" in context else ConnectionError
+        # The context has a "future" if the error comes from a task. A task that watches a process may outlive that
+        # process, so OSError and ClusterError are expected there. A callback may only meet a broken connection.
+        is_from_task = "future" in context
+        expected = (OSError, ClusterError) if is_from_task else ConnectionError
         if isinstance(error, Exception) and not isinstance(error, expected):
             traceback.print_exception(type(error), error, error.__traceback__)
             serving.cancel()

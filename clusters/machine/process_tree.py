@@ -61,21 +61,25 @@ def family(roots: Iterable[int]) -> Tree:
     """Return the processes in `roots` and their descendants. Use this if no reaper (reaper.py) adopts their orphans.
 
     An orphan is included if one of the returned processes created the orphan's session or process group.
+    The result is {pid: parent's pid}.
     """
     entries = table()
     # {pid: its children, and the members of its session or process group whose parents are outside of that}
+    # The id of a session or a group is the pid of the process that created it.
     dependants = defaultdict(list)
     for pid, entry in entries.items():
         dependants[entry.parent].append(pid)
         parent = entries.get(entry.parent)
         if parent is None or parent.session != entry.session:
             dependants[entry.session].append(pid)
-        # A shell puts a pipeline into the group of its first command, which has not started the others.
+        # A shell puts a pipeline into the group of its first command. That command has not started the others, so
+        # they are not its dependants.
         group_leader = entries.get(entry.group)
         in_pipeline = group_leader is not None and group_leader.parent == entry.parent
         if not in_pipeline and (parent is None or parent.group != entry.group):
             dependants[entry.group].append(pid)
 
+    # `_walk` takes {pid: parent}. The 0 is a placeholder, because the real parents are looked up afterwards.
     members = _walk(dict.fromkeys(roots, 0), dependants.__getitem__)
     return {pid: entries[pid].parent for pid in members if pid in entries}
 
@@ -133,8 +137,11 @@ def stopping(
             return
         tree = find()
         active = {pid for pid in tree if process_state(pid) not in STILL}
+        # A process may have forked just before it stopped, so look at the tree once more.
         if not active and find() == tree:
             return
+
+        # A child waits for its parent to stop, but not for ever, because the parent may be unable to stop.
         ignores_parents = waited_s > PARENT_FIRST_S
         due = [
             pid for pid, parent in tree.items() if pid in active and (ignores_parents or parent not in active)

@@ -137,7 +137,10 @@ def _is_ours(directory: Path) -> bool:
 
 
 def _remove(path: Path) -> bool:
-    """Remove a temporary directory unless its owner process still runs. Return False if the removal is incomplete."""
+    """Remove a temporary directory unless its owner process still runs.
+
+    Return True if nothing is left to do: the directory is gone, or is still in use. Return False if files remain.
+    """
     try:
         lock_fd = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW)
     except FileNotFoundError:

@@ -27,7 +27,8 @@ def kill_nodes_in(directory: Path) -> None:
     directory = directory.resolve()
 
     def belongs_to_a_node(process: Path) -> bool:
-        marks = [variable for variable in _words(process / "environ") if variable.startswith(f"{MARK}=")]
+        environment = _null_separated(process / "environ")
+        marks = [variable for variable in environment if variable.startswith(f"{MARK}=")]
         marked_directories = [Path(mark.removeprefix(f"{MARK}=")) for mark in marks]
         outputs = (_target(process / "fd/1"), _target(process / "fd/2"))
         logs = [file for file in outputs if file.name in LOGS]
@@ -42,13 +43,14 @@ def daemons_on(directory: Path, *, after: int) -> list[int]:
 
     A process uses the directory if it works there, has a file open there, or names it in its arguments or environment.
     """
+    # Matches the directory as a whole path or as the start of one, as in "--data=/dir/x", but not in "/dir2".
     mention = re.compile(rf"(^|[=:\s]){re.escape(str(directory))}(/|\s|$)")
 
     def uses_directory(process: Path) -> bool:
         links = [process / "cwd"]
         with contextlib.suppress(OSError):
             links += (process / "fd").iterdir()
-        settings = [*_words(process / "cmdline"), *_words(process / "environ")]
+        settings = [*_null_separated(process / "cmdline"), *_null_separated(process / "environ")]
         has_it_open = any(_target(link).is_relative_to(directory) for link in links)
         return has_it_open or any(map(mention.search, settings))
 
@@ -57,6 +59,7 @@ def daemons_on(directory: Path, *, after: int) -> list[int]:
         return []
     # Among processes that started in the same clock tick, the pid gives the order.
     earliest_start = (entries[after].started, after)
+    # An orphan is recognised by its parent, which is the process that adopts orphans on this machine.
     return [
         pid
         for pid, entry in entries.items()
@@ -81,7 +84,7 @@ def _adopter() -> int:
         return table()[int(shell.stdout.readline())].parent
 
 
-def _words(file: Path) -> list[str]:
+def _null_separated(file: Path) -> list[str]:
     try:
         return os.fsdecode(file.read_bytes()).split("\0")
     except OSError:

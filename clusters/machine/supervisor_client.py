@@ -58,8 +58,10 @@ class Supervision:
         """Start a supervisor.
 
         log:      the file for the supervisor's stderr
+        on_exit:  called with {"node", "time_ns", "code"} when a supervised process exits unexpectedly
         project:  a Docker Compose project that the supervisor removes if this process exits without calling `close`
         keep_fds: file descriptors that stay open as long as the supervisor runs, such as the lock of a lease
+        on_end:   called when the supervisor itself has exited
         """
         command = [sys.executable, "-m", "crosswind.clusters.supervisor"]
         if project is not None:

@@ -34,6 +34,7 @@ NORMAL_WAIT_NS = 50_000_000
 
 
 def main(path: Path) -> None:
+    """Append a line to the file `path` for each late timer, slow sync and long wait for a CPU, until killed."""
     # Measure from before the file exists, and from one clock reading to the next, so that there is no gap.
     now_ns = time.monotonic_ns()
     with path.open("a", buffering=1) as file, path.with_suffix(".probe").open("wb", buffering=0) as probe:
@@ -52,7 +53,9 @@ def main(path: Path) -> None:
             new_waits_ns = (wait_ns - previous_waits_ns.get(pid, 0) for pid, wait_ns in waits_ns.items())
             max_wait_ns = max(new_waits_ns, default=0)
             if max_wait_ns > NORMAL_WAIT_NS:
-                file.write(f"[{now_ns}, {min(max_wait_ns, now_ns - sampled_ns)}]\n")
+                # The kernel counts a wait only when it ends, so it may be longer than the time since the last sample.
+                lag_ns = min(max_wait_ns, now_ns - sampled_ns)
+                file.write(f"[{now_ns}, {lag_ns}]\n")
             sampled_ns = now_ns
 
 
@@ -74,7 +77,8 @@ def _cpu_waits_ns() -> dict[str, int]:
         supervisor = int(reaper_parent)
         tree = descendants(supervisor)
         for pid, parent in tree.items():
-            if tree.get(parent) == supervisor:
+            is_child_of_reaper = tree.get(parent) == supervisor  # Such a child is a node's main process.
+            if is_child_of_reaper:
                 with contextlib.suppress(OSError):  # it has ended
                     # The first number is the time on a CPU, and the second is the time spent waiting for one.
                     waits_ns[str(pid)] = int(Path(f"/proc/{pid}/schedstat").read_text().split()[1])

@@ -31,9 +31,9 @@ def read_machine(cgroup: Path = CGROUP) -> Reading:
     """Measure CPU and memory use. Count only what this process' CPU affinity and container limits allow it to use."""
     times = psutil.cpu_times(percpu=True)
     usable_cpus = os.sched_getaffinity(0) if hasattr(os, "sched_getaffinity") else range(len(times))
-    cpus = [cpu._asdict() for number, cpu in enumerate(times) if number in usable_cpus] or [
-        times[0]._asdict()
-    ]
+    cpus = [cpu._asdict() for number, cpu in enumerate(times) if number in usable_cpus]
+    if not cpus:  # None of the usable CPUs is listed, so count the first listed one in their place.
+        cpus = [times[0]._asdict()]
     uncounted = ("idle", "iowait", "guest", "guest_nice")  # a guest's time is also in `user` and `nice`
     busy_s = sum(spent_s for cpu in cpus for state, spent_s in cpu.items() if state not in uncounted)
     cores = float(len(cpus))

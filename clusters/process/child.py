@@ -65,7 +65,8 @@ class Child:
         # On this socket come the pids of the reaper and of the command, and later the command's exit code.
         self._socket, reaper_socket = socket.socketpair()
         if host:
-            _prctl(_PR_SET_CHILD_SUBREAPER, 1)  # to adopt the host's process 1
+            # On a host, the reaper is a grandchild whose parent exits at once. Adopt it, to be able to wait for it.
+            _prctl(_PR_SET_CHILD_SUBREAPER, 1)
         try:
             with reaper_socket, stdout.open("ab") as stdout_file, stderr.open("ab") as stderr_file:
                 self._forked = subprocess.Popen(
@@ -76,11 +77,12 @@ class Child:
                     stdout=stdout_file,
                     stderr=stderr_file,
                     pass_fds=keep_fds,
-                    # Safe here: the supervisor is single-threaded.
+                    # `preexec_fn` is safe here, because the supervisor has only one thread.
                     preexec_fn=lambda: _fork_below_reaper(reaper_socket.fileno(), keep_fds, host),  # noqa: PLW1509
                 )
         except BaseException as error:
             self._socket.close()
+            # Popen raises SubprocessError if `preexec_fn` has failed, which has then written the reason to stderr.
             if host and isinstance(error, subprocess.SubprocessError):
                 raise ClusterError(
                     f"the host of {host.name} cannot start{last_lines(stderr, count=1)}"
@@ -115,6 +117,7 @@ class Child:
         """Read the command's exit code, or else the end of the stream, which means that the reaper has exited."""
         if message := self._socket.recv(16):
             command_code = int(message)
+            # If the command may have left a daemon, its exit is not the node's. Then wait for the reaper's exit.
             may_have_daemonised = self._daemons and command_code == 0 and not self.expected
             if not may_have_daemonised:
                 self._note_exit(command_code)
@@ -128,7 +131,8 @@ class Child:
             # On a host, the reaper is not the forked process but its child, which we have adopted.
             _, status = os.waitpid(self._reaper_pid, 0)
             code = os.waitstatus_to_exitcode(status)
-            if 128 < code < 128 + signal.NSIG:  # this is how the reaper reports a signal
+            # Like a shell, the reaper reports signal N as 128 + N. Convert that to -N, as `subprocess` reports it.
+            if 128 < code < 128 + signal.NSIG:
                 code = -(code - 128)
         elif code:  # the reaper has failed or was killed, so it may have left processes behind
             strays.kill_nodes_in(self._directory)
@@ -147,6 +151,10 @@ def _fork_below_reaper(supervisor_fd: int, keep_fds: Sequence[int], host: Host |
 
     This way the command does not have to wait for another Python interpreter to start, and Popen can still report why
     the command cannot be run.
+
+    supervisor_fd: the socket on which the supervisor gets the pids of the reaper and of the command
+    keep_fds:      the descriptors that the command inherits, and that the reaper closes
+    host:          the virtual host (a set of Linux namespaces) in which both run, if any
     """
     os.setpgid(0, 0)
     if host:
@@ -154,16 +162,19 @@ def _fork_below_reaper(supervisor_fd: int, keep_fds: Sequence[int], host: Host |
         # Only a child enters the host's pid namespace. It is process 1 there.
         if os.fork():
             os._exit(0)
-        host.number_from(_outer_pid())
+        host.number_from(
+            _outer_pid()
+        )  # Later pids on the host start after this one, so they differ between starts.
 
     os.write(supervisor_fd, _outer_pid().to_bytes(_PID_BYTES, "big"))
     _prctl(_PR_SET_CHILD_SUBREAPER, 1)
+    # The reaper must survive signals that are meant for the node, so block them. The command unblocks them below.
     original_mask = signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals() - {signal.SIGCHLD})
     command_pid = os.fork()
     if command_pid == 0:  # this process becomes the command
         os.write(supervisor_fd, _outer_pid().to_bytes(_PID_BYTES, "big"))
         if host:
-            _call_logging_errors(host.finish)
+            _call_logging_errors(host.finish)  # This mounts /proc, and drops the extra capabilities.
         os.setpgid(0, 0)
         _prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
         signal.pthread_sigmask(signal.SIG_SETMASK, original_mask)

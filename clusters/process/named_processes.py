@@ -47,6 +47,7 @@ class NamedProcesses:
 
     async def start(self) -> None:
         """Find the processes. Raises ClusterError if one is not running, or is an ancestor of the current process."""
+        # Check that the kernel has pidfds, because all signals are sent through them.
         try:
             os.close(pidfd_open(os.getpid()))
         except OSError as error:
@@ -54,9 +55,10 @@ class NamedProcesses:
                 f"process faults need pidfd_open, which Linux has since 5.3 ({error.strerror});"
                 " container faults work without it"
             ) from None
+
         parents = {pid: entry.parent for pid, entry in table().items() if process_state(pid) not in ENDED}
-        for word in self._words:
-            pid = _find(word, parents)
+        for pid_or_name in self._words:
+            pid = _find(pid_or_name, parents)
             if os.getpid() in family([pid]):
                 raise ClusterError(
                     f"process {pid} has started this command, so the fault would also end or stop this"
@@ -141,7 +143,9 @@ class NamedProcesses:
     ) -> Facts:
         """Wait until `obeyed(state)` is true for every process, but at most `within_s`. Return a result for each node.
 
-        result_key: the key to include in each result, "state" or "gone"
+        A result has the number of the node's "processes", and one more key, which `result_key` chooses:
+        "gone":  whether all of the node's processes have obeyed, and so have ended
+        "state": the kernel's state of one of the processes, such as "T" (stopped)
         """
         deadline_s = time.monotonic() + within_s
         while True:
@@ -165,11 +169,15 @@ class NamedProcesses:
 
 
 def _find(word: str, parents: dict[int, int]) -> int:
-    """Return the pid for `word`, which is a pid or a program name. If the program has forked, return the parent."""
+    """Return the pid for `word`, which is a pid or a program name. If the program has forked, return the parent.
+
+    parents: {pid: its parent's pid} for all running processes
+    """
     if word.isdigit():
         if int(word) not in parents:
             raise ClusterError(f"there is no process {word}")
         return int(word)
+
     matching_pids = [pid for pid in parents if _program(pid) == word]
     root_pids = [pid for pid in matching_pids if parents[pid] not in matching_pids]
     if not root_pids:

@@ -55,10 +55,10 @@ class Processes:
     ) -> Facts:
         """Start a node as `spawn` does. If its previous process was told to end, wait for that exit first.
 
-        host: the fields of a Host
+        host: the fields of the virtual host (a set of Linux namespaces) on which the node runs, if any
         """
         previous = self._children.get(name)
-        if previous and previous.expected:
+        if previous and previous.expected:  # `expected` means that it was told to end.
             await _until_gone(previous, TERMINATE_S)
         return self.spawn(name, argv, env, directory, Host(**host) if host else None)
 
@@ -79,7 +79,8 @@ class Processes:
             self._on_exit({"node": name, "time_ns": time.monotonic_ns(), "code": code})
 
         previous = self._children.get(name)
-        if previous is None or previous.code is not None:
+        is_running = previous is not None and previous.code is None  # It has no exit code yet.
+        if not is_running:
             self._children[name] = Child(argv, env, directory, self._keep_fds, on_exit, host=host)
         return {"pid": self._children[name].pid, "was_pid": previous.pid if previous else None}
 

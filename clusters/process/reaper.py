@@ -18,7 +18,11 @@ import sys
 
 
 def reap(supervisor: int, command: int) -> int:
-    """Wait until all child processes have exited, and return the exit code of the last one."""
+    """Wait until all child processes have exited, and return the exit code of the last one.
+
+    supervisor: the descriptor of the socket to the supervisor, which gets the command's exit code
+    command:    the pid of the node's command
+    """
     # Python writes to this pipe at each SIGCHLD, so that `select` can wait for a child and the supervisor at once.
     wakeup_reader, wakeup_writer = os.pipe()
     os.set_blocking(wakeup_writer, False)
@@ -37,15 +41,16 @@ def reap(supervisor: int, command: int) -> int:
                 os.write(supervisor, b"%d" % code)
         except ChildProcessError:  # no child is left
             return code
-        except ConnectionError:  # the supervisor has gone
+        except ConnectionError:  # The supervisor has gone. The `select` below notices that too.
             continue
-        if pid:
+        if pid:  # More children may have exited, so collect them before waiting.
             continue
 
         # The supervisor never writes, so its socket is readable only when it has been closed.
         readable, _, _ = select.select([supervisor, wakeup_reader], [], [])
         if supervisor in readable:
             _kill_children(command if command_runs else None)
+        # Empty the pipe. The short timeout makes the loop kill again, since it may have adopted more children.
         readable, _, _ = select.select([wakeup_reader], [], [], 0.05)
         if readable:
             os.read(wakeup_reader, 4096)
@@ -55,13 +60,17 @@ def _kill_children(command: int | None) -> None:
     """Kill the children of this process, which then adopts their children.
 
     Listing the children works only on Linux. On other systems, kill the command's process group instead.
+
+    command: the pid of the node's command, or None if the command has exited
     """
     if sys.platform != "linux":
         if command:
             os.killpg(command, signal.SIGKILL)
         return
+    # In a new pid namespace that has not mounted its own /proc yet, /proc lists the wrong pids. This process has
+    # pid 1 there, so its exit makes the kernel kill all others.
     if os.readlink("/proc/self") != str(os.getpid()):  # noqa: PTH115
-        sys.exit(1)  # a host that has no /proc of its own yet; the kernel ends its processes
+        sys.exit(1)
     for pid in filter(str.isdigit, os.listdir("/proc")):  # noqa: PTH208
         try:
             with open(f"/proc/{pid}/stat", "rb") as stat:  # noqa: PTH123

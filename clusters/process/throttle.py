@@ -71,22 +71,26 @@ class Throttles:
     async def _run_in_slices(self, name: str, throttle: _Throttle) -> None:
         """Let a node run for a slice, and stop it for as long as its share demands. Repeat that until cancelled."""
         while True:
-            began_s = time.monotonic()
+            began_at_s = time.monotonic()
             if not self._tree(name):  # the node is paused or down
                 await asyncio.sleep(10 * POLL_S)
                 continue
 
             await asyncio.sleep(SLICE_S)
-            stopped_s = await self._stop(name)
-            ran_s = stopped_s - began_s
-            await asyncio.sleep(min(ran_s * (1 - throttle.share) / throttle.share, LONGEST_STOP_S))
+            stopped_at_s = await self._stop(name)
+            ran_s = stopped_at_s - began_at_s
+            due_stop_s = ran_s * (1 - throttle.share) / throttle.share
+            await asyncio.sleep(min(due_stop_s, LONGEST_STOP_S))
 
             tree = self._tree(name)
             if not tree:
                 continue
-            stood_s = time.monotonic() - stopped_s
-            # Another fault may have continued it, and a process of another user takes no signal.
-            if all(process_state(pid) in STILL for pid in tree):
+            stood_s = time.monotonic() - stopped_at_s
+            # The stop counts as evidence only if the node really stood still. It may have run on, because another
+            # fault has resumed it, or because a process of another user ignores our signals. Then the time counts
+            # as running time.
+            has_stood_still = all(process_state(pid) in STILL for pid in tree)
+            if has_stood_still:
                 throttle.slices += 1
                 throttle.ran_s += ran_s
                 throttle.stood_s += stood_s

@@ -234,6 +234,7 @@ class WallClock:
                 if program_counter == "running":
                     return "running"
                 offset = int(program_counter, 16) - self.at
+                # A thread at a function's very start is safe, because it will execute the whole new jump.
                 if any(start < offset < start + _JUMP.size for start in image().functions):
                     inside = True
         return "inside" if inside else "free"
@@ -323,7 +324,9 @@ def parse(elf: bytes) -> Image:
         _SEGMENT.unpack_from(elf, segments_at + _SEGMENT.size * index) for index in range(segment_count)
     ]
     loaded_end = max(offset + size for kind, offset, size in segments if kind == _PT_LOAD)
-    room = (loaded_end + CODE_AT - 1) // CODE_AT * CODE_AT  # rounded up
+    # The free space begins after the loaded segments, at the next multiple of CODE_AT. Its first CODE_AT bytes are
+    # for our data, and our code follows them.
+    room = (loaded_end + CODE_AT - 1) // CODE_AT * CODE_AT
 
     machine_code, labels = code()
     functions = {}
@@ -331,7 +334,9 @@ def parse(elf: bytes) -> Image:
         if name in FUNCTIONS:
             replacement = room + CODE_AT + labels[FUNCTIONS[name]]
             jump_end = address + _JUMP.size
-            functions[address] = elf[address:jump_end], _JUMP.pack(_JUMP_OPCODE, replacement - jump_end)
+            original_bytes = elf[address:jump_end]
+            jump = _JUMP.pack(_JUMP_OPCODE, replacement - jump_end)
+            functions[address] = (original_bytes, jump)
     if len(functions) < len(FUNCTIONS) or room + CODE_AT + len(machine_code) > len(elf):
         raise ClusterError(
             "wall clock faults need another kernel: this kernel's vDSO lacks a clock function,"

@@ -66,6 +66,8 @@ class WallClocks:
         """Make a node's wall clock jump by `jump_ms`, and then run at 1 + `share` times its normal rate.
 
         period_ms: if not 0, the clock switches between wrong and correct at this interval
+
+        An earlier clock fault of the node ends first. Return {name: {"pids": the processes whose clocks were changed}}.
         """
         await self.unskew(name)
         fault = Wrong(
@@ -78,6 +80,7 @@ class WallClocks:
         try:
             await self._spread(name, fault)
         except ClusterError:
+            # Some of the processes may have the wrong clock already, so undo the fault before reporting the error.
             with suppress(ClusterError):
                 await self.unskew(name)
             self._faults.pop(name, None)
@@ -100,16 +103,18 @@ class WallClocks:
             fault.following.cancel()
             await asyncio.wait([fault.following])
 
-        has_mended = True
+        has_mended = True  # It starts as True, so that the loop below runs at least once.
 
         async def mend(clock: WallClock) -> None:
             nonlocal has_mended
-            # `note` also saves the counters. `read` finds a process that has only inherited the wrong clock.
+            # `note` is true for a clock that we have patched, and saves its counters for the result. `read` is also
+            # true for a process that has only inherited the patch from its parent.
             if fault.note(clock) or clock.read():
                 has_mended = True
                 await self._change(name, clock, clock.mend)
 
-        while has_mended:  # a child that was forked meanwhile has inherited the wrong clock
+        # A child that was forked meanwhile has inherited the wrong clock, so repeat until a pass finds nothing.
+        while has_mended:
             has_mended = False
             await self._for_each_clock(name, mend)
         del self._faults[name]
@@ -173,6 +178,8 @@ class WallClocks:
             for wait_s in stopping(lambda: ancestry):
                 await asyncio.sleep(wait_s)
             deadline_s = time.monotonic() + SIGNAL_OBEYED_S
+            # Wait until patching is safe. The state is "running" until the process has stopped. It is then "inside"
+            # if a thread has stopped within the bytes to patch, and otherwise "free", which means safe to patch.
             while True:
                 state = clock.state()
                 if state == "free":
@@ -217,8 +224,11 @@ def _accessing(name: str) -> Iterator[None]:
 
 @cache
 def check() -> None:
-    """Raise ClusterError if this machine does not let us change the clocks of our child processes."""
-    image()
+    """Raise ClusterError if this machine does not let us change the clocks of our child processes.
+
+    It starts a shell, patches that shell's clock with an offset of zero, and reads the patch back.
+    """
+    image()  # This raises ClusterError if the platform or its vDSO is not supported.
     child = subprocess.Popen(
         ["sh", "-c", "echo; read -r line"], stdin=subprocess.PIPE, stdout=subprocess.PIPE
     )
