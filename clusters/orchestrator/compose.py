@@ -56,13 +56,15 @@ def container(slot: int, site: str) -> str:
 
 
 def environment(slot: int) -> dict[str, str]:
-    """Return the Compose variables of a slot: its names, subnets and published ports.
+    """Return the Compose variables of a slot, which is the number of a cluster: its names, subnets and published ports.
 
     All other variables are reset to their defaults. Only a run's plan may change them; the user's environment must
     have no effect.
     """
     ports = ("MINIO_PORT", "MINIO_CONSOLE_PORT", "CP_AWS_PORT", "CP_GCP_PORT", "CP_AZURE_PORT")
-    tunables = re.findall(r"^([A-Z][A-Z0-9_]*)=", FILE.with_name(".env.example").read_text(), re.MULTILINE)
+    # .env.example lists every variable that a user may set. An empty value makes the Compose file use its default.
+    example = FILE.with_name(".env.example").read_text()
+    tunables = re.findall(r"^([A-Z][A-Z0-9_]*)=", example, re.MULTILINE)
     return {
         **dict.fromkeys(tunables, ""),
         "SUBNET": str(slot),
@@ -105,9 +107,12 @@ def check_images() -> None:
 
 
 def on_disks(disks: Mapping[str, Path], into: Path) -> Path:
-    """Write a Compose override file that puts each node's WAL on the node's disk, and return the file's path.
+    """Write a Compose override file that puts each node's write-ahead log on the node's disk. Return the file's path.
 
     The event logs stay outside the disks.
+
+    disks: {node: a directory on its disk}
+    into:  the directory in which to write the file
     """
     nodes = {
         node: {

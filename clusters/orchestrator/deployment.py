@@ -60,18 +60,22 @@ class Deployment:
     async def _start_client_runners(self) -> None:
         """Start the processes in the clients' container: one for each cloud's clients, and one observer."""
         command = ["python", "-m", "crosswind.clusters.orchestrator.client_runner"]
+        # A process' user id decides from which cloud its traffic seems to come. The observer comes last.
         uids = [*compose.CLIENT_UIDS.values(), compose.OBSERVER_UID]
         *carriers, observer_pipe = await asyncio.gather(
             *(self._start_process(compose.CLIENTS, command, user=str(uid)) for uid in uids)
         )
         self.carriers = dict(zip(compose.CLIENT_UIDS, carriers, strict=True))
+
+        grpc_addresses = {name: f"{name}:{port}" for name, port in self._ports.items()}
+        http_addresses = {name: f"{name}:{compose.HTTP_PORT}" for name in self._ports}
+        http_addresses[compose.STORE] = f"{compose.STORE}:{compose.STORE_PORT}"
         await observer_pipe.ask(
             "observe",
             timeout_s=START_TIMEOUT_S,
             cluster_id=self.cluster_id,
-            grpc_addresses={name: f"{name}:{port}" for name, port in self._ports.items()},
-            http_addresses={name: f"{name}:{compose.HTTP_PORT}" for name in self._ports}
-            | {compose.STORE: f"{compose.STORE}:{compose.STORE_PORT}"},
+            grpc_addresses=grpc_addresses,
+            http_addresses=http_addresses,
         )
         self.observer = RemoteObserver(observer_pipe)
 
@@ -134,9 +138,10 @@ class Deployment:
                 start_new_session=True,
                 limit=LINE_BYTES,
             )
+        module = argv[-1]  # Each command is `python -m MODULE`.
         pipe = Pipe(
             process,
-            f"{argv[-1]} in {site}",
+            f"{module} in {site}",
             last_words=lambda: last_lines(log),
             # No fault stops the clients' container, so the end of a process there is a failure.
             ended=self.fail if site == compose.CLIENTS else lambda error: None,

@@ -84,14 +84,15 @@ class DockerCluster(Observed, HasDisks):
         self.client_sites = sites.CLIENT_SITES
         self.cluster_id = f"docker-{seed}"
         self._data_dir = data_dir.absolute()
+        _, *python_arguments = launch.node_command(mutant)  # A container has its own Python.
         self._env = {
             "CLUSTER_ID": self.cluster_id,
             "EVENT_LOG": "on",
             "RAFT_SEED": str(seed),
             "WORKER_SEED": str(seed),
             "GATEWAY_SEED": str(seed),
-            "CROSS_CLOUD_LATENCY_MS": f"{2 * cross_cloud_ms:g}",
-            "CP_COMMAND": " ".join(["python", *launch.node_command(mutant)[1:]]),
+            "CROSS_CLOUD_LATENCY_MS": f"{2 * cross_cloud_ms:g}",  # This variable is the round-trip time.
+            "CP_COMMAND": " ".join(["python", *python_arguments]),
             **(env or {}),
         }
         self.starts: dict[str, int] = {}
@@ -125,8 +126,10 @@ class DockerCluster(Observed, HasDisks):
         deployment = Deployment(engine, slot, self._data_dir, self.nodes, self.workers)
         self._up = deployment
         if self._disks:
+            # A disk fault may crash a node, so the disks and the containers must know of each other.
             deployment.containers.disks = self._disks
             self._disks.look = deployment.containers.note_crash
+        # These two are shared with the containers, which keep them up to date.
         self.starts = deployment.containers.starts
         self.exits = deployment.containers.exits
 
@@ -151,7 +154,8 @@ class DockerCluster(Observed, HasDisks):
     async def stop(self) -> None:
         """Remove every container, network and volume. Idempotent.
 
-        If attached, only heal the cluster and remove the clients' container.
+        A cluster of `make sim-up` to which this run has attached keeps running. Then only heal it, and remove the
+        clients' container.
         """
         deployment = self._up
         self._up = None
@@ -160,7 +164,7 @@ class DockerCluster(Observed, HasDisks):
         try:
             if not self._attach:
                 await asyncio.to_thread(deployment.engine.remove_project, deployment.slot.project)
-            elif deployment.taken_over:
+            elif deployment.taken_over:  # Otherwise the start has failed before it changed anything.
                 await self._heal_and_detach(deployment)
         finally:
             if self._disks:
@@ -170,7 +174,9 @@ class DockerCluster(Observed, HasDisks):
     async def failure(self) -> ClusterError:
         """Wait for a failure that neither the system under test nor a fault has caused, and return it as an error."""
         deployment = self._running("failure")
-        tasks = [asyncio.create_task(part.failure()) for part in (self._disks, deployment.containers) if part]
+        # The disks, if any, and the containers can each fail. The first failure of all goes to `deployment.failure`.
+        parts = [part for part in (self._disks, deployment.containers) if part]
+        tasks = [asyncio.create_task(part.failure()) for part in parts]
 
         def pass_on(task: asyncio.Task[ClusterError]) -> None:
             if not task.cancelled():
@@ -179,6 +185,7 @@ class DockerCluster(Observed, HasDisks):
         for task in tasks:
             task.add_done_callback(pass_on)
         try:
+            # The shield keeps the shared future usable if this call is cancelled.
             return await asyncio.shield(deployment.failure)
         finally:
             for task in tasks:
@@ -229,15 +236,19 @@ class DockerCluster(Observed, HasDisks):
         retry: bool = False,
         service: Service = "control-plane",
     ) -> RemoteClient:
-        """Return a client at this site, in the clients' container."""
+        """Return a client at this site, in the clients' container.
+
+        pinned: the only node to which the client sends requests, if any
+        retry:  whether the client retries commands. It is ignored for the service "workers"
+        """
         arguments: Facts = {"cluster_id": self.cluster_id, "pinned": pinned}
         if service == "workers":
             arguments |= {"addresses": self.worker_addresses(site), "prefix": self._prefix}
         else:
             arguments |= {"addresses": self.addresses(site), "retry": retry}
-        return RemoteClient(
-            self._running("client").carriers[sites.cloud(site)], service, client_id, arguments
-        )
+        # One process runs all clients of a cloud.
+        pipe = self._running("client").carriers[sites.cloud(site)]
+        return RemoteClient(pipe, service, client_id, arguments)
 
     def _observer_or_none(self) -> RemoteObserver | None:
         return self._up.observer if self._up else None
@@ -254,11 +265,16 @@ class DockerCluster(Observed, HasDisks):
     # Links.
 
     async def cut(self, links: Sequence[Pair], kind: CutKind) -> Facts:
-        """Drop all packets on these links. Raises ClusterError if `kind` is not "packets"."""
+        """Drop all packets on these links, and wait up to SEEN_WITHIN_S until each link has dropped some.
+
+        Return {"a->b": {"held_bytes": the dropped bytes, "passed_bytes"}} for both directions of each link.
+        Raises ClusterError if `kind` is not "packets".
+        """
         if kind != "packets":
             raise ClusterError(f"the Docker cluster cannot cut {kind}, only packets")
         deployment = self._running("cut")
         await deployment.firewall.cut(links)
+        # The evidence counts from now on, so remember the current values of the counters.
         deployment.cut_from |= await deployment.firewall.counts([*links, *_reversed(links)])
 
         def are_held(evidence: Facts) -> bool:
@@ -364,6 +380,7 @@ class DockerCluster(Observed, HasDisks):
         deployment.taken_over = True
         self.cluster_id = await deployment.engine.variable(containers[self.nodes[0]], "CLUSTER_ID")
         await compose.add_clients(deployment.slot.project)
+        # A killed run may have left containers paused. The nodes must be down before their data is wiped.
         await deployment.containers.resume(self._container_names)
         await deployment.containers.kill(self.nodes)
         await asyncio.gather(*(deployment.engine.wipe(containers[node], DATA) for node in self.nodes))

@@ -45,9 +45,13 @@ class Firewall:
         """
         async with self._locks[site]:
             self._conditions[site] = condition
+            # The DROP rules come first. A rule without a target only counts, so it sees the bytes that have passed.
             rules = [f"-A {CHAIN} -s {self._homes[source]} -j DROP" for source in self._cuts[site]]
             rules += [f"-A {CHAIN} -s {home}" for other, home in self._homes.items() if other != site]
-            await self._restore(site, [f":{CHAIN} - [0:0]", *rules])
+            empty_chain = f":{CHAIN} - [0:0]"  # This line creates the chain, or empties it.
+            await self._restore(site, [empty_chain, *rules])
+
+            # Send all incoming packets through the chain, unless that rule exists already.
             input_rules = await self._run(site, ["iptables", "-w", "-S", "INPUT"])
             # Whole lines are compared, because the name of another chain may begin like ours.
             if f"-A INPUT -j {CHAIN}" not in input_rules.splitlines():
@@ -100,6 +104,7 @@ class Firewall:
         await asyncio.gather(*map(asyncio.shield, changes))
 
     async def _change_at(self, site: str, sources: Sequence[str], *, cut: bool) -> None:
+        """Make `site` drop the packets from `sources` if `cut` is true, or else accept them again. Idempotent."""
         async with self._locks[site]:
             cut_sources = self._cuts[site]
             if cut:
@@ -150,10 +155,11 @@ class Firewall:
         if condition is None:
             return ""
         try:
-            if _at_hand(condition):
+            if _can_enter_directly(condition):
                 return await _on_host(site, condition.pid, argv, text)
             return await self._in_container(site, argv, text)
         except ClusterError:
+            # The error is expected if the container has exited or restarted meanwhile. Otherwise it is a real one.
             current = await self._engine.condition(self._container(site))
             is_same_process = self._conditions.get(site) is condition and current.pid == condition.pid
             if is_same_process:
@@ -187,7 +193,7 @@ async def _on_host(site: str, pid: int, argv: Sequence[str], text: str) -> str:
     return output.decode("utf-8", "replace")
 
 
-def _at_hand(condition: Condition) -> bool:
+def _can_enter_directly(condition: Condition) -> bool:
     """Return whether the container runs on this host, and we may enter its namespaces."""
     return (
         os.geteuid() == 0

@@ -73,6 +73,7 @@ class LocalCluster(Observed, Supervised):
         self.nodes = sites.control_plane(nodes)
         self.workers = sites.WORKERS if workers else ()
         self.services = tuple(sites.SERVICES) if store else ()
+        # The name of a service is also a capability, which the cluster has only if it runs that service.
         absent_services = frozenset(sites.SERVICES) - frozenset(self.services)
         self.capabilities = (type(self).capabilities - absent_services) | frozenset(self.services)
         self.client_sites = sites.CLIENT_SITES
@@ -118,6 +119,7 @@ class LocalCluster(Observed, Supervised):
         """
         try:
             await self._open()
+            # The supervisor measures the host's lag, so that delays of the host are not blamed on the system.
             await self._ask("measure", path=str(self._data_dir / host.LAG))
             names = [*self.nodes, *self.workers, *self.services]
             await self._start_all(names, until_serving=[*self.nodes, *self.services])
@@ -162,6 +164,7 @@ class LocalCluster(Observed, Supervised):
                 await asyncio.to_thread(
                     node_files.save_node, self._directory(name), into / name, metrics.get(name)
                 )
+                # With simulated disks, a node's write-ahead log is on its disk, and not in its directory.
                 if self._disks and name in self.nodes:
                     await self._disks.copy(name, node_files.LOG, into / name)
         finally:
@@ -184,7 +187,11 @@ class LocalCluster(Observed, Supervised):
         retry: bool = False,
         service: Service = "control-plane",
     ) -> Client | ObjectClient:
-        """Return a client at this site. `retry` is ignored for the service "workers", which has no sessions."""
+        """Return a client at this site.
+
+        pinned: the only node to which the client sends requests, if any
+        retry:  whether the client retries commands. It is ignored for the service "workers", which has no sessions
+        """
         if service == "workers":
             workers = self.worker_addresses(site)
             return ObjectClient(
@@ -231,6 +238,7 @@ class LocalCluster(Observed, Supervised):
     # Private methods.
 
     async def _open(self) -> None:
+        """Start the supervisor, have it lease addresses and open the links, and mount the nodes' disks, if any."""
         await self._supervise()
         addresses = await self._ask(
             "open",
@@ -249,7 +257,10 @@ class LocalCluster(Observed, Supervised):
             await self._disks.mount({name: self._directory(name) / "disk" for name in self.nodes})
 
     async def _start_node(self, name: str) -> Facts:
-        """Start a worker, the store or a control-plane node, unless it runs. Return its "pid" and "was_pid"."""
+        """Start a worker, the store or a control-plane node, unless it runs.
+
+        Return {"pid": its pid now, "was_pid": its pid before}. The two are equal if it was running already.
+        """
         if name in self.workers:
             env = launch.worker_environment(name, self.cluster_id, self._seed, self._location(name))
             for service in self.services:
@@ -263,6 +274,7 @@ class LocalCluster(Observed, Supervised):
             env = launch.node_environment(name, self.cluster_id, self._seed, self._location(name))
             command = self.node_command()
             if self._disks:
+                # The write-ahead log goes on the simulated disk. The event log stays outside, where no fault hits it.
                 env |= {
                     "DATA_DIR": str(self._directory(name) / "disk"),
                     "EVENT_DIR": str(self._directory(name)),
@@ -318,6 +330,7 @@ class LocalCluster(Observed, Supervised):
 
         earlier_exit_count: the number of exits before the start; those do not count
         """
+        # `_serves` waits briefly, so this loop needs no sleep.
         while not await self._serves(name):
             self._expect_no_failure()
             for node_exit in self.exits[earlier_exit_count:]:

@@ -69,6 +69,8 @@ class Shaping:
     async def shape(self, links: Sequence[Pair], how: Mapping[str, float]) -> Facts:
         """Start packet faults on links, and wait up to 2 s until each fault has affected a packet on some link.
 
+        how: {kind of fault: its amount}, such as {"loss": 0.1}
+
         Return the counters since the faults began:
         {"a->b": {"packets", "dropped", "duplicated", "reordered", "corrupted", "queued"}}.
         """
@@ -79,9 +81,11 @@ class Shaping:
         await self._add_faults(links, how)
 
         counters = [COUNTED[kind] for kind in how if kind in COUNTED]
+        # All these faults began together and share one baseline, so the first one stands for all.
         first_kind = next(iter(how))
 
         def all_took_effect(evidence: Facts) -> bool:
+            # Each fault's counter must be above 0 on at least one link.
             return all(any(counts[counter] for counts in evidence.values()) for counter in counters)
 
         return await until(
@@ -129,6 +133,7 @@ class Shaping:
 
     async def _change_delay(self, links: Sequence[Pair], change: Coroutine[Any, Any, None]) -> Facts:
         """Await `change`, and return each link's round-trip time before and after it."""
+        # A round trip needs both directions of each link.
         directions = list(dict.fromkeys(pair for a, b in links for pair in ((a, b), (b, a))))
         before = await self._delays_ms(directions)
         await change

@@ -105,6 +105,7 @@ class SimCluster(Harms):
         self.starts: dict[str, int] = {}
         self.exits: list[Facts] = []
         self.trace_hash = _FNV_OFFSET_BASIS
+        # Each step is (time in ns, the node's number, the kind of step, a detail); see `trace`.
         self.steps: list[tuple[int, int, int, int]] | None = [] if keeps_events else None
 
         self.network = Network(self.loop, seed, knobs, cross_cloud_ms)
@@ -178,9 +179,10 @@ class SimCluster(Harms):
         for node in self._nodes.values():
             node.close()
 
+        # Some bugs of the state machine need more entries than a run has. So after some runs that ended regularly,
+        # one node that has applied all entries gets many more. `told` is the highest index that any node has applied.
         has_just_completed = not (was_stopped or self.loop.is_halted)
         if self.watching is not None and self.seed % LONG_LIFE_EVERY == 0 and has_just_completed:
-            # The first node that is up to date gets the entries for which the run was too short.
             for node in self._nodes.values():
                 if node.applied_index == self.watching.told and node.checks:
                     node.checks.lives_on()
@@ -199,7 +201,7 @@ class SimCluster(Harms):
                 (directory / f"events-{number:04d}.jsonl").write_text("".join(lines))
             if node.disk.exists:
                 (directory / "wal.jsonl").write_bytes(node.disk.data())
-        (into / "lag.jsonl").write_text("")
+        (into / "lag.jsonl").write_text("")  # Under virtual time, the host has no lag.
         (into / "exits.jsonl").write_text("".join(json.dumps(node_exit) + "\n" for node_exit in self.exits))
         with (into / "trace.jsonl").open("w") as file:
             file.writelines(
@@ -278,6 +280,7 @@ class SimCluster(Harms):
         self.loop.at(self.loop.now_ns + self._draws.between(*BOOT_NS), self._start_node, name)
 
     def _start_node(self, name: str) -> None:
+        """Start a node unless it runs. If it refuses a log that no fault has damaged, report that as a violation."""
         node = self._nodes[name]
         if node.listens:
             return
@@ -286,13 +289,14 @@ class SimCluster(Harms):
         except WalError as error:
             if name in self._flipped:
                 return  # The node is right to refuse a log that a fault has damaged.
+            # A real node exits with code 3 if it cannot use its log.
             self.exits.append({"node": name, "time_ns": self.loop.now_ns, "code": 3, "why": str(error)})
             if self.watching is not None:
                 message = f"it does not start, though nothing damaged its log: {error}"
                 self.watching.object("log-refused", message, self.loop.now_ns, name)
             return
         self.starts[name] = self.starts.get(name, 0) + 1
-        self._end_period()
+        self._end_period()  # One more node is healthy, so the check of progress starts a new period.
 
     # Addresses and state.
 
@@ -311,6 +315,7 @@ class SimCluster(Harms):
         retry: bool = False,
         service: Service = "control-plane",
     ) -> Client:
+        """Return the real client, with simulated connections from this site. Raises ClusterError for "workers"."""
         if service == "workers":
             raise ClusterError(
                 "simulated workers run no tasks; run this workload with --cluster=local or docker"

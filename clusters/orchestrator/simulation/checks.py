@@ -80,21 +80,23 @@ class Checks:
     def closes(self, asked_ns: int | None) -> None:
         """Check the node's state at the end of the run.
 
-        asked_ns: when the oldest unanswered request arrived
+        asked_ns: when the oldest unanswered request arrived, or None if all are answered
         """
         node = self._node
         replica = node.replica
         if replica is None:
             return
+        # Report the node's final state, so that it is compared with that of the other nodes.
         state = Snapshot(replica.applied_index, replica.applied_term, _encoded(replica.machine))
         self._watching.stands_at(node.name, self._now_ns, state.index, state.term, state.digest, state.data)
-        if node.paused or node.loop.is_halted:
+        if node.paused or node.loop.is_halted:  # The node had no chance to finish its work.
             return
 
         # The run has reached its regular end, so the node should have hardly anything pending.
         snapshot = replica.node.snapshot
         entry_count = replica.applied_index - (snapshot.index if snapshot else 0)
-        if entry_count >= self._knobs.snapshot_entries and not node.disk.saves:
+        is_saving_snapshot = node.disk.saves
+        if entry_count >= self._knobs.snapshot_entries and not is_saving_snapshot:
             limit = f"one is due after {self._knobs.snapshot_entries}"
             self.object("log-grows", f"has applied {entry_count} entries since its last snapshot; {limit}")
         self._check_for_leaks(replica)
@@ -166,6 +168,7 @@ class Checks:
         if replica is None or self._node.paused:
             return
         status = replica.status()
+        # `tells` compares these numbers with what the node really did. It describes the difference, or returns "".
         problem = self._watching.tells(
             self._node.name, status.term, status.last_log_index, status.commit_index
         )
@@ -251,6 +254,7 @@ class Checks:
             )
             self.object("wrong-answer", message)
         elif isinstance(outcome, NotLeader):
+            # NotLeader promises that the command had no effect, and may name the leader. Both must be true.
             if was_appended:
                 message = "answered that a command had no effect, though it is in its log and may still be committed"
                 self.object("wrong-answer", message)
@@ -272,6 +276,7 @@ class Checks:
         if isinstance(response, ReadResponse):
             value = response.value if response.HasField("value") else None
             content = value, tuple(response.items)
+            # The content must be that of the key at the applied index, and that index must not be stale.
             self._watching.shows(name, now_ns, request.key, response.applied_index, content)
             self.has_read(asked_ns, response.applied_index, committed)
         elif isinstance(response, (AppendResponse, PutResponse, CompareAndSetResponse)):
@@ -279,6 +284,7 @@ class Checks:
             if isinstance(response, CompareAndSetResponse):
                 answer["swapped"] = response.swapped
             command = request.command
+            # The answer must be the one that the command got when it was applied.
             self._watching.acknowledges(name, now_ns, command.client_id, command.sequence, answer)
         elif isinstance(response, HeartbeatResponse) and not self._has_led_lately():
             self.object("wrong-answer", "accepted a worker's heartbeat, though it does not lead")

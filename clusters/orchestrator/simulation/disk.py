@@ -135,7 +135,7 @@ class SimDisk:
         encodes_at_once = random_bits & 1
         if encodes_at_once:
             data = encode()
-            encode = partial(bytes, data)
+            encode = partial(bytes, data)  # From now on, `encode` only returns the finished bytes.
         self._loop.at(at_ns, self._write_snapshot, self._boot, index, term, encode)
 
     def _write_snapshot(self, boot: int, index: int, term: int, encode: Callable[[], bytes]) -> None:
@@ -176,7 +176,7 @@ class SimDisk:
         self.synced = len(self.frames)
         self._durable_snapshot = self.snapshot
 
-        # If the log does not fit the snapshot, it is replaced by one that does.
+        # If the log does not fit the snapshot, `settle` returns a record that replaces the whole log by one that does.
         rewrite = wal.settle(path, recovered, self.snapshot)
         if rewrite is not None:
             self.frames = [Frame([rewrite])]
@@ -204,8 +204,10 @@ class SimDisk:
             # Imitate a restart on two copies of the log: one becomes the node's memory, the other its disk.
             in_memory = self._read_back()
             on_disk = self._read_back()
+            # A log that has the snapshot's last entry keeps its later entries. Any other is discarded (Raft, 7).
             log_continues_snapshot = on_disk.log.term_at(snapshot.index) == snapshot.term
             expected_last = on_disk.log.last_index if log_continues_snapshot else snapshot.index
+            # `settle` fits the log in memory to the snapshot, and returns the record to write to the disk, if any.
             rewrite = wal.settle(PurePath(self.node, "wal.jsonl"), in_memory, snapshot)
             if rewrite is not None:
                 restore(on_disk, rewrite)
@@ -251,7 +253,7 @@ class SimDisk:
 
     def crash(self, *, lose_unsynced: bool) -> int:
         """Simulate a process crash, or a power failure if `lose_unsynced` is true. Return the number of lost bytes."""
-        replaced_frames = self._replaced_frames
+        replaced_frames = self._replaced_frames  # Keep them, because the next call clears the attribute.
         self._drop_pending_work()
         if not lose_unsynced:
             return 0
@@ -266,7 +268,8 @@ class SimDisk:
             self.snapshot = self._durable_snapshot = None
             return lost_bytes
 
-        # A rename that is not synced yet is undone in half of the cases.
+        # A rename that is not synced yet is undone in half of the cases. The snapshot and a rewritten log are each
+        # put in place by a rename.
         if self.snapshot is not self._durable_snapshot and self._draws.below(2):
             self.snapshot = self._durable_snapshot
         if replaced_frames is not None and self._draws.below(2):

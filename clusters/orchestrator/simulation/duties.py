@@ -127,15 +127,14 @@ class Duties:
         if core is None:
             return
         now_ns = self._node.local_ns()
-        # A reply may wait for the disk. If nothing waits for it, all earlier requests must have their replies.
-        if (
-            self._unanswered_since_ns.get(src)
-            and core.durable_mark >= core.mark
-            and not self._holds_messages(core)
-        ):
+        # A reply may wait until the node's writes are synced. If all are synced, and no message waits to be sent,
+        # then all earlier requests must have their replies. A mark is a position in the sequence of writes.
+        owes_reply = self._unanswered_since_ns.get(src)
+        if owes_reply and core.durable_mark >= core.mark and not self._holds_messages(core):
             self._report("unanswered", f"did not answer a message of {src}, though its disk has everything")
         self._last_index_before = core.log.last_index
 
+        # Remember what the node must answer. `sends` compares its replies with that.
         if isinstance(message, RequestVote) and message.pre_vote:
             must_grant = self._must_grant_pre_vote(core, message, now_ns)
             self._must_grant_pre_votes.setdefault(src, deque()).append(must_grant)
@@ -166,7 +165,7 @@ class Duties:
                 " though no leader sent others in their place (Raft, 5.3)",
             )
 
-        if message.term != core.current_term:
+        if message.term != core.current_term:  # Only a message of the current term gives the node duties.
             return
         if isinstance(message, InstallSnapshot):
             self._check_snapshot_saved(core, message.snapshot)
@@ -188,13 +187,14 @@ class Duties:
             return
         index = core.snapshot.index
         log = core.log
-        if core.commit_index < index and log.term_at(index) != core.snapshot.term:
+        lacks_snapshot_entries = core.commit_index < index and log.term_at(index) != core.snapshot.term
+        if lacks_snapshot_entries:
             self._report_ignored(core.snapshot)
         if core.state is State.LEADER and self._leading_term is None:
             return  # The node is newly elected, and its followers are not tracked yet.
 
-        # A leader must keep the entries that a follower needs after the snapshot that it is installing, unless
-        # they are so many that another snapshot is justified.
+        # A follower that is installing a snapshot up to `installing_index` (0 if none) needs the entries after it
+        # next. The leader must keep them, unless they are so many that another snapshot is justified.
         for peer, follower in self._followers.items():
             removed_needed_entries = 0 < follower.installing_index < log.base_index
             if removed_needed_entries and log.last_index - follower.installing_index < LEAST_FOR_SNAPSHOT:
@@ -208,8 +208,10 @@ class Duties:
         # If no follower needs older entries, the node may keep only a few that the snapshot contains.
         if any(follower.acknowledged < index for follower in self._followers.values()):
             return
+        # The log starts after `base_index`. Entries may go once they are in the snapshot, durable and committed.
         removable_count = min(index, core.durable_index, core.commit_index) - log.base_index
-        if removable_count > core.config.snapshot_entries // 10:
+        tolerated_count = core.config.snapshot_entries // 10
+        if removable_count > tolerated_count:
             self._report(
                 "log-grows",
                 f"keeps {removable_count} entries in its log that its snapshot up to entry {index} contains",
@@ -241,6 +243,7 @@ class Duties:
                 self._check_silence(peer, follower, now_ns)
             return
 
+        # The node does not lead, so it must start an election in time.
         waited_ns = now_ns - self._election_reset_ns
         election_in_ns = core.election_due_ns - now_ns
         is_scheduled_too_late = election_in_ns > self._election_max_ns
@@ -295,9 +298,13 @@ class Duties:
         acts_as_leader = is_leader and self._node.led_since_ns is not None
         if is_leader:
             self._election_reset_ns = now_ns
-            if self._elected is None or self._elected[1] != core.current_term:
+            is_newly_elected = (
+                self._elected is None or self._elected[1] != core.current_term
+            )  # [1] is the term.
+            if is_newly_elected:
                 self._elected = now_ns, core.current_term
         elif self._elected is not None:
+            # The node has just stepped down.
             elected_ns, led_term = self._elected
             self._elected = None
             self._check_step_down(core, led_term, now_ns - elected_ns)
@@ -336,6 +343,7 @@ class Duties:
 
         previous = message.prev_log_index
         log = core.log
+        # Entries before `base_index` are in the node's snapshot. They are committed, so they always match.
         if previous >= log.base_index and log.term_at(previous) != message.prev_log_term:
             return  # The logs do not match, so the node had to refuse the message.
         committable = min(message.leader_commit, previous + len(message.entries))
@@ -394,7 +402,10 @@ class Duties:
             )
 
     def _check_snapshots(self, peer: str, follower: _Follower, index: int) -> None:
-        """Check that a leader sends a snapshot only to a follower that needs it, and does not repeat it too often."""
+        """Check that a leader sends a snapshot only to a follower that needs it, and does not repeat it too often.
+
+        index: the last entry in the snapshot that the leader is sending
+        """
         if follower.acknowledged >= index:
             excess = (
                 f"the snapshot up to entry {index}, though {peer} has acknowledged {follower.acknowledged}"
@@ -404,7 +415,7 @@ class Duties:
             follower.installing_index = index
 
         now_ns = self._node.local_ns()
-        recent = follower.snapshots
+        recent = follower.snapshots  # It keeps only the last SNAPSHOTS + 1 sends.
         recent.append((now_ns, index))
         oldest_ns, oldest_index = recent[0]
         if len(recent) > SNAPSHOTS and now_ns - oldest_ns < SECOND_NS and oldest_index == index:
@@ -466,6 +477,7 @@ class Duties:
                 continue
             passed_ns = now_ns - self._ticked_ns
             self._ticked_ns = now_ns
+            # The first tick after an election or a pause has no earlier tick to compare with. 1 ms is tolerated.
             if self._has_ticked and passed_ns < tick_ns - MS:
                 message = (
                     f"told the state machine after {_seconds(passed_ns)} that {_seconds(tick_ns)} have passed"

@@ -1,4 +1,8 @@
-"""Checks the state changes and the promises in each message that a simulated node handles or sends."""
+"""Checks the state changes and the promises in each message that a simulated node handles or sends.
+
+A read round is a numbered round of heartbeats. By answering it, a majority confirms that the leader still leads, so
+that the leader may answer the reads that arrived before the round.
+"""
 
 from __future__ import annotations
 
@@ -61,7 +65,10 @@ class Handling:
         self._tenure = _Tenure(0, 0)
 
     def begins(self, src: str, message: Message) -> None:
-        """Note a message before the node handles it."""
+        """Record the node's state and what a message tells it, before it handles the message from `src`.
+
+        `ends` and `sends` later compare the node's reaction with these records.
+        """
         core = self._core
         if core is None:
             return
@@ -79,6 +86,8 @@ class Handling:
             if core.state is not State.LEADER:
                 self._election_due_before_ns = core.election_due_ns
             if message.pre_vote:
+                # A reply does not show which request it answers. So a refusal is required only if the node had a
+                # leader at every request of this election.
                 election = src, message.term
                 had_leader_so_far = self._must_refuse_pre_vote.get(election, True)
                 self._must_refuse_pre_vote[election] = had_leader_so_far and self._hears_leader(core)
@@ -123,11 +132,13 @@ class Handling:
             core = self._core
             if core is None or core.state is not State.LEADER or core.current_term != message.term:
                 return
+            # Record when each read round is first sent. `rounds` holds (send time, round number), oldest first.
             rounds = self._tenure_of(message.term).rounds
             is_new_round = not rounds or rounds[-1][1] < message.round
             if is_new_round:
                 rounds.append((self._node.loop.now_ns, message.round))
         elif isinstance(message, AppendEntriesReply):
+            # A follower may confirm only a round of which it has heard.
             heard_round = self._heard_rounds.get((to, message.term), 0)
             if message.round > heard_round:
                 self._report(
@@ -136,6 +147,7 @@ class Handling:
                     f" heard only of {heard_round}",
                 )
         elif isinstance(message, RequestVoteReply) and message.pre_vote and message.vote_granted:
+            # Record the granted pre-vote. A node that still hears from a leader must not grant one.
             self._watching.supports(self._node.name, message.term, to)
             if self._must_refuse_pre_vote.get((to, message.term), False):
                 self._report(

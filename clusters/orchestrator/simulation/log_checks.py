@@ -23,14 +23,16 @@ class Claims:
     def __init__(self, node: Watched, watching: Watching) -> None:
         self._node = node
         self._watching = watching
-        # The replies that the node still owes, by (leader, term, index of the previous entry). If it must accept a
-        # message, this is the last entry to acknowledge. If it must refuse, this is the conflict hint.
+        # What the node's outstanding replies must say, by (leader, term, index of the previous entry). The first has
+        # the last entry to acknowledge for each message that the node must accept. The second has the conflict hint
+        # for each message that it must refuse.
         self._expected_acknowledgements: dict[tuple[str, int, int], list[int]] = {}
         self._expected_hints: dict[tuple[str, int, int], list[Hint]] = {}
         # Whether the message that is being handled must be accepted.
         self._must_accept = False
-        # The last ballot, and {(term, whether for pre-votes): the ends of the log when the node asked for votes}.
-        # The messages of a ballot may wait for the disk until the next one has begun.
+        # A ballot is one round of asking for votes or pre-votes. `_log_ends` maps its (term, whether for pre-votes) to
+        # the log's last (term, index) at each such ballot. All are kept, because the messages of a ballot may wait
+        # for the disk until the next ballot has begun.
         self._ballot: Ballot | None = None
         self._log_ends: dict[tuple[int, bool], list[tuple[int, int]]] = {}
         # (index, term) of the last entry that the node considers durable.
@@ -43,7 +45,10 @@ class Claims:
             return
         log = core.log
         previous = message.prev_log_index
-        reply_key = src, max(message.term, core.current_term), previous
+        # The reply will carry the higher of the two terms, and repeat the index of the previous entry.
+        reply_term = max(message.term, core.current_term)
+        reply_key = src, reply_term, previous
+        # Entries before `base_index` are in the node's snapshot. They are committed, so they always match.
         log_matches = previous < log.base_index or log.term_at(previous) == message.prev_log_term
         self._must_accept = log_matches and message.term >= core.current_term
 
@@ -92,6 +97,7 @@ class Claims:
             return None
         core = replica.node
         if core.ballot is not None and core.ballot is not self._ballot:
+            # The node has begun an election. Its requests for votes must describe the log as it is now.
             self._ballot = core.ballot
             log_ends = self._log_ends.setdefault((core.ballot.term, core.ballot.pre_vote), [])
             log_ends.append((core.log.last_term, core.log.last_index))
@@ -100,6 +106,7 @@ class Claims:
         term = core.log.term_at(index)
         if (index, term) != self._durable:
             self._durable = index, term
+            # Index 0 is no entry, and the term is None if the log no longer has the entry. Neither can be checked.
             if index and term is not None and not self._watching.holds(self._node.name, index, term):
                 self._report(
                     "entries-not-durable",
@@ -125,7 +132,7 @@ class Claims:
         previous = message.prev_log_index
         expected_hints = self._expected_hints.get((leader, message.term, previous), [])
         hint = message.conflict_term, message.conflict_index
-        if not expected_hints:
+        if not expected_hints:  # `begins` records a hint for each message that may be refused.
             self._report(
                 "append-refused",
                 f"refused what follows entry {previous} from {leader} in term {message.term}, though it has that"

@@ -117,9 +117,10 @@ class Network:
         # This runs for every message, so it calls `link` only to create one.
         link = self._links.get((src, dst)) or self.link(src, dst)
         now_ns = self._loop.now_ns
-        link.number += 1
+        link.number += 1  # This counts the link's random draws.
         random_bits = bits(link.key, link.number)
 
+        # A link stalls some time after the opposite direction is cut, because it gets no acknowledgements.
         is_stalled = link.stalls_ns is not None and now_ns >= link.stalls_ns
         if link.cut or is_stalled or kind in link.holds:
             link.traffic.held_bytes += size_bytes
@@ -128,7 +129,7 @@ class Network:
         link.packets.packets += 1
 
         delay_ns = link.base_ns
-        if self._samples_ns:
+        if self._samples_ns:  # These delays were measured on a real network.
             delay_ns += self._samples_ns[random_bits % len(self._samples_ns)]
         else:
             # The lowest 16 bits are a fraction of the link's jitter.
@@ -159,7 +160,7 @@ class Network:
         Return True if the message was lost or reordered. The caller must then not deliver it.
         """
         # The negative position gives bits that are independent of those which chose the message's delay.
-        # Each of the four faults gets 16 of them, and the bits for corruption also say how late a late message is.
+        # Each of the four faults gets 16 of them.
         random_bits = bits(link.key, -link.number)
         loss_draw = random_bits & _MASK16
         corrupt_draw = (random_bits >> 16) & _MASK16
@@ -177,6 +178,8 @@ class Network:
             counts.corrupted += 1
             return True
 
+        # A duplicate or a reordered message comes late by a share of LATE_NS. The draw for corruption is reused as
+        # that share, because all 64 bits are taken.
         late_arrival_ns = now_ns + delay_ns + LATE_NS * corrupt_draw // SCALE
         if _hits(faults.get("duplicate"), duplicate_draw):
             counts.duplicated += 1
@@ -186,6 +189,7 @@ class Network:
             self._loop.at(late_arrival_ns, deliver, *args)
             return True
 
+        # With a rate limit, the message occupies the link for its size divided by the lowest active rate.
         if rates := faults.get("rate_bytes_s"):
             if link.free_ns > now_ns:
                 counts.queued += 1

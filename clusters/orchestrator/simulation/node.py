@@ -162,10 +162,10 @@ class SimNode:
     def start(self) -> None:
         """Boot the node. Raises WalError if its log must not be used."""
         recovered, _ = self.disk.recover()
-        self.world.recovered(self.name)
+        self.world.recovered(self.name)  # This reports a violation if the node has accepted a damaged log.
         if self.checks is not None:
             self.checks.starts()
-        self.disk.unsynced = ()
+        self.disk.unsynced = ()  # It is cleared only now, because the checks have just read it.
         self.boot += 1
         self.paused = False
         self.disk.start(self._on_synced, self._on_records, self._on_sync_failed, self._on_snapshot)
@@ -253,7 +253,7 @@ class SimNode:
             inputs[index], inputs[other] = inputs[other], inputs[index]
         for callback, args in inputs:
             self.loop.at(self.loop.now_ns, callback, *args)
-        self._wake()
+        self._wake()  # The timer may have become due during the pause.
 
     def _wake(self) -> None:
         """Let the timer fire if it became due during the pause."""
@@ -287,13 +287,15 @@ class SimNode:
             self._inbox.append((self.serve, (method, request, reply)))
             return
 
+        # The length of the method's name serves as a cheap number for the kind of request.
         self.world.trace(self.number, _REQUEST_STEP, len(method))
-        self.world.asks()
+        self.world.asks()  # From now on, the checks expect the cluster to answer.
         self._request_count += 1
         number = self._request_count
         boot = self.boot
         self._unanswered[number] = self.loop.now_ns, reply
         checks = self.checks
+        # A read must show at least the entries that were committed when it arrived.
         committed_at_arrival = checks.committed if checks is not None else 0
 
         def answer(response: Any) -> None:
@@ -353,6 +355,7 @@ class SimNode:
                 response = call_error(response.code, response.details, response.metadata)
             answer(response)
 
+        # It stays False during `submit`, so a refusal that comes at once counts as "not appended".
         was_appended = False
 
         def on_outcome(outcome: Outcome | ReadOutcome) -> None:
@@ -414,9 +417,10 @@ class SimNode:
         except Exception as error:
             self._die(error)
             return
-        is_still_running = self.replica is replica
+        is_still_running = self.replica is replica  # A crash during the flush would have removed the replica.
         if is_still_running:
             self._set_timer()
+            # If the leader has confirmed reads, check that it has answered each one that it can.
             if self.checks is not None and replica._confirmed_reads:
                 self.checks.did()
 
@@ -482,6 +486,7 @@ class SimNode:
                     "shares_silence": self._knobs.shares_silence,
                 }
                 fields = process_fields | fields
+            # "v" is the version of the format, and "seq" is the line's number within this boot.
             head = {"v": 1, "node": self.name, "boot": self.boot, "seq": len(self._boot_events)}
             self._boot_events.append({**head, "time_ns": now_ns, "event": event, **fields})
 

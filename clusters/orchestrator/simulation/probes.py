@@ -44,6 +44,7 @@ class Probes:
         self._watching = watching
         self._quorum = len(node.nodes) // 2 + 1
         self._election_min_ns, self._election_max_ns = (ms * MS for ms in election_ms)
+        # A leader checks its quorum once per election timeout, so it may need two of them to notice its isolation.
         self._max_isolated_ns = int(2.1 * self._election_max_ns) + ALONE_SLACK_NS
 
         # {peer: when its last message arrived}
@@ -85,9 +86,11 @@ class Probes:
         election = candidate, request.term
         candidate_log_end = request.last_log_term, request.last_log_index
         is_up_to_date = candidate_log_end >= (core.log.last_term, core.log.last_index)
+        # A candidate may ask several times. A vote is allowed if its log was up to date at any of these requests.
         self._was_up_to_date[election] = self._was_up_to_date.get(election, False) or is_up_to_date
         self._first_request_ns.setdefault(election, self._node.local_ns())
 
+        # A vote is owed only if every request so far had to be granted. Once None is stored, `setdefault` keeps it.
         vote_key = candidate, request.term, self._node.boot
         is_free_to_vote = request.term > core.current_term or core.voted_for in (None, candidate)
         if request.term >= core.current_term and is_up_to_date and is_free_to_vote:
@@ -118,11 +121,12 @@ class Probes:
     def refuses(self, term: int, candidate: str) -> None:
         """Check that the node has a valid reason to refuse a vote.
 
-        The refusal may answer an older request. But if any request from this candidate had to be granted, the node
-        must have voted by now.
+        The refusal may answer an older request than the last one, so it is not wrong by itself. But if the node owes
+        this candidate its vote, it must have cast a vote by now, unless its own log has grown since.
         """
         core = self._node.replica.node if self._node.replica is not None else None
         candidate_log_end = self._owed_votes.get((candidate, term, self._node.boot))
+        # A log end of None means that no vote is owed. In a later term, the old election no longer matters.
         if core is None or candidate_log_end is None or core.current_term != term:
             return
         if core.voted_for is None and candidate_log_end >= (core.log.last_term, core.log.last_index):
@@ -170,8 +174,10 @@ class Probes:
             self._last_tenure = None
             return
 
+        # The node leads, so it has no reason to start an election.
         self._election_reset_ns = node.local_ns()
-        if node.led_since_ns is not None:
+        if node.led_since_ns is not None:  # It is None until the new leader's term is on its disk.
+            # A node hears nothing while it is paused, so only the time after its last pause counts.
             self._check_isolation(max(node.led_since_ns, self._resumed_ns))
             if self._watching.is_deposed(node.name):
                 # Another node has been elected, so this one must not answer with its stale state.
@@ -179,7 +185,11 @@ class Probes:
         self._last_tenure = tenure
 
     def _check_election_timing(self, ballot: Ballot | None, timeout_ns: int) -> None:
-        """Check that the node waited long enough before it started an election."""
+        """Check that the node waited long enough before it started an election.
+
+        ballot:     the node's current round of asking for votes, if any
+        timeout_ns: the time until its next election, which is the timeout that it has just drawn
+        """
         node = self._node
         previous_ballot = self._ballot
         self._ballot = ballot
@@ -206,7 +216,7 @@ class Probes:
         # leader's clock may run fast.
         window_ns = self._election_max_ns // 2
         recent_replies_ns = [at_ns for at_ns in self._answered_ns.values() if now_ns - at_ns < window_ns]
-        if len(recent_replies_ns) + 1 >= self._quorum:
+        if len(recent_replies_ns) + 1 >= self._quorum:  # The leader counts itself.
             repliers = "a majority" if len(recent_replies_ns) < len(node.nodes) - 1 else "every node"
             oldest_age_ns = now_ns - min(recent_replies_ns, default=now_ns)
             message = (
@@ -217,6 +227,7 @@ class Probes:
 
     def _check_isolation(self, since_ns: int) -> None:
         """Check that a leader does not go on leading without a majority. Only the time after `since_ns` counts."""
+        # A single node is a majority by itself, so it is never isolated.
         if self._quorum < 2 or self._has_reported_isolation:
             return
         node = self._node
@@ -224,6 +235,7 @@ class Probes:
         heard_times_ns = [self._heard_ns.get(peer, 0) for peer in node.nodes if peer != node.name]
         heard_times_ns.sort(reverse=True)
         peers_needed = self._quorum - 1  # The leader counts itself.
+        # The times are sorted newest first, so this is when the leader last heard from enough peers.
         majority_heard_ns = heard_times_ns[peers_needed - 1]
         alone_ns = now_ns - max(since_ns, majority_heard_ns)
         if alone_ns > self._max_isolated_ns:

@@ -37,7 +37,8 @@ class Syncs:
     def noted(self) -> Iterator[None]:
         """Intercept sync, rename and write calls within a `with` block.
 
-        Syncs are only recorded. The files are in memory, so they need no real sync.
+        Syncs are only recorded. The files are in memory, so they need no real sync. Renames are checked. Some writes
+        take only half of their data, as the kernel may do, to test that the log code writes the rest.
         """
         originals = os.fsync, os.fdatasync, os.rename, os.write
         real_rename = os.rename
@@ -90,6 +91,8 @@ class Syncs:
 
         is_log = self._log.exists() and self._log.stat().st_ino == status.st_ino
         if is_log:
+            # The node must not count bytes as durable before this sync has covered them. While it replaces the log,
+            # it reports REPLACING instead of a number of bytes.
             promised_bytes = self._promised()
             if promised_bytes != REPLACING and promised_bytes > self._synced_lengths.get(status.st_ino, 0):
                 message = f"took {promised_bytes} bytes of {self._log.name} for durable before it synced them"

@@ -89,7 +89,10 @@ class WalDisk(SimDisk):
         self._scratch.cleanup()
 
     def flip(self, pick: float) -> int | None:
-        """Flip one bit of the log or of the snapshot. Return the record's number, or None if nothing is synced."""
+        """Flip one bit of the log or of the snapshot. Return the record's number, or None if nothing is synced.
+
+        pick: a number from 0 up to 1 that chooses the record
+        """
         if not self.exists:
             return None
         # If there is a snapshot, it is the target in half of the cases. Only the log has a header line.
@@ -99,7 +102,7 @@ class WalDisk(SimDisk):
             header_lines = 0
         else:
             path = self._path
-            content = self.data()[: self.promised_bytes()]
+            content = self.data()[: self.promised_bytes()]  # Only the synced part is damaged.
             header_lines = 1
         lines = content.splitlines(keepends=True)
         record_count = len(lines) - header_lines
