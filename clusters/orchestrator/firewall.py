@@ -155,7 +155,7 @@ class Firewall:
         if condition is None:
             return ""
         try:
-            if _can_enter_directly(condition):
+            if _at_hand(condition):  # Then nsenter can be used in place of the Docker API.
                 return await _on_host(site, condition.pid, argv, text)
             return await self._in_container(site, argv, text)
         except ClusterError:
@@ -193,7 +193,7 @@ async def _on_host(site: str, pid: int, argv: Sequence[str], text: str) -> str:
     return output.decode("utf-8", "replace")
 
 
-def _can_enter_directly(condition: Condition) -> bool:
+def _at_hand(condition: Condition) -> bool:
     """Return whether the container runs on this host, and we may enter its namespaces."""
     return (
         os.geteuid() == 0

@@ -115,7 +115,7 @@ def drawn(seed: int, nodes: Sequence[str]) -> Knobs:
         max_batch_bytes=rng.choice(BATCH_BYTES),
         max_inflight=rng.choice(INFLIGHT),
         tick_ms=TICK_MS,
-        shell=seed % SHELL_EVERY == 1,
+        shell=seed % SHELL_EVERY == 1,  # Only some clusters run the real asyncio code, which is slower.
     )
 
 
@@ -129,9 +129,9 @@ def from_json(said: Any) -> Knobs:
             raise KnobError(f"knob {name} is {said[name]!r}; expected a value such as {_DEFAULTS[name]!r}")
         if not _is_in_range(name, value):
             raise KnobError(f"knob {name} is {said[name]!r}, which is out of range")
-    if not values:
+    if not values:  # An empty object asks for today's defaults.
         return Knobs()
-    # Knobs that were saved without `shares_silence` are from a time before it, and must replay without it.
+    # Saved knobs that lack `shares_silence` are older than that feature, so they must replay with it turned off.
     arguments: Any = {"shares_silence": False} | values
     return Knobs(**arguments)
 
