@@ -113,6 +113,7 @@ class Gate:
         self._event_count = 0
         self._has_traffic = asyncio.Event()
         self.pushes = Pushes()
+        # An idle worker may already be waiting for a job. Follow that request too, although it was sent earlier.
         for tap in taps.open:
             last_request = tap.asked
             if last_request and not last_request.outcome and may_block(last_request):
@@ -215,10 +216,13 @@ class Gate:
             request.tap.go_on()
 
     async def steer(self, action: str, node: str) -> None:
-        """Delay what servers push, or end that.
+        """Start or end the delay of pushes. A push is a message or a job that a server sends when it becomes available.
 
-        action: "catch" holds the pushes that come from now on, and "pass" does not. "withdraw" takes the workers'
-            blocking reads back from the server `node`. "deliver" ends both delays for the caller `node`
+        action is one of:
+        "catch":    hold the pushes that come from now on. Every other action turns this off
+        "pass":     let new pushes pass
+        "withdraw": take the workers' blocking reads back from the server `node`, so that new jobs stay in its queue
+        "deliver":  forward the held pushes of the caller `node`, and send its withdrawn reads again
         """
         self.pushes.catches = action == "catch"
         if action == "withdraw":
@@ -250,16 +254,20 @@ class Gate:
         if wait_s:
             await self._wait_for_traffic(wait_s)
         began_s = time.monotonic()
+        # A fault may remove this gate meanwhile, which ends the wait.
         while time.monotonic() < began_s + limit_s and self._taps.gate is self:
-            # A reply cannot overtake a push on its connection.
+            # A reply cannot overtake a push on its connection, so release the pushes that a reply has to wait for.
             self._deliver(list(filter(self._awaits_reply, self.pushes.held)))
 
             event_count = self._event_count
-            # A database may push after it has replied, so the threads of one that has a listener are watched.
+            # A database's replies show when it is idle, so its threads are not watched. The exception is one with a
+            # subscriber, because it may push a message after it has replied.
             unwatched = self._databases() - {tap.server for tap in self._taps.open if tap.listens}
             activity = self._activity(unwatched) if await self._are_databases_idle() else None
             if activity is not None:
-                for _ in range(4):  # read what those threads sent before they slept
+                # The threads are asleep. Let the event loop read what they sent before. The system is idle if that
+                # brings no traffic, and no thread has run meanwhile.
+                for _ in range(4):
                     await asyncio.sleep(0)
                 if event_count == self._event_count and activity == self._activity(unwatched):
                     return True
@@ -284,7 +292,11 @@ class Gate:
         return list(map(_describe, requests))
 
     def unasked(self, nodes: Collection[str]) -> list[RequestReport]:
-        """Describe the requests that these nodes have sent by themselves: how long ago, and over how long a time."""
+        """Describe the answered requests that these nodes have sent by themselves, for example from a timer.
+
+        Only the latest of similar requests is described, with its age and the time over which they were sent.
+        """
+        # A node awaits work if it has subscribed, is in a blocking read, or has recently got a pushed message.
         awaiting_work = {
             tap.caller for tap in self._taps.open if tap.listens or (tap.asked and may_block(tap.asked))
         }
@@ -326,7 +338,7 @@ class Gate:
                 continue
             occupied_taps.add(request.tap)
             is_in_database = request.state in ("sent", "waits") and request.tap.server in databases
-            if is_in_database and not request.doubt:
+            if is_in_database and not request.doubt:  # One with a doubt is already assumed to be blocked.
                 unanswered.append(request)
 
         for request in sorted(unanswered, key=lambda request: request.state == "waits"):
@@ -342,9 +354,11 @@ class Gate:
         tap = request.tap
         server = tap.server
         was_just_sent = request.state == "sent" and time.monotonic() - request.since_s < ASK_AFTER_S
+        # Most replies come at once, so do not ask yet, unless the request is one that waits for data.
         if was_just_sent and not may_block(request.exchange):
             return False
 
+        # A connection's opening is its first exchanges, which show the id under which the server knows it.
         peer_openings = [peer.opening for peer in self._taps.open if peer.server == server]
         try:
             is_blocked = await self._servers[server].waits(request.exchange, tap.opening, peer_openings)
@@ -409,14 +423,15 @@ def _describe(request: _Request) -> RequestReport:
     exchange = request.exchange
     name = exchange.name or ""
     if exchange.protocol == "redis":
+        # The first argument of a command is its key. The keys of scripts are reported separately.
         touches = [] if name.startswith(("EVAL", "FCALL")) else _REDIS_KEY.findall(exchange.request)
-        writes = not exchange.harmless and name != "WATCH"
+        writes = not exchange.harmless and name != "WATCH"  # `harmless` means that it has changed nothing.
     else:
         # The last word of a name, such as "UPDATE accounts", is what the request touches.
         touches = [part.rpartition(" ")[2] for part in name.split(", ")]
-        if exchange.protocol in PROTOCOLS:
+        if exchange.protocol in PROTOCOLS:  # Apart from Redis, these are the SQL protocols.
             writes = any(verb in name for verb in sql.WRITES)
-        else:
+        else:  # In HTTP and other protocols, everything but a GET is assumed to write.
             writes = not name.startswith("GET")
     is_sql = exchange.protocol in ("postgres", "mysql") and not name.startswith(("COMMIT", "ROLLBACK"))
     return {

@@ -68,7 +68,7 @@ class Frames:
         data = self._pending + data
         position = 0
         while position < len(data):
-            if not self._left_bytes:
+            if not self._left_bytes:  # The last frame is complete, so a new one begins here.
                 frame = self._frame_at(data, position)
                 if frame is None:
                     break
@@ -118,7 +118,10 @@ class Frames:
                 self._passed = self._seen
 
     def _frame_at(self, data: bytes, position: int) -> Frame | None:
-        """Return the frame that begins here, or None if more bytes are needed."""
+        """Return the frame that begins at `position`, or None if more bytes are needed.
+
+        The client's preface counts as a frame. If the connection is not HTTP/2, all of the data is one OPAQUE frame.
+        """
         if not self._has_begun and not self._is_opaque:
             self._is_opaque = not self._could_begin(data[position:])
         if self._is_opaque:
@@ -132,6 +135,7 @@ class Frames:
         if len(header) < HEADER_BYTES:
             return None
         frame = parse(header)
+        # A control frame may overtake held frames, so it is passed on only when it is complete.
         if frame.kind in _WHOLE and len(data) - position < frame.size_bytes:
             return None
         self._has_begun = True

@@ -186,6 +186,7 @@ class Flow:
         self.on_data: Callable[[bytes], None] = self.take
         self.on_fin: Callable[[], None] = lambda: None
         self.link = link
+        # The kind of cut that is holding this flow back, if any.
         self.hold: CutKind | None = None
         # Whether a cut prevents the connection from being opened.
         self.kept_out = False
@@ -193,6 +194,7 @@ class Flow:
         self.stalled_s: float | None = None
         self._source = source
         self._carries_requests = client and counted
+        # The receiver's socket, and the flow of the other direction. `connect` sets both.
         self._sink: socket.socket | None = None
         self._opposite: Flow | None = None
         self._on_end = on_end
@@ -313,11 +315,14 @@ class Flow:
             self._loop.remove_reader(self._source)
 
     def _on_readable(self) -> None:
-        if self.hold == "packets":  # not read: the sender must not notice that the bytes arrived
+        """Read the sender's next bytes, or its close or reset, and pass that on."""
+        # During a cut of packets the bytes stay unread, because the sender must not notice that they arrived.
+        if self.hold == "packets":
             self._note_stall()
             self._stop_reading()
             return
         try:
+            # With a rate limit, read only as much as the link carries in 20 ms.
             data = self._source.recv(self.link.bytes_in(0.02, READ_BYTES))
         except (BlockingIOError, InterruptedError):
             return
@@ -359,12 +364,15 @@ class Flow:
 
         If a cut is holding messages back, reset the connection instead, because the close would never arrive.
         """
-        if self._ended:
+        if self._ended:  # Only a reset can still change an earlier end.
             if end is End.RESET:
                 self._reset_instead()
             return
         self._ended = True
         self._stop_reading()
+
+        # There is no receiver until the server has accepted. An orderly close waits for that in the queue. Any other
+        # end, and any end while a cut prevents the connection, takes effect at once.
         is_connecting = self._sink is None
         if is_connecting and self.kept_out:
             self._on_end(End.RESET)
@@ -372,8 +380,9 @@ class Flow:
         if is_connecting and end is not End.FIN:
             self._on_end(end)
             return
-        self._enqueue(self._frames.rest(), 0)
-        self._enqueue(End.RESET if self._held else end, 0)
+
+        self._enqueue(self._frames.rest(), messages=0)  # These are the bytes of an incomplete last frame.
+        self._enqueue(End.RESET if self._held else end, messages=0)
         self._pump()
 
     def _reset_instead(self) -> None:
@@ -411,6 +420,7 @@ class Flow:
 
     def _pump(self) -> None:
         """Write the bytes that are due, and schedule the next call."""
+        # Nothing can be written without a receiver, during a cut, or while waiting for room in the receiver's buffer.
         if self._sink is None or self.hold == "packets" or self._writing:
             return
         if self._timer:
@@ -427,11 +437,12 @@ class Flow:
                 return
             if not self._write(due_s, payload, messages):
                 return
+        # `take` stops reading when the queue is full. Read again once it has fallen to half of that limit.
         if not self._ended and self._queued_bytes < self.link.bytes_in(0.1, QUEUE_BYTES // 2):
             self._start_reading()
 
     def _write(self, due_s: float, data: bytes, messages: int) -> bool:
-        """Write the first piece in the queue; return whether all of it was written."""
+        """Write the first entry of the queue, whose fields are the arguments. Return whether all of it was written."""
         assert self._sink is not None
         try:
             sent_bytes = self._sink.send(data)

@@ -131,6 +131,7 @@ class Doors(Routes):
     ) -> None:
         self._anonymous = anonymous
         external = dict(external or {})
+        # Each node has two addresses in the block: it listens on the real one, and its proxy on the public one.
         real_hosts = _hosts(block, 0, ports)
         self._public_hosts = _hosts(block, PUBLIC, ports)
         self.real = _book(real_hosts | external, ports)
@@ -142,6 +143,8 @@ class Doors(Routes):
         def node_processes() -> dict[int, str]:
             return {pid: name for pid, name in members().items() if name in self.real}
 
+        # Watch the nodes' sockets: to identify callers, to find calls to outside servers ("strangers"), and to find
+        # traffic between nodes that bypasses the links.
         self._owners = Owners(node_processes)
         # `strangers` shares this set, which is filled when the listeners are open.
         node_addresses: set[Address] = set()
@@ -149,7 +152,7 @@ class Doors(Routes):
         external_nodes = {address: node for node in external for address in self.real[node].values()}
         self._bypasses = Bypasses(self._owners, harmless, external_nodes)
         self._watching = None
-        if len(self.real) > 1:
+        if len(self.real) > 1:  # A single node has no peer whose link it could bypass.
             self._watching = asyncio.create_task(self._bypasses.watch(self._has_fault))
 
         self._refusing_servers: set[Address] = set()  # servers that have refused a peer's address
@@ -202,6 +205,7 @@ class Doors(Routes):
 
         With a separate search for each connection, the proxy would fall behind on a busy host.
         """
+        # {an accepted socket: (the caller's address, the address that it has called)}
         ends: dict[socket.socket, tuple[Address, Address]] = {}
         while len(ends) < BATCH:
             caller = accept(listener)

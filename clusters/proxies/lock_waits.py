@@ -93,13 +93,19 @@ class LockWaits:
                     return await self._in_postgres(opening, peers)
                 if exchange.protocol == "mysql":
                     return await self._in_mysql(opening)
+                # In Redis, only a command that waits for data can be blocked.
                 return may_block(exchange) and await self._in_redis()
         except (OSError, EOFError):  # the server may have restarted
             self.close()
             raise CannotAsk from None
 
     async def unblock(self, address: str, opening: Sequence[Exchange]) -> bool:
-        """End the blocking read of the Redis client at this address, as its timeout would. Return False if refused."""
+        """End the blocking read of the Redis client at this address, as its timeout would.
+
+        Return False if that client is not blocked, or if the server refuses.
+
+        opening: the first exchanges of that client's connection, which contain its login
+        """
         try:
             async with asyncio.timeout(_REPLY_TIMEOUT_S):
                 await self._connect()
@@ -111,10 +117,9 @@ class LockWaits:
                 client_id = blocked_client(clients, address)
                 if not client_id:
                     return False
-                command = b"*3\r\n$6\r\nCLIENT\r\n$7\r\nUNBLOCK\r\n$%d\r\n%b\r\n" % (
-                    len(client_id),
-                    client_id,
-                )
+                # This is CLIENT UNBLOCK with the id, in Redis's protocol.
+                template = b"*3\r\n$6\r\nCLIENT\r\n$7\r\nUNBLOCK\r\n$%d\r\n%b\r\n"
+                command = template % (len(client_id), client_id)
                 reply = await self._request(command)
                 return reply.startswith(b":")  # an integer, and no error
         except (OSError, EOFError):
@@ -148,18 +153,18 @@ class LockWaits:
             raise CannotAsk
         is_new_connection = await self._connect()
         if is_new_connection:
-            # This login is not to the application's database, which a test may want to drop.
+            # Log in to the database `postgres`, and not to the application's, which a test may want to drop.
             user = self._user or _postgres_user(opening)
             self._expect_access(await logins.postgres(self._request, user, self._password))
 
-        query = b"SELECT 'pids' || (pg_blocking_pids(%d) || pg_safe_snapshot_blocking_pids(%d))::text\0" % (
-            pid,
-            pid,
-        )
+        # The reply is not parsed. The prefix "pids" makes the result, such as pids{12,34}, easy to find in its bytes.
+        template = b"SELECT 'pids' || (pg_blocking_pids(%d) || pg_safe_snapshot_blocking_pids(%d))::text\0"
+        query = template % (pid, pid)
+        # A Query message is the letter Q, a size that counts its own four bytes, and the text.
         reply = await self._request(b"Q" + (len(query) + 4).to_bytes(4) + query)
         pid_array = re.search(rb"pids\{([\d,]*)\}", reply)
         if not pid_array:
-            raise EOFError
+            raise EOFError  # `waits` treats this like a broken connection, and reconnects next time.
         blocking_pids = set(map(int, re.findall(rb"\d+", pid_array[1])))
         proxied_pids = set(map(_backend_pid, peers))
         return bool(proxied_pids & blocking_pids)
@@ -184,6 +189,8 @@ class LockWaits:
             if b" thread id %d," % thread in transaction and b"TRX HAS BEEN WAITING" in transaction:
                 return True
 
+        # InnoDB does not list named locks and locks on whole tables, but the process list does. The prefix "is " makes
+        # the state easy to find in the bytes of the reply.
         query = b"\3SELECT CONCAT('is ', state) FROM information_schema.processlist WHERE id = %d" % thread
         state = await self._request(logins.packet(0, query))
         return re.search(rb"is (User lock|Waiting for [\w ]+ lock)", state) is not None
@@ -212,7 +219,7 @@ class LockWaits:
     async def _request(self, request: bytes, until: bytes = b"(?!)") -> bytes:
         """Send a request, and return the reply as soon as it is complete or matches the regular expression `until`.
 
-        The default of `until` matches nothing.
+        The default of `until` matches nothing. Raises EOFError if the server closes the connection without a reply.
         """
         assert self._streams
         reader, writer = self._streams
@@ -220,16 +227,20 @@ class LockWaits:
         writer.write(request)
 
         reply = b""
-        has_label = False
+        has_outcome = False
         while data := await reader.read(2**16):
             reply += data
+            # The watcher parses the protocol. It sets `names` on the piece of the reply that settles its outcome.
             pieces = self._watcher.replied(data)
-            has_label |= any(piece.names for piece in pieces)
-            # A reply of PostgreSQL gets its label before its last message, which is a ReadyForQuery.
-            is_whole = pieces[-1].exchange.protocol != "postgres" or reply[-6:-1] == _READY_FOR_QUERY
-            if (has_label and is_whole) or re.search(until, reply):
+            has_outcome |= any(piece.names for piece in pieces)
+            # In most protocols that is the last piece. PostgreSQL still sends a ReadyForQuery after it, which is
+            # _READY_FOR_QUERY and one byte for the status.
+            is_postgres = pieces[-1].exchange.protocol == "postgres"
+            awaits_ready = is_postgres and reply[-6:-1] != _READY_FOR_QUERY
+            is_complete = has_outcome and not awaits_ready
+            if is_complete or re.search(until, reply):
                 return reply
-        if reply:  # a refusal
+        if reply:  # The server has refused the request, and has then closed the connection.
             return reply
         raise EOFError
 
@@ -258,9 +269,8 @@ def _postgres_user(opening: Sequence[Exchange]) -> bytes:
 
 def _mysql_thread(opening: Sequence[Exchange]) -> int:
     """Return the connection's id, which follows the server's version in the greeting."""
-    greeting = _exchange_named(opening, "greeting").reply[
-        5:
-    ]  # without the packet's header and the protocol's version
+    # Skip the packet's header (4 bytes) and the protocol's version (1).
+    greeting = _exchange_named(opening, "greeting").reply[5:]
     _, _, after_version = greeting.partition(b"\0")
     return int.from_bytes(after_version[:4], "little")
 

@@ -38,20 +38,24 @@ _MYSQL_TURN = rb"(?s)^.{4}(\xfe|\x01\x04|\x01-.*END PUBLIC KEY-+\n)"
 
 
 async def postgres(ask: Ask, user: bytes, password: bytes) -> bool:
-    """Return whether the server admits the user to the database `postgres`."""
+    """Log in to the database `postgres`, and return whether the server admits the user.
+
+    ask(request, pattern): sends bytes, and returns the reply once it is complete or matches the pattern
+    """
 
     async def send(kind: bytes, body: bytes) -> bytes:
+        # A message is its kind, a size that counts its own four bytes, and its body.
         return await ask(kind + (len(body) + 4).to_bytes(4) + body, _ASKS_FOR_MORE)
 
     # The startup message has no kind. It starts with the protocol's version, 3.0.
     reply = await send(b"", b"\0\3\0\0user\0%b\0database\0postgres\0\0" % user)
     nonce = os.urandom(18)
     while password and reply.startswith(b"R"):  # an authentication request
-        body = reply[5:]
+        body = reply[5:]  # It follows the kind (1 byte) and the size (4).
         answer = postgres_answer(body, user, password, nonce)
         if not answer:
             break
-        reply = await send(b"p", answer)
+        reply = await send(b"p", answer)  # "p" is the kind of all answers to an authentication request.
     return reply.endswith(_READY)
 
 
@@ -63,12 +67,13 @@ def postgres_answer(request: bytes, user: bytes, password: bytes, nonce: bytes) 
     """
     method = int.from_bytes(request[:4])
     data = request[4:]
+    # SCRAM's first message has the user's name ("n="), which PostgreSQL ignores, and the client's nonce ("r=").
     first_message = b"n=,r=" + base64.b64encode(nonce)
     if method == _CLEARTEXT:
         return password + b"\0"
     if method == _MD5:
         stored_hash = hashlib.md5(password + user).hexdigest().encode()
-        return b"md5%b\0" % hashlib.md5(stored_hash + data).hexdigest().encode()
+        return b"md5%b\0" % hashlib.md5(stored_hash + data).hexdigest().encode()  # `data` is the salt.
     if method == _SASL:
         initial_response = b"n,," + first_message  # "n" says that the client does not bind to a TLS channel
         return b"SCRAM-SHA-256\0" + len(initial_response).to_bytes(4) + initial_response
@@ -90,7 +95,10 @@ def _scram_proof(password: bytes, first_message: bytes, challenge: bytes) -> byt
 
 
 async def mysql(ask: Ask, user: bytes, password: bytes) -> bool:
-    """Return whether the server admits the user, by mysql_native_password or caching_sha2_password."""
+    """Log in by mysql_native_password or caching_sha2_password, and return whether the server admits the user.
+
+    ask(request, pattern): sends bytes, and returns the reply once it is complete or matches the pattern
+    """
 
     async def send(data: bytes) -> bytes:
         """Send a packet, and return the reply without the header of its first packet."""
@@ -102,16 +110,19 @@ async def mysql(ask: Ask, user: bytes, password: bytes) -> bool:
     _, _, fields = greeting[1:].partition(b"\0")
     nonce = fields[4:12] + fields[31:43]
 
+    # Both sides number the packets of a login in turn, so ours are 1, 3, 5 and 7.
     proof = _scramble(_NATIVE, password, nonce)
     login = _MYSQL_LOGIN + user + b"\0" + bytes([len(proof)]) + proof + _NATIVE + b"\0"
     reply = await send(packet(1, login))
     if reply.startswith(_SWITCH_METHOD):  # the user has another method
         method, _, nonce = reply[1:].partition(b"\0")
-        nonce = nonce[:20]
+        nonce = nonce[:20]  # A zero byte follows the 20 bytes of the new nonce.
         reply = await send(packet(3, _scramble(method, password, nonce)))
-    if reply.startswith(_NEEDS_PASSWORD):  # the user's first login since the server has started
+    if reply.startswith(_NEEDS_PASSWORD):
+        # This is the user's first login since the server has started. The server then wants the password itself,
+        # encrypted with its RSA key.
         key_reply = await send(packet(5, _SEND_PUBLIC_KEY))
-        public_key = key_reply[1:]
+        public_key = key_reply[1:]  # One byte for the kind of packet comes first.
         if b"PUBLIC KEY" not in public_key:
             return False
         reply = await send(packet(7, _encrypt(_xor(password + b"\0", nonce), public_key)))
@@ -142,13 +153,15 @@ def _encrypt(message: bytes, pem: bytes) -> bytes:
         return _xor(data, mask)
 
     # In the DER of such a key, 33 bytes come before the modulus, and the five bytes of the exponent after it.
-    der = base64.b64decode(pem.split(b"-----")[2])
+    base64_key = pem.split(b"-----")[2]  # It stands between the BEGIN line and the END line.
+    der = base64.b64decode(base64_key)
     modulus = der[33:-5]
     seed = os.urandom(_SHA1_BYTES)
-    # The encoded message is as long as the modulus. It has a zero, the seed, the hash of an empty label, and this.
+    # The encoded message is as long as the modulus. It has a zero byte, the masked seed, and the masked block.
+    # The block is the hash of an empty label, zeros as padding, the byte 1, and the message.
     padded_message = (b"\1" + message).rjust(len(modulus) - 1 - 2 * _SHA1_BYTES, b"\0")
     block = masked(hashlib.sha1().digest() + padded_message, seed)
-    padded = int.from_bytes(masked(seed, block) + block)
+    padded = int.from_bytes(masked(seed, block) + block)  # As a number, it needs no leading zero byte.
     return pow(padded, 65537, int.from_bytes(modulus)).to_bytes(len(modulus))
 
 

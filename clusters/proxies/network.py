@@ -135,13 +135,15 @@ class Network:
     async def delay_requests(
         self, pairs: Sequence[Pair], share: float, max_s: float, wait: bool
     ) -> dict[str, Any]:
-        """Start to delay the fraction `share` of the requests on these links. CanDelayRequests defines the result.
+        """Start to delay the fraction `share` of the requests on these links, each by at most `max_s`.
+
+        Return {"a->b": {"delayed_requests": how many requests the link has delayed}}.
 
         wait: whether to wait up to 2 s until a request has been delayed
         """
         links = [self._link(pair) for pair in pairs]
         for link in links:
-            if not link.request_delays:
+            if not link.request_delays:  # Faults that overlap share one count.
                 link.delayed_requests = 0
             link.request_delays.append((share, max_s))
         if wait:
@@ -167,7 +169,10 @@ class Network:
         return list(await asyncio.gather(*(self._round_trip_ms(pair, address) for pair in pairs)))
 
     async def _round_trip_ms(self, pair: Pair, echo: Address) -> float | None:
-        """Return the shortest of a few round trips of an HTTP/2 PING over a pair's links, or None if none ends."""
+        """Return the shortest of a few round trips of an HTTP/2 PING over a pair's links, or None if one fails.
+
+        echo: the address of a server that sends each PING back
+        """
         source, destination = pair
         there = self._link(pair)
         back = self._link((destination, source))
@@ -184,13 +189,14 @@ class Network:
             back,
             lambda ended: connections.pop(ended, None),
             stall_limit_s=self._stall_limit_s,
-            counted=False,
+            counted=False,  # Our own traffic is no evidence that a fault had an effect.
         )
         connections[connection] = None
 
         trips_ms: list[float] = []
         base_delay_s = there.delay_s + back.delay_s
         fault_delay_s = sum(link.extra_s + link.jitter_s for link in (there, back))
+        # The base delay applies once for connecting, and once for each trip. With a delay fault, one trip is enough.
         timeout_s = self._round_trip_timeout_s + (1 + ROUND_TRIPS) * base_delay_s + fault_delay_s
         trip_count = 1 if fault_delay_s else ROUND_TRIPS
         try:

@@ -34,17 +34,24 @@ class Polls:
         self._seen: dict[str, Counter[int]] = defaultdict(Counter)
 
     def is_repeat(self, entry: Mapping[str, Any]) -> bool:
-        """Process the next log entry, and return whether it is a repeated poll."""
+        """Process the next log entry, and return whether it is a repeated poll.
+
+        An entry is a request or a reply. Its "content" is a hash that is equal for equal messages. It is "harmless" if
+        it has changed nothing, "routine" if it is a handshake or the like, and "one_way" if it gets no reply.
+        """
         poll_counts = self._seen[entry["source"]]
         content: int = entry["content"]
-        is_repeat = poll_counts[content] > 1
+        is_repeat = poll_counts[content] > 1  # Two equal polls have come before.
         if entry["side"] != "reply" and entry.get("one_way"):
+            # A message without a reply is never a poll. It may have changed something, so the counts start again.
             if not entry["routine"]:
                 poll_counts.clear()
             return False
         if entry["side"] == "request":
             self._request_contents[entry["number"]] = content
             return is_repeat
+
+        # Only the reply shows whether the exchange was a poll. If so, count both its request and its reply.
         request_content = self._request_contents.pop(entry["number"], content)
         if entry["harmless"]:
             poll_counts.update({request_content, content})
@@ -68,6 +75,11 @@ class Changes(Polls):
         self._write_answers: dict[tuple[str, int, str], list[int]] = defaultdict(list)
 
     def is_repeat(self, entry: Mapping[str, Any]) -> bool:
+        """Process the next log entry, and return False if it may come from the code after a wait loop.
+
+        An entry is a request or a reply. Its "content" is a hash that is equal for equal messages, and it is
+        "harmless" if it is a poll. `counting_requests` is how many more exchanges of that poll are no repeats.
+        """
         answers = self._answers[entry["source"]]
         content: int = entry["content"]
         if entry["side"] == "request" and not entry.get("one_way"):
@@ -79,12 +91,12 @@ class Changes(Polls):
         if not entry["harmless"]:
             if entry["routine"]:
                 return True
-            answers.clear()
+            answers.clear()  # The call may have written, so a different answer to a poll is no news.
             return not self._is_new_write_answer(entry, request_content)
 
         last_content, counting_requests = answers.get(request_content, (content, 0))
         if content != last_content:
-            answers[request_content] = (content, 2)
+            answers[request_content] = (content, 2)  # The answer is new, so the next two exchanges count too.
             return False
         answers[request_content] = (content, counting_requests - 1)
         return counting_requests <= 0

@@ -56,10 +56,11 @@ class Connection:
     ) -> None:
         """Start forwarding a client's connection to its destination.
 
+        there, back:   the links for the client's bytes, and for the server's
         stall_limit_s: the connection is reset if it stalls for longer
         source_host:   the source address that the destination sees
         on_refused:    called if the destination refuses that address
-        counted:       as in Flow
+        counted:       whether the traffic counts as evidence of a fault's effect
         new_socket:    creates the outgoing socket; needed if the destination is in another network namespace
         """
         self._new_socket = new_socket
@@ -85,11 +86,13 @@ class Connection:
         self._backward: Flow | None = None
         self._tap: Tap | None = None
         self._early_reply = b""  # what the tap has answered before the server accepted
+        # This keeps the client's first bytes, for a second attempt if the server refuses our source address.
         self._opening = Opening(source_host) if source_host else None
         self._on_refused = on_refused
         self._finished_flows: list[Flow] = []  # those whose FIN has been forwarded
 
         if self._are_packets_cut():
+            # No handshake could pass the cut, so `obey` dials only when the cut has ended.
             self._forward.kept_out = True
             for link in (there, back):
                 if counted and link.cut is not None:
@@ -134,9 +137,14 @@ class Connection:
         self._pass_on(flow, passed, fate)
 
     def _pass_on(self, flow: Flow, data: bytes, fate: Fate | None) -> None:
-        """Forward bytes, and then do to the connection what the tap has decided."""
+        """Forward bytes, and then do to the connection what the tap has decided.
+
+        fate: "reset" and "close" end the connection. "hang" silences this direction for good, and "hold" pauses it.
+            "part" gives the server time to act on the bytes, and then closes. None changes nothing
+        """
         if fate == "close" and data and flow is self._backward:
-            # The FIN shares a segment with these bytes. Otherwise chance would decide whether a quick caller sees it.
+            # Cork the socket, so that the FIN shares a segment with these bytes. Otherwise chance would decide whether
+            # a quick caller sees the close before it sends its next request.
             self._client.setsockopt(socket.IPPROTO_TCP, socket.TCP_CORK, 1)
         flow.take(data)
         if fate in ("reset", "close"):
@@ -177,7 +185,10 @@ class Connection:
         self._dialling = self._loop.create_task(self._connect())
 
     def _redial(self, sent: bytes) -> None:
-        """Reconnect to the server from 127.0.0.1, and resend the caller's bytes. The caller does not notice this."""
+        """Reconnect to a server that has refused our source address, this time from 127.0.0.1.
+
+        `sent` has the caller's bytes so far, which are sent again. The caller does not notice any of this.
+        """
         assert self._backward
         assert self._server
         self._on_refused()
@@ -195,6 +206,7 @@ class Connection:
         self._dial()
 
     async def _connect(self) -> None:
+        """Connect to the server, and start both flows. Reset the client's connection if the server refuses."""
         server = self._new_socket()
         prepare(server)
         try:
@@ -230,6 +242,7 @@ class Connection:
         if self._backward is None:  # the server has not accepted yet
             self._forward.hold = messages_only(self._there.cut)
             if self._dialling is None and not self._are_packets_cut():
+                # The cut has ended. A real client would get through with its next retransmitted SYN.
                 next_syn_s = next_attempt_s(self._opened_s, SYN_RETRANSMIT_S, self._loop.time())
                 self._call_at(next_syn_s, self._dial)
             return
@@ -237,12 +250,15 @@ class Connection:
         recovering_flows = []
         for flow, opposite in ((self._forward, self._backward), (self._backward, self._forward)):
             cut = flow.link.cut
+            # If only the opposite direction drops packets, this one gets no acknowledgements, and soon stalls too.
             loses_acks = opposite.link.cut == "packets"
             if loses_acks and cut != "packets":
                 self._call_at(self._loop.time() + ACKS_MISSED_S, partial(flow.keep_back, "packets"))
+            # `flow.hold` is the kind of cut that the flow is obeying so far.
             if cut is not None and cut != flow.hold:
                 flow.keep_back(cut)
-            if flow.hold and cut is None and not loses_acks:
+            has_cut_ended = flow.hold and cut is None and not loses_acks
+            if has_cut_ended:
                 if flow.hold == "messages":
                     flow.release()  # the connection itself was never harmed
                 else:
@@ -276,11 +292,12 @@ class Connection:
         """
         now_s = self._loop.time()
         stalled_s = self._stalled_s()
-        if stalled_s is None:
+        if stalled_s is None:  # Nothing was sent during the cut, so nothing has to be retransmitted.
             self._release(flows)
         elif now_s - stalled_s > self._stall_limit_s:
             self.reset()
         else:
+            # Schedule both ways of recovery. The earlier one cancels the other.
             retransmission_s = next_attempt_s(stalled_s, RETRANSMIT_S + self._round_trip_s, now_s)
             self._call_at(retransmission_s, lambda: self._release(flows))
             self._release_when_sender_continues(flows, [flow.waiting_bytes() for flow in flows])
@@ -315,12 +332,14 @@ class Connection:
         if self.tap and flow is self._forward:
             self.tap.end()
         receiver = self._server if flow is self._forward else self._client
-        if end is End.CLOSE:
+        if end is End.CLOSE:  # A fault closes both directions at once.
             self.close()
             return
         if end is End.RESET or receiver is None:
             self.reset()
             return
+
+        # The sender has closed its direction in order. The other direction may go on.
         self._finished_flows.append(flow)
         if len(self._finished_flows) == 2:
             self._close()
@@ -347,12 +366,14 @@ class Connection:
         self._close()
 
     def _close(self) -> None:
+        """Close both sockets, and stop the flows and timers. Idempotent."""
         if self._closed:
             return
         self._closed = True
         if self.tap:
             self.tap.end()
         self._cancel_timers()
+        # `_connect` calls this too when it is refused, and must not cancel itself.
         if self._dialling and self._dialling is not asyncio.current_task(self._loop):
             self._dialling.cancel()
         self._forward.close()

@@ -28,9 +28,8 @@ class Opening:
     def is_refused(self, answer: bytes) -> bool:
         """Tell whether the server's next bytes refuse our address. Any other answer normally ends the opening."""
         by_redis = answer.startswith(b"-DENIED ")  # in protected mode
-        by_postgres = (
-            answer.startswith(b"E") and b"\0C28000\0" in answer and self._host in answer
-        )  # pg_hba.conf
+        # PostgreSQL gives the error 28000 with our address if pg_hba.conf has no entry for it.
+        by_postgres = answer.startswith(b"E") and b"\0C28000\0" in answer and self._host in answer
         by_mysql = answer[4:7] == _MYSQL_HOST_NOT_PRIVILEGED  # after the packet's header
         if self._can_retry and (by_redis or by_postgres or by_mysql):
             return True

@@ -27,7 +27,8 @@ class Tapping:
     async def lose_messages(self, links: list[list[str]], fate: Fate, share: float, wait: bool) -> Facts:
         """Start to drop the fraction `share` of the messages on these links. If `wait`, wait briefly for a loss.
 
-        The result is defined by CanLoseReplies if `fate` is "reset", and by CanClose if `fate` is "close".
+        fate: how a connection ends when it loses a message. With "reset" only replies are lost, and the result is
+            {"a->b": {"lost_replies": count}}. With "close" requests are lost too, and the key is "closed_connections"
         """
         losses = []
         for caller, server in links:
@@ -102,9 +103,15 @@ class Tapping:
         after: int | None = None,
         late_s: float = LATE_S,
     ) -> Facts:
-        """Arm a Trap. Return {"number": the trap's number, "since": the index of the log's next entry}.
+        """Arm a trap: a fault of this `kind` that fires at the `nth` exchange on `links` that matches the text `at`.
 
-        after: the number of another trap, which must strike first
+        Return {"number": the trap's number, "since": the index of the log's next entry}.
+
+        exact:    whether `at` must be the exchange's whole label
+        distinct: if true, repeated polls do not count. If "changed", only the exchanges around a new answer count
+        before:   whether to fire at the request, before the server has acted
+        after:    the number of another trap, which must strike first
+        late_s:   how long a late reply is held at most
         """
         number = len(self._traps)
         trap = Trap(kind, {(a, b) for a, b in links}, at, exact, nth, before=before, late_s=late_s)

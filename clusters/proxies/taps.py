@@ -165,16 +165,19 @@ class Trap:
         return piece.turn if piece.turn and self.at in ("turn", "turn -> reply") else piece
 
     def strikes(self, link: Pair, piece: Piece) -> bool:
-        """Count a piece if it matches, and tell whether the trap fires at it."""
+        """Count a piece (a part of a request or reply) if it matches, and tell whether the trap fires at it."""
         piece = self.sees(piece)
         message = piece.exchange.number, piece.side
         if link not in self.links or not self.is_due or message in self._repeats:
             return False
-        if self.after and message == self.after.struck:
+        if (
+            self.after and message == self.after.struck
+        ):  # The message that fired the earlier trap does not count.
             return False
         if not (self._is_at_side(piece) and piece.matches(self.at, exact=self.exact)):
             return False
-        # An exact name counts its exchanges in the same way for every fault.
+        # Normally only the exchanges count that this kind of fault can hit. With an exact name all of them count, so
+        # that "the nth" is the same exchange for every kind of fault.
         can_strike = self._can_strike(piece)
         if can_strike or self.exact:
             self._matched.add(piece.exchange.number)
@@ -239,12 +242,13 @@ class Taps:
         self.armed: dict[int, Trap] = {}
         self.parsers: dict[str, type[Parser]] = {}
         self.listeners: list[Callable[[Pair, Piece], None]] = []
+        # {link: the factory for its taps}, for links that need another kind of tap, such as one that decrypts.
         self.makers: dict[Pair, Callable[[Taps, Pair, Callable[[], None], Wire], Tap]] = {}
         self.open: dict[Tap, None] = {}
         self.asked: dict[str, Exchange] = {}
         self.gate: Holder | None = None
         self.take_stack: Callable[[Tap, Exchange], None] | None = None
-        self.logged = 0
+        self.logged = 0  # how many entries were ever logged, including those that the log has dropped
         self._plain_labels: set[tuple[Pair, str | None]] = set()  # the labels so far that have no operation
         self._log: deque[LogEntry] = deque(maxlen=KEPT)
 
@@ -283,11 +287,13 @@ class Taps:
 
         then_idle: whether the piece is a reply after which the connection has no request in flight
         """
+        # A message may come in several pieces. It is logged once, at the piece that gives it its name.
         if piece.names:
             self.note(link, piece, piece.side)
             self._log[-1]["then_idle"] = then_idle
             if piece.side == "request":
-                self.asked[link[0]] = piece.exchange
+                caller, _ = link
+                self.asked[caller] = piece.exchange
             for armed in self.armed.values():
                 armed.follow(self._log[-1])
             for listener in list(self.listeners):
@@ -339,9 +345,10 @@ class Taps:
         trap.hit.set_result({"label": label, "source": caller, "target": server, "error": error})
 
     def note(self, link: Pair, piece: Piece, side: str) -> None:
-        """Log a piece."""
+        """Add an entry for a piece to the log. `side` is "request", "reply" or "sent"; LogEntry explains the fields."""
         caller, server = link
         exchange = piece.exchange
+        # `_fire_trap` must know which labels also occur without an operation, such as that of a GraphQL call.
         if not exchange.operation and len(self._plain_labels) < KEPT:
             self._plain_labels.add((link, piece.label))
         # The protocol has a transient error for this message, but it is too late to inject it.
@@ -405,7 +412,8 @@ class Tap:
         self._fate_after_reply: Fate | None = None
         self._watcher = None
 
-        # These tell which socket has sent a request, and with which of its writes.
+        # These tell which socket has sent a request, and with which of its writes. The connection replaces the two
+        # functions `int` and `str` below, which are placeholders that return 0 and "".
         self.caller_port: Callable[[], int] = int
         self.sent_bytes = 0
         # The proxy's address as the server sees it, and whether the caller has subscribed to messages.
@@ -422,7 +430,7 @@ class Tap:
             self._watcher = Watcher(taps.parsers.get(self.server))
             taps.open[self] = None
             if taps.gate:
-                taps.gate.arrive(self, [])
+                taps.gate.arrive(self, [])  # A new connection is traffic too, so the system is not idle.
 
     @property
     def link(self) -> Pair:
@@ -442,10 +450,11 @@ class Tap:
 
     def sift(self, side: Side, data: bytes) -> tuple[bytes, Fate | None]:
         """Apply the faults to incoming bytes. Return the bytes to forward, and what to do with the connection then."""
-        if self._is_hit:
+        if self._is_hit:  # A fault has ended or silenced the connection.
             return b"", None
         is_request = side == "request"
         if is_request:
+            # If the proxy has taken a blocking read back from the server, that read must go before the new request.
             self.ask_again()
         elif self.is_withdrawing:
             # This is the reply to a read that the proxy has ended. If it has no job, the caller must not see it.
@@ -462,7 +471,7 @@ class Tap:
             if fate:
                 self._is_hit = True
                 return b"", fate
-        if self._watcher is None:
+        if self._watcher is None:  # The exchanges are not parsed, so no other fault applies.
             return data, None
 
         pieces = self._buffer(self._watcher.sent(data)) if is_request else self._watcher.replied(data)
@@ -489,14 +498,17 @@ class Tap:
                     self._taps.take_stack(self, piece.exchange)
 
         for piece in pieces:
-            if not piece.names:
+            if not piece.names:  # Only one piece of each message gives it its name.
                 continue
             exchange = piece.exchange
-            self._taps.unasked.see(self, piece, self._taps.open)
+            self._taps.unasked.see(
+                self, piece, self._taps.open
+            )  # This tracks requests that come from timers.
             if side == "request":
                 self.asked = exchange
             if "SUBSCRIBE" in exchange.title or "LISTEN" in exchange.title:
                 self.listens = True
+            # The first few routine exchanges are the handshake and the login.
             if len(self.opening) < 3 and exchange.routine and exchange not in self.opening:
                 self.opening.append(exchange)
 
@@ -505,13 +517,14 @@ class Tap:
 
         Those bytes are returned later, joined into one piece with the bytes that determine the request's name.
         """
-        start = self._buffered
+        start = self._buffered  # These are the bytes that the last call has held back.
         if pieces and start:
             self._buffered = None
             if pieces[0].exchange is start.exchange:
                 pieces[0] = replace(pieces[0], data=start.data + pieces[0].data)
             else:
                 pieces.insert(0, start)
+        # Only the last piece can be incomplete. It has no label as long as its request has no name.
         if pieces and pieces[-1].exchange.is_buffered and not pieces[-1].label:
             self._buffered = pieces.pop()
         return pieces
@@ -564,7 +577,10 @@ class Tap:
             self._late_reply.deliver(gave_up=True)
 
     def _drain(self, side: Side) -> tuple[bytes, Fate | None]:
-        """Pass the waiting pieces of one side until one is held or a fault hits. The result is that of `sift`."""
+        """Pass the waiting pieces of one side until one is held or a fault hits.
+
+        Return (the bytes to forward, what then happens to the connection, or None if nothing does).
+        """
         waiting = self._waiting[side]
         passed = []
         fate = None
@@ -587,9 +603,10 @@ class Tap:
         if fate not in (None, "hold"):
             self._is_hit = True
 
-        if gate and self._is_hit:
+        if gate and self._is_hit:  # Nothing more passes on this connection, so the gate must not wait for it.
             gate.leave(self)
-        elif waiting and side == "reply":  # the server's end of the stream must not overtake a held reply
+        elif waiting and side == "reply":
+            # A reply is still held. Stop reading, so that the server's end of the stream cannot overtake it.
             fate = fate or "hold"
         return b"".join(passed), fate
 
@@ -609,18 +626,23 @@ class Tap:
     def _strike(self, trap: Trap, piece: Piece) -> tuple[bytes, Fate | None]:
         """Carry out a trap's fault on a piece. Return the bytes to forward, and what happens to the connection."""
         assert self._watcher
+        # An injected error, and a fault on the idle connection, let the piece pass. The watcher rewrites it to carry
+        # the error. The other fault is only noted here, and `_drain` applies it after the whole reply.
         if trap.kind == "error-reply":
             self._watcher.give_error(piece)
         if trap.kind in ("error-reply", *WHEN_IDLE):
             self._fate_after_reply = WHEN_IDLE.get(trap.kind, self._fate_after_reply)
             return self._forward(piece), None
+
         if trap.kind == "late-reply":
-            if self._has_ended:
+            if self._has_ended:  # The caller has gone already, so there is no reason to hold the reply.
                 trap.decide(gave_up=True)
                 return self._forward(piece), None
             self._held["reply"] = self._forward(piece)
             self._late_reply = _LateReply(self._taps, trap, self._link, piece, lambda: self.let_go("reply"))
             return b"", "hold"
+
+        # The other faults end or silence the connection. Releasing the trap later resets it.
         trap.release = self._reset
         if trap.kind == "hang":
             self._hang_trap = trap

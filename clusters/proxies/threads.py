@@ -34,7 +34,7 @@ class Threads:
                 continue
             for thread in threads:
                 task = f"/proc/{pid}/task/{thread}"
-                if pid != own_pid:
+                if pid != own_pid:  # Our own threads are running now, but our children are still visited.
                     # The state follows the program's name, which is in brackets.
                     _, _, fields = self._read(f"{task}/stat").rpartition(b") ")
                     if fields.startswith((b"R", b"D")):  # it runs, or waits for a disk

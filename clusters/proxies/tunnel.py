@@ -72,10 +72,14 @@ class _End(asyncio.Protocol):
         self._send("drained", "")
 
     def hear(self, event: Event, data: str) -> None:
-        """Repeat on this socket what has happened to the other side's socket."""
+        """Repeat on this socket what has happened to the other side's socket.
+
+        event: "data" (in base64), "fin" or "reset" from its peer. "full" and "drained" report its write buffer, so
+            that this side reads only as fast as the other side can write
+        """
         transport = self._transport
         if transport is None:
-            self._early_events.append((event, data))
+            self._early_events.append((event, data))  # `connection_made` replays them.
         elif transport.is_closing():
             return
         elif event == "data":

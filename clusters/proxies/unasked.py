@@ -51,8 +51,9 @@ class Unasked(Generic[T]):
         return (request for requests in self._sent.values() for request in requests.values())
 
     def see(self, tap: T, piece: Piece, taps: Iterable[T]) -> None:
-        """Note a request or a reply.
+        """Note a request or a reply, and remember a request if no call, job or pushed message explains it.
 
+        tap:  the connection on which the piece travels. Its `link` is (caller, server)
         taps: all open connections
         """
         exchange = piece.exchange
@@ -64,14 +65,15 @@ class Unasked(Generic[T]):
             return
         if may_block(exchange):  # a worker waits for a job, or has got one
             self.pushed_s.pop(node, None)
-            if exchange.outcome == "ok":
+            if exchange.outcome == "ok":  # It has got a job. The outcome is None while it still waits.
                 self._has_job.add(node)
                 self._sent.pop(node, None)
-            elif exchange.outcome:
+            elif exchange.outcome:  # The wait has ended without a job, so the worker is idle.
                 self._has_job.discard(node)
             return
         if piece.side == "reply" or node in self._has_job:
             return
+        # The node serves a call if it is the server of a connection whose last request has no reply yet.
         is_serving_a_call = any(
             other.link[1] == node and other.asked and not other.asked.outcome for other in taps
         )
@@ -81,11 +83,14 @@ class Unasked(Generic[T]):
     def _remember(self, tap: T, exchange: Exchange) -> None:
         """Keep a request as the latest of its kind, unless a pushed message may explain it."""
         node, server = tap.link
+        # Requests with equal keys are of one kind. In Redis, the first bytes are needed, because they have the key.
         head = exchange.request[:_HEAD_BYTES] if exchange.protocol == "redis" else b""
         key = (server, exchange.title, exchange.statement, head)
         requests = self._sent[node]
         now_s = time.monotonic()
         if node in self.pushed_s:
+            # Nothing shows when the work on a pushed message ends. So a request counts only if the push is old, and
+            # the node has sent such a request before.
             is_push_recent = now_s < self.pushed_s[node] + _PUSH_S
             if is_push_recent or key not in requests:
                 return

@@ -106,12 +106,19 @@ class _Confirms:
     held: bytearray = field(default_factory=bytearray)
 
     def forward(self, piece: Piece) -> tuple[bytes, bytes] | None:
-        """Hold back or rewrite a piece from the server. The result is that of `PassingError.rewrite`."""
+        """Hold back or rewrite a piece (a part of a message) from the server.
+
+        Return (bytes for the caller, bytes for the server), or None to forward the piece unchanged.
+        """
         if not self.waiting:
             return None
         self.held += piece.data
-        self.answered |= self.waiting & {piece.exchange}
-        is_whole = piece.label or piece.exchange.routine  # a heartbeat has no label
+        self.answered |= self.waiting & {
+            piece.exchange
+        }  # Add the piece's exchange if it is a refused publish.
+        # The last piece of a message has a label. A heartbeat has none, but is routine. An empty piece only marks
+        # another publish that the same confirm answers.
+        is_whole = piece.label or piece.exchange.routine
         if not (piece.data and is_whole):
             return b"", b""
 
@@ -175,7 +182,10 @@ class Amqp(Parser):
                 self._note_push(stream.exchange, channel, method)
 
     def _read_message(self, stream: Stream) -> Parsing[tuple[_Channel, Any]]:
-        """Read frames until one method and its content are complete. Channels may interleave their frames."""
+        """Read frames until one method and its content are complete, and return (its channel, the method).
+
+        Channels may interleave their frames, so each channel keeps its unfinished message in `content`.
+        """
         while True:
             exchange = yield from stream.begin("amqp")
             header = yield from stream.read(_FRAME_HEADER_BYTES)
@@ -189,8 +199,9 @@ class Amqp(Parser):
             if frame_type not in expected_types:
                 raise Unreadable
             if content:
-                stream.answer(content.exchange)
+                stream.answer(content.exchange)  # The frame continues the exchange of the unfinished message.
 
+            # Only a method and the start of a content header are needed. The bytes of a body are not kept.
             keep = _MAX_METHOD_BYTES if frame_type == _METHOD else _CONTENT_HEADER_BYTES
             payload = yield from stream.read(size, keep)
             if (yield from stream.read(1)) != _FRAME_END:
@@ -232,7 +243,7 @@ class Amqp(Parser):
         kind = method.name
         fields = _fields(method)
         target = _note_target(channel, method)
-        if kind == "Confirm.Select":
+        if kind == "Confirm.Select":  # This turns confirms on, so the count of publishes goes from None to 0.
             channel.published = channel.published or 0
         name = f"{_method_name(method)} {target}".strip()
         exchange.name = name
@@ -243,18 +254,21 @@ class Amqp(Parser):
             if kind == "Tx.Commit":
                 exchange.name = f"commit of {joined(channel.transaction or []) or 'nothing'}"
                 exchange.routine = False
+            # A commit or a rollback starts the next transaction. A repeated Select leaves the open one as it is.
             if kind != "Tx.Select" or channel.transaction is None:
                 channel.transaction = []
         elif is_transacted and channel.transaction is not None:
+            # The method takes effect only with the commit, so the commit counts as the work.
             exchange.routine = True
             exchange.deferred = True
             # `joined` shows four names, and needs a fifth only to know that there are more.
             channel.transaction = list(dict.fromkeys([*channel.transaction, name]))[:5]
 
+        # The server answers with a confirm, with a reply to the method, or not at all.
         if kind == "Basic.Publish" and channel.published is not None:
             channel.published += 1
             channel.unconfirmed[channel.published] = exchange.number
-            if method.exchange:
+            if method.exchange:  # An AMQP exchange other than the default one may lead to several queues.
                 channel.fanned_out.add(channel.published)
         elif method.valid_responses and not fields.get("nowait"):
             channel.pending.append(_Pending(exchange.number, method.valid_responses, target))
@@ -268,6 +282,8 @@ class Amqp(Parser):
     def _note_answer(self, stream: Stream, channel: _Channel, method: Any) -> bool:
         """Pair a method from the server with the requests that it answers. Return whether there are any."""
         kind = method.name
+        # Find the answered requests. The method confirms publishes (`tags` are their numbers), closes channels, or
+        # is an ordinary reply.
         tags = _confirmed_tags(channel, method) if kind in _SETTLES else []
         if tags:
             keys = list(map(channel.unconfirmed.pop, tags))
@@ -282,6 +298,7 @@ class Amqp(Parser):
             keys = [request.key]
             outcome = "empty" if kind == "Basic.GetEmpty" else "ok"
             if kind in ("Basic.ConsumeOk", "Basic.GetOk"):
+                # Later deliveries and acks carry only this tag, so remember its queue for their names.
                 tag = method.delivery_tag if kind == "Basic.GetOk" else method.consumer_tag
                 store(channel.queues, tag, request.queue)
                 channel.last_queue = request.queue
@@ -292,6 +309,7 @@ class Amqp(Parser):
         for exchange in answered:
             exchange.outcome = outcome
             exchange.harmless = outcome == "empty"
+        # The bytes of the message belong to the last request. The earlier ones are only marked as answered.
         for exchange in answered[:-1]:
             stream.also_answer(exchange)
         if answered:
@@ -302,6 +320,8 @@ class Amqp(Parser):
                     # `_Confirms.forward` sends these confirms in place of the server's ack.
                     stream.cut(_each_confirm(channel, tags, answered))
                 elif last_tag > channel.returned and last_tag in channel.fanned_out:
+                    # A real server may nack a message that has reached only some of its queues, but never a
+                    # returned one. So only here may a fault turn the ack into a nack.
                     answered[-1].failure = _nack(channel, tags)
             channel.fanned_out.difference_update(tags)
 
@@ -336,9 +356,10 @@ def _note_target(channel: _Channel, method: Any) -> str:
     fields = _fields(method)
     if kind == "Basic.Publish":
         return _destination(method)
-    if kind in _SETTLES:
+    if kind in _SETTLES:  # An ack, a nack or a reject has only the tag of a delivery.
         return channel.queues.pop(method.delivery_tag, channel.last_queue)
     target = _masked(fields.get("queue") or fields.get("exchange") or "")
+    # In AMQP, an empty name means the queue that was declared last. In a declaration, it makes the server choose one.
     if kind in _ON_QUEUE:
         target = target or channel.declared
     if kind == "Queue.Declare":
@@ -382,7 +403,7 @@ def _decode_method(payload: bytes) -> Any:
     method_class: Any = commands.INDEX_MAPPING.get(int.from_bytes(payload[:4]))
     if method_class is None:
         raise Unreadable
-    method = method_class.__new__(method_class)
+    method = method_class.__new__(method_class)  # Skip `__init__`, because the loop below sets the fields.
     rest = payload[4:]
     # Consecutive fields of type "bit" share one byte. This is the position of the next such field in it.
     bit = 0
@@ -390,7 +411,7 @@ def _decode_method(payload: bytes) -> Any:
         field_type = method_class.amqp_type(name)
         if field_type == "table":
             break
-        if bit and field_type != "bit":
+        if bit and field_type != "bit":  # The run of bits has ended, so move past their byte.
             rest = rest[1:]
             bit = 0
         value: object

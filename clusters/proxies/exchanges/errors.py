@@ -22,13 +22,18 @@ class Replace:
     request: bytes | None = None
 
     def rewrite(self, struck: Piece, piece: Piece) -> tuple[bytes, bytes] | None:
-        """Return (bytes for the piece's receiver, bytes for its sender), or None to forward the piece unchanged."""
+        """Return (bytes for the piece's receiver, bytes for its sender), or None to forward the piece unchanged.
+
+        A piece is a part of one request or reply. `struck` is the piece that the fault hit, and `piece` is that one or
+        any later piece of the connection.
+        """
         if struck.side == "request" and self.request is None:
             return self._answer_in_proxy(struck, piece)
         if piece.exchange is not struck.exchange:
             return None
 
-        # One piece of the message carries the whole replacement, and its other pieces are dropped.
+        # One piece of the message carries the whole replacement, and its other pieces are dropped. For a reply, it is
+        # the first piece that has a name, which is the only one whose `names` is true.
         if piece.side == "reply" and self.reply is not None:
             to_caller = self.reply if piece.names else b""
             return to_caller, b""

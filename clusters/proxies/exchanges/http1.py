@@ -72,6 +72,7 @@ class Http(Parser):
         body = bytearray()
 
         def on_event(event: object) -> None:
+            """Name the request at its head, or after its body if the body may name an operation, as in GraphQL."""
             nonlocal pending_name
             exchange = stream.exchange
             if isinstance(event, h11.Request):
@@ -81,7 +82,7 @@ class Http(Parser):
             if not pending_name:
                 return
 
-            if exchange.is_buffered:
+            if exchange.is_buffered:  # The name waits until the body is complete, or is too long to be read.
                 needs_more = not isinstance(event, h11.EndOfMessage) and len(body) <= operations.BODY_BYTES
                 if needs_more:
                     return
@@ -106,9 +107,12 @@ class Http(Parser):
         as_query = b"&".join([head.target, *map(b"=".join, headers.items())]).replace(b'"', b"")
         exchange.note = _idempotency_note(as_query)
         name = f"{method.decode()} {route(target)}"
+        # If only the body can name the operation, the proxy holds the request back until it has read the body.
         exchange.is_buffered = (
             method == b"POST" and not exchange.operation and operations.may_be_in_body(target, headers)
         )
+        # The proxy itself sends an injected 503. Behind an unanswered request, the caller would take it for the reply
+        # to that request, so the error is offered only if none is unanswered.
         if not self._in_flight:
             exchange.refusal = _gateway_error(HTTPStatus.SERVICE_UNAVAILABLE, is_head=method == b"HEAD")
         self._in_flight.add(exchange, method)
@@ -123,6 +127,7 @@ class Http(Parser):
             is_unavailable = event.status_code == HTTPStatus.SERVICE_UNAVAILABLE
             if is_unavailable and b"retry-after" in dict(event.headers):
                 stream.exchange.note = "Retry-After"
+            # A fault may replace the reply by a 502, which a gateway gives although the server has acted.
             if not stream.exchange.routine:
                 stream.exchange.failure = _gateway_error(HTTPStatus.BAD_GATEWAY, is_head=method == b"HEAD")
 
@@ -137,6 +142,7 @@ class Http(Parser):
 
         while True:
             yield from stream.begin("http")
+            # Without a waiting request, the response is a notice, which is parsed like the reply to a GET.
             on_event = name_notice
             method = b"GET"
             if self._in_flight:
@@ -144,8 +150,9 @@ class Http(Parser):
                 stream.answer(exchange)
                 on_event = name_reply
 
-            # The method decides whether the response has a body.
-            # This request offers no upgrade, so h11 refuses a 101 and the rest is watched by turns.
+            # h11 parses a response only after it has sent a request, so give it a dummy one with the real method,
+            # which decides whether the response has a body. The dummy offers no upgrade, so h11 refuses a 101, and
+            # the rest of the connection is then treated as an unknown protocol.
             reader = h11.Connection(h11.CLIENT, _MAX_HEADER_BYTES)
             reader.send(h11.Request(method=method, target="/", headers=[("Host", "watched")]))
             reader.send(h11.EndOfMessage())
@@ -172,13 +179,13 @@ def _read_message(
         if event is h11.NEED_DATA:
             stream.skip(len(data))
             data = yield from stream.peek(_SLICE_BYTES)
-            reader.receive_data(data.translate(_READABLE))
+            reader.receive_data(data.translate(_READABLE))  # Replace the bytes that only h11 would refuse.
         elif isinstance(event, h11.EndOfMessage):
             after_message, _ = reader.trailing_data
             stream.skip(len(data) - len(after_message))
             on_event(event)
             return
-        elif event is h11.PAUSED:  # a tunnel
+        elif event is h11.PAUSED:  # The connection has become a tunnel, whose bytes are no longer HTTP.
             raise Unreadable
         else:
             on_event(event)

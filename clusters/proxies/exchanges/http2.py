@@ -88,6 +88,7 @@ class _Messages:
                 prefix_part = data[position : position + _GRPC_PREFIX_BYTES - len(self._prefix)]
                 self._prefix += prefix_part
                 position += len(prefix_part)
+                # The length follows the flag. Its value is right only once the prefix is complete.
                 self._left_bytes = int.from_bytes(self._prefix[1:])
             else:
                 size = min(self._left_bytes, len(data) - position)
@@ -130,6 +131,7 @@ class Http2(Parser):
         yield from self._read_units(stream)
 
     def _read_units(self, stream: Stream) -> Parsing[None]:
+        """Read one direction for ever, unit by unit. A unit is a frame, or all frames of one block of headers."""
         from hpack import Decoder
 
         decoder = Decoder(_MAX_HEADER_BYTES)
@@ -138,11 +140,12 @@ class Http2(Parser):
             # A frame counts as routine until it turns out to be part of a call.
             frame_exchange = yield from stream.begin("http2")
             frame_exchange.routine = True
+            # While a unit is being read, no injected frame may be inserted into this direction.
             self._sides_between_units.discard(stream.side)
             frame, size = yield from _read_frame(stream)
             exchange, call = self._calls.get(frame.stream_id, (None, None))
             if exchange and frame.type in (framing.DATA, framing.HEADERS):
-                stream.answer(exchange)
+                stream.answer(exchange)  # The frame belongs to the exchange of its call.
 
             headers = None
             if frame.type in (framing.HEADERS, _PUSH_PROMISE):
@@ -150,7 +153,7 @@ class Http2(Parser):
             elif frame.type == framing.DATA and exchange and call and exchange.protocol == "grpc":
                 yield from _read_grpc_data(stream, frame, size, call[stream.side])
             else:
-                yield from stream.read(size, 0)
+                yield from stream.read(size, keep=0)
 
             unit = _Unit(frame, size, headers)
             if call and unit.ends_stream:
@@ -159,7 +162,7 @@ class Http2(Parser):
                 self._note_request(stream, unit)
             else:
                 self._note_reply(stream, unit)
-            stream.cut(unit)
+            stream.cut(unit)  # End the piece here, and attach the unit for `_Gateway`.
             self._sides_between_units.add(stream.side)
 
     def _may_insert(self, side: Side) -> bool:
@@ -197,6 +200,7 @@ class Http2(Parser):
                 exchange.name = path
             else:
                 exchange.name = route(path) or "*"
+            # A refusal must keep the message from the server, so a message must still follow these headers.
             if self._may_insert("reply") and not unit.ends_stream:
                 exchange.refusal = _GatewayError("UNAVAILABLE", _UNAVAILABLE, self._gateway)
         else:
@@ -221,20 +225,23 @@ class Http2(Parser):
         elif frame_type == framing.HEADERS:
             outcome = _outcome(exchange, dict(unit.headers or ()), unit.ends_stream)
         elif unit.ends_stream and exchange.protocol == "grpc" and exchange.outcome == "ok":
-            outcome = "UNKNOWN"  # there are no trailers
+            outcome = "UNKNOWN"  # A gRPC call that ends without trailers has no status, and so has failed.
 
-        if outcome and not exchange.outcome:
+        if outcome and not exchange.outcome:  # This unit begins the reply.
             stream.answer(exchange)
             exchange.outcome = outcome
+            # A fault may replace the reply by a gateway's error. That also needs a cancel frame towards the server.
             if frame_type == framing.HEADERS and self._may_insert("request"):
-                is_sending = not call["request"].has_ended
+                is_request_open = not call["request"].has_ended
                 if exchange.protocol == "grpc":
-                    exchange.failure = _GatewayError("UNAVAILABLE", _UNAVAILABLE, self._gateway, is_sending)
+                    exchange.failure = _GatewayError(
+                        "UNAVAILABLE", _UNAVAILABLE, self._gateway, is_request_open
+                    )
                 else:
                     exchange.failure = _GatewayError(
-                        "502 Bad Gateway", _BAD_GATEWAY, self._gateway, is_sending
+                        "502 Bad Gateway", _BAD_GATEWAY, self._gateway, is_request_open
                     )
-        elif outcome not in (None, "ok"):  # an error after the reply has begun
+        elif outcome not in (None, "ok"):  # An error after the reply has begun is an exchange of its own.
             stream.exchange = Exchange(
                 exchange.protocol, f"end of {exchange.name}", outcome, exchange.routine
             )
@@ -332,21 +339,29 @@ class _Gateway:
         default_factory=lambda: {"request": bytearray(), "reply": bytearray()}
     )
 
-    def fail(self, piece: Piece, headers: Headers, is_sending: bool) -> tuple[bytes, bytes]:
-        """Fail the piece's stream with these headers. Return (bytes for the piece's receiver, bytes for its sender)."""
+    def fail(self, piece: Piece, headers: Headers, is_request_open: bool) -> tuple[bytes, bytes]:
+        """Fail the piece's stream: the caller gets an error with these headers, and the server gets a cancel.
+
+        Return (bytes for the piece's receiver, bytes for its sender).
+
+        is_request_open: whether the caller has not yet sent the end of its request
+        """
         assert isinstance(piece.detail, _Unit)
         stream_id = piece.detail.frame.stream_id
         self.failed.add(stream_id)
-        error = _build_headers(framing.HEADERS, stream_id, _END_STREAM, b"", headers)
+        to_caller = _build_headers(framing.HEADERS, stream_id, _END_STREAM, b"", headers)
         cancel = framing.build(_RST_STREAM, _CANCEL.to_bytes(4), stream=stream_id)
-        if is_sending:  # otherwise the caller would wait for room to send the rest
-            error += framing.build(_RST_STREAM, _NO_ERROR.to_bytes(4), stream=stream_id)
-        if piece.side == "request":  # the server gets the headers, but never the message
-            return piece.data + cancel, error
-        has_stream_ended = piece.detail.ends_stream and not is_sending
-        if has_stream_ended:
-            return error, b""
-        return error, cancel
+        if is_request_open:  # Without a reset, the caller would wait for room to send the rest.
+            to_caller += framing.build(_RST_STREAM, _NO_ERROR.to_bytes(4), stream=stream_id)
+
+        if piece.side == "request":
+            # The receiver is the server. It gets the request's headers, but never the message.
+            return piece.data + cancel, to_caller
+
+        # The piece is a reply, so the receiver is the caller. A stream that both sides have ended needs no cancel.
+        has_stream_ended = piece.detail.ends_stream and not is_request_open
+        to_server = b"" if has_stream_ended else cancel
+        return to_caller, to_server
 
     def forward(self, piece: Piece) -> tuple[bytes, bytes]:
         """Return (bytes for the receiver, bytes for the sender) of a piece that comes after the first error."""
@@ -358,7 +373,9 @@ class _Gateway:
             return b"", b""
         data = bytes(held)
         held.clear()
-        if not isinstance(unit, _Unit):
+        if not isinstance(
+            unit, _Unit
+        ):  # The parser has given up on this connection, so the bytes pass unchanged.
             return data, b""
 
         frame = unit.frame
@@ -375,6 +392,7 @@ class _Gateway:
                 window_update = framing.build(framing.WINDOW_UPDATE, unit.size.to_bytes(4))
             return b"", window_update
 
+        # Only the server's headers are encoded again, because they may refer to headers that the caller never got.
         if piece.side == "request" or unit.headers is None:
             return data, b""
         flags = _END_STREAM if unit.ends_stream else 0
@@ -396,18 +414,21 @@ class _GatewayError:
     name: str
     headers: Headers
     gateway: _Gateway
-    is_sending: bool = True  # whether the caller has not yet ended its request
+    is_request_open: bool = True  # whether the caller has not yet ended its request
 
     def rewrite(self, struck: Piece, piece: Piece) -> tuple[bytes, bytes]:
         if piece is struck:
-            return self.gateway.fail(piece, self.headers, self.is_sending)
+            return self.gateway.fail(piece, self.headers, self.is_request_open)
         return self.gateway.forward(piece)
 
 
 def _build_headers(frame_type: int, stream_id: int, flags: int, prefix: bytes, headers: Headers) -> bytes:
     """Return frames that encode the headers without HPACK's dynamic table.
 
-    The header block first sets the size of the table to 0, which every peer accepts.
+    The header block first sets the size of the table to 0, which every peer accepts. The first frame has `frame_type`
+    and `flags`, and any further ones are CONTINUATION frames.
+
+    prefix: the bytes before the headers, which is the promised stream's id in a PUSH_PROMISE, and otherwise b""
     """
     from hpack import Encoder, NeverIndexedHeaderTuple
 

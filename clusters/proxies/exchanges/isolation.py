@@ -47,10 +47,13 @@ class Isolation:
         command = statement.name
         words = statement.words
         phrase = " ".join(words).replace('"', "")
-        if command == "ROLLBACK" and "TO" in words:  # the savepoint may be older or newer than a SET
+        if command == "ROLLBACK" and "TO" in words:
+            # If this transaction has set the default, the savepoint may be older or newer than that SET. The default
+            # is then unknown.
             return self if self.default == self.committed else replace(self, default="")
         if command in ("COMMIT", "ROLLBACK"):
             next_levels = self.ended(commits=command == "COMMIT" and not is_aborted)
+            # AND CHAIN begins the next transaction at the same level.
             return replace(next_levels, level=self.level) if "AND CHAIN" in phrase else next_levels
         if phrase in ("RESET ALL", "DISCARD ALL", f"RESET {_DEFAULT}"):
             return replace(self, default=self.at_login)

@@ -131,28 +131,33 @@ class Kafka(Parser):
             header = yield from message.read(_REQUEST_HEADER.size)
             api_key, version, correlation, client_name_bytes = _REQUEST_HEADER.unpack(header)
             api, request_schema, reply_schema = _api(api_key, version)
-            yield from message.read(max(client_name_bytes, 0))
+            yield from message.read(
+                max(client_name_bytes, 0)
+            )  # Skip the client's name. Its length is -1 for null.
 
             exchange.routine = bool(_ROUTINE.fullmatch(api))
             summary = yield from message.body(None if exchange.routine else request_schema)
             exchange.name = self._name(api, summary)
+            # A Produce says in "Acks" when the broker replies: 0 means never, and -1 after all replicas have the data.
             exchange.one_way = summary.numbers.get("Acks") == 0
             if exchange.one_way:
                 continue
 
+            # Prepare the errors that a fault may inject: a refusal before the broker acts, and a failure after it.
             failure = None
             is_within_limits = (
                 summary.partition_count <= _MAX_PARTITIONS and len(self._in_flight) < MOST_WITH_TEXT
             )
             if reply_schema and is_within_limits:
                 if api in _REFUSALS:
+                    # The broker gets a harmless request instead, so that there is a reply to replace, in its place.
                     stand_in = _api_versions_request(correlation)
                     exchange.refusal = _error(*_REFUSALS[api], correlation, reply_schema, summary, stand_in)
                 waits_for_replicas = summary.numbers.get("Acks", -1) == -1
                 if api in _FAILURES and waits_for_replicas:
                     failure = _error(*_FAILURES[api], correlation, reply_schema, summary)
             self._in_flight.add(exchange, _Pending(api, correlation, reply_schema, failure))
-            stream.cut()
+            stream.cut()  # This completes `exchange.request`.
 
             # Polls are compared by their texts. So those texts must not contain what differs between equal polls:
             # the correlation id (bytes 8 to 11), and the epoch of a Fetch's session.
@@ -180,10 +185,11 @@ class Kafka(Parser):
             message = _MessageReader(stream, size)
             if (yield from message.read(4)) != pending.correlation:
                 raise Unreadable
+            # After a refusal, the broker has answered another request, whose reply does not fit the schema.
             summary = yield from message.body(None if exchange.refused else pending.reply)
             _conclude(exchange, pending, summary)
-            stream.cut()
-            if exchange.harmless:
+            stream.cut()  # This completes `exchange.reply`.
+            if exchange.harmless:  # It has changed nothing, so it may be a poll.
                 # Equal polls must have equal replies, so the size and the correlation id (8 bytes) are left out.
                 exchange.reply = b"empty" if exchange.outcome == "empty" else exchange.reply[8:]
 
@@ -238,6 +244,7 @@ class _MessageReader:
         topic_name = b""
         topic_id = b""
         for part in fields:
+            # Find out how many values the field has.
             if part.is_array:
                 count = yield from self._read_length(4)
             elif part.kind == "struct" and part.is_nullable:
@@ -253,9 +260,10 @@ class _MessageReader:
                     yield from self._read_struct(part.fields)
                     continue
                 size = _SIZES.get(part.kind)
-                if size is None:
+                if size is None:  # A string or a byte array starts with its length.
                     size = yield from self._read_length(2 if part.kind == "string" else 4)
                 value = yield from self.read(size)
+                # A topic is given by name, by id or by both. An empty name, or an id of zeros, means "not given".
                 names_topic = part.is_topic and value.strip(b"\0")
                 if names_topic and part.kind == "uuid":
                     topic_id = value
@@ -392,7 +400,12 @@ def _error(
     request: _Summary,
     stand_in: bytes | None = None,
 ) -> Replace:
-    """Return a transient error whose reply reports the error `code` for every partition in the request."""
+    """Return a transient error whose reply reports the error `code` for every partition in the request.
+
+    correlation: the request's id, which the reply repeats
+    schema:      the schema of the reply
+    stand_in:    the request that the broker gets in place of the real one; None if it gets the real one
+    """
     # In a flexible version, the header and each struct end with their number of tagged fields.
     no_tags = b"\0" if schema.is_flexible else b""
 
@@ -407,6 +420,7 @@ def _error(
         return b"".join(encode_field(part, topic, partition) for part in fields) + no_tags
 
     def encode_field(part: _Field, topic: bytes, partition: int) -> bytes:
+        """Encode one field of the reply. `topic` and `partition` are those of the structs around the field."""
         if part.is_array:
             if any(inner.is_topic for inner in part.fields):  # the array of topics
                 structs = [encode_struct(part.fields, requested, 0) for requested in request.partitions]
@@ -421,7 +435,8 @@ def _error(
         if part.is_topic:  # a topic's id
             return topic
         numbers = {"ErrorCode": code, "ThrottleTimeMs": 0, "Index": partition, "PartitionIndex": partition}
-        return numbers.get(part.name, -1).to_bytes(_SIZES[part.kind], signed=True)
+        number = numbers.get(part.name, -1)  # Other numbers, such as offsets, are -1 after an error.
+        return number.to_bytes(_SIZES[part.kind], signed=True)
 
     reply = correlation + no_tags + encode_struct(schema.fields, b"", 0)
     return Replace(name, len(reply).to_bytes(4) + reply, stand_in)

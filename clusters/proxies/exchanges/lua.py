@@ -27,6 +27,7 @@ def key_pattern(keys: list[bytes]) -> str:
     suffixes_by_prefix: dict[str, list[str]] = {}
     for key in keys:
         *leading_parts, suffix = key.decode("latin-1").split(":")
+        # "*" stands for a prefix that is missing or is an id. Braces around a prefix are Redis Cluster's hash tag.
         prefix = masked(leading_parts[0].strip("{}")) if leading_parts else "*"
         suffixes = suffixes_by_prefix.setdefault(prefix, [])
         if _KNOWN_SUFFIX.fullmatch(suffix):
@@ -37,7 +38,7 @@ def key_pattern(keys: list[bytes]) -> str:
         listed = ", ".join(dict.fromkeys(suffixes))
         if prefix != "*":
             patterns.append(f"{prefix}: {listed}" if listed else f"{prefix}:*")
-        elif listed:
+        elif listed:  # Without a usable prefix, only the suffixes say anything.
             patterns.append(listed)
     return joined(sorted(patterns))
 

@@ -26,7 +26,11 @@ _PARAMETER = re.compile(r"[?&#]([^?&#=]+)=([^&#]*)")
 
 
 def row_of(recipients: Sequence[str], data: bytes) -> str:
-    """Return a mail as JSON, without its date and its MIME boundaries, which differ each time."""
+    """Return a mail as JSON, without its date and its MIME boundaries, which differ each time.
+
+    recipients: the addresses of SMTP's envelope
+    data:       the mail's headers and body. Keys whose values are empty are left out of the result
+    """
     mail = message_from_bytes(data)
     parts = [part for part in mail.walk() if not part.is_multipart()]
     bodies = [part for part in parts if part.get_content_maintype() == "text" and not part.get_filename()]
@@ -49,7 +53,7 @@ def row_of(recipients: Sequence[str], data: bytes) -> str:
     row["more_text"] = [_content(more.encode(errors="replace")) for more in rest if more]
     row["links"] = [_link(url) for part in bodies for url in _urls(part)]
     row["attached"] = [_content(_payload(part)) for part in parts if part not in bodies]
-    # A line that was cut off may also have lost a leading dot, and a carriage return at its end.
+    # A line that was cut off may also have lost a leading dot and a final carriage return, so allow for 2 bytes.
     has_cut_line = any(len(line) >= MAX_LINE_BYTES - 2 for line in data.split(b"\n"))
     row["is_cut"] = len(data) >= MOST_BYTES or has_cut_line
     return json.dumps({name: value for name, value in row.items() if value})

@@ -165,7 +165,7 @@ class MongoDB(Parser):
             transaction = _transaction(request)
             exchange.name = _name(request, transaction)
             exchange.routine = command in _ROUTINE
-            exchange.one_way = request.more_to_come
+            exchange.one_way = request.more_to_come  # In a request, this flag means that no reply is wanted.
             if exchange.one_way:
                 continue
 
@@ -174,10 +174,14 @@ class MongoDB(Parser):
             may_fail = request.opcode == _OP_MSG  # our errors are OP_MSG, which never answers an OP_QUERY
             exchange.refusal = self._refusal(request, transaction) if may_fail else None
             if transaction and may_write:
-                transaction.writes += 1
+                transaction.writes += (
+                    1  # `_conclude` takes it back if the reply shows that nothing has changed.
+                )
             if transaction and commits:
                 transaction.has_ended = True
 
+            # A write concern error is possible only while the server waits for other members of its replica set.
+            # With the write concern w=0 or w=1, it does not wait for them.
             takes_effect_now = commits or (command in _WRITES and not transaction)
             needs_other_members = (
                 may_fail and self._is_replica_set and request.within("writeConcern", "w") not in (0, 1)
@@ -191,14 +195,16 @@ class MongoDB(Parser):
                 is_retryable="txnNumber" in request.fields,
             )
             self._in_flight.add(exchange, pending)
-            stream.cut()
+            stream.cut()  # This completes `exchange.request`, which is then reduced so that equal polls are equal.
             if request.is_whole:
                 exchange.request = request.steady_text()[:TEXT_BYTES]
 
     def _refusal(self, request: _Message, transaction: _Transaction | None) -> Replace | None:
         """Return a transient error with which a real server could refuse this request, or None.
 
-        If the request is part of an open transaction, the error also aborts that transaction on the server.
+        The server must not run the request, but the proxy needs some reply that it can replace by the error. So the
+        server gets a stand-in request. That is a ping, or an abort if the request is part of an open transaction,
+        because a real error would also abort the transaction.
         """
         commits = request.command == "commitTransaction"
         is_write = request.command in _WRITES
@@ -237,6 +243,7 @@ class MongoDB(Parser):
         return _NO_SECONDARY_OK if self._is_replica_set and needs_primary else _SHUTTING_DOWN
 
     def replies(self, stream: Stream) -> Parsing[None]:
+        # A server may stream several replies to one request. This is set while it has announced another one.
         streaming: tuple[Exchange, _Pending] | None = None
         while True:
             exchange = yield from stream.begin("mongodb")
@@ -256,8 +263,10 @@ class MongoDB(Parser):
             self._conclude(exchange, pending, reply)
             if streaming and exchange.outcome == "ok":
                 exchange.outcome = "pushed"
+            # The next streamed reply refers to this reply's number, and not to the request's.
             streaming = (exchange, _Pending(reply.number, pending.command)) if reply.more_to_come else None
-            stream.cut()
+            stream.cut()  # This completes `exchange.reply`.
+            # An exchange that has changed nothing may be a poll. Reduce its reply, so that equal polls are equal.
             if exchange.harmless and reply.is_whole:
                 exchange.reply = b"empty" if exchange.outcome == "empty" else reply.steady_text()[:TEXT_BYTES]
 
@@ -271,8 +280,11 @@ class MongoDB(Parser):
             self._is_replica_set = "setName" in reply.fields
             self._topology = reply.fields.get("topologyVersion", b"")
 
+        # `harmless` means that the exchange has changed nothing.
         if command == "commitTransaction":
-            exchange.harmless = transaction is not None
+            exchange.harmless = (
+                transaction is not None
+            )  # It is corrected below if the transaction has written.
         elif command in _WRITES or command == "getMore":
             exchange.harmless = outcome == "empty"
         else:
@@ -280,7 +292,7 @@ class MongoDB(Parser):
 
         if transaction:
             if pending.may_write and exchange.harmless:
-                transaction.writes -= 1
+                transaction.writes -= 1  # The request was counted as a write, but has changed nothing.
             if transaction.writes:
                 exchange.harmless = False
             # The commit is named after the last write, or after the last read if there was no write.
@@ -288,6 +300,7 @@ class MongoDB(Parser):
             if outcome == "ok" and names_commit:
                 transaction.last_command = exchange.name or command
 
+        # A fault may add a write concern error to the real reply, as if the primary had stepped down after the write.
         if pending.waits_for_members and outcome == "ok" and reply.is_whole:
             error = (
                 _encode({"writeConcernError": _STEPPED_DOWN}) + self._topology + _labels(pending.is_retryable)
@@ -299,8 +312,9 @@ class MongoDB(Parser):
 
 
 def _name(request: _Message, transaction: _Transaction | None) -> str:
+    """Return the name of a request: its command and its collection, such as "find orders"."""
     command = request.command
-    if not re.fullmatch(r"_?[A-Za-z]{1,40}", command):
+    if not re.fullmatch(r"_?[A-Za-z]{1,40}", command):  # Any other text may be data, which no name may show.
         return "command"
     if command == "commitTransaction" and transaction:
         return f"commitTransaction of {transaction.last_command}"
@@ -313,6 +327,7 @@ def _name(request: _Message, transaction: _Transaction | None) -> str:
         if namespace:
             collection = namespace[1].decode("latin-1")
     elif command == "getMore" or command in _ON_COLLECTIONS:
+        # The value of most commands is their collection. That of getMore is a cursor, so it has a separate field.
         collection = request.get("collection" if command == "getMore" else command)
     return f"{command} {masked(collection)}" if isinstance(collection, str) else command
 
@@ -343,6 +358,7 @@ def _transaction(request: _Message) -> _Transaction | None:
 
 
 def _outcome(command: str, reply: _Message) -> str:
+    """Return "error", "empty" if the command has matched no document, or else "ok"."""
     if (
         reply.get("ok") != 1
         or reply.get("nErrors")
@@ -367,6 +383,7 @@ def _outcome(command: str, reply: _Message) -> str:
 
 
 def _read_message(stream: Stream) -> Parsing[_Message]:
+    """Read one message and return its fields. Raises Unreadable if it is compressed or of an unknown kind."""
     header = yield from stream.read(_HEADER.size)
     size, number, response_to, opcode = _HEADER.unpack(header)
     reader = _Reader(stream, _Message(number, response_to, opcode), size - _HEADER.size)
@@ -389,7 +406,7 @@ def _read_message(stream: Stream) -> Parsing[_Message]:
         )
     else:
         raise Unreadable
-    yield from reader.read(reader.left_bytes)
+    yield from reader.read(reader.left_bytes)  # Skip the rest, such as a checksum.
     return reader.message
 
 
@@ -428,9 +445,9 @@ class _Reader:
             if kind == _BODY_SECTION:
                 yield from self.document()
             elif kind == _SEQUENCE_SECTION:  # a sequence of documents, such as those of an insert
-                end = yield from self._read_end()
+                left_after_section = yield from self._read_end()
                 name = yield from self.name()
-                yield from self._read_field(name, b"", self.left_bytes - end)
+                yield from self._read_field(name, b"", self.left_bytes - left_after_section)
             else:
                 raise Unreadable
 
@@ -442,7 +459,7 @@ class _Reader:
 
     def document(self) -> Parsing[None]:
         """Read a BSON document into the message's fields. The name of its first field is the command."""
-        end = yield from self._read_end()
+        left_after_document = yield from self._read_end()
         while True:
             type_byte = yield from self.read(1)
             if type_byte == b"\0":
@@ -454,6 +471,7 @@ class _Reader:
             # Read as much of the value as is needed to know the size of its rest.
             if bson_type in _UNCOUNTED_BYTES:
                 value_start = yield from self.read(4)
+                # The 4 bytes of the length have been read already.
                 rest_bytes = int.from_bytes(value_start, "little") + _UNCOUNTED_BYTES[bson_type] - 4
             elif bson_type == _REGEX:
                 pattern = yield from self.name()
@@ -466,7 +484,7 @@ class _Reader:
             else:
                 raise Unreadable
             yield from self._read_field(name, type_byte + name + value_start, rest_bytes)
-        if self.left_bytes != end:
+        if self.left_bytes != left_after_document:
             raise Unreadable
 
     def _read_field(self, name: bytes, start: bytes, size: int) -> Parsing[None]:

@@ -178,7 +178,9 @@ class MySQL(Parser):
             exchange = yield from stream.begin("mysql")
             header = yield from stream.read(_HEADER_BYTES)
             sequence_number = header[3]
-            if sequence_number or self._is_uploading:  # more of a login, or the file of LOAD DATA LOCAL
+            # Only a packet with the sequence number 0 begins a command. Any other continues a login, or the file
+            # that LOAD DATA LOCAL uploads, and so belongs to the previous exchange.
+            if sequence_number or self._is_uploading:
                 exchange = previous_exchange
                 stream.answer(exchange)
                 payload = yield from _read_payload(stream, header)
@@ -194,9 +196,8 @@ class MySQL(Parser):
         self._capabilities &= client_capabilities
         if not self._capabilities & _PROTOCOL_41:
             raise Unreadable
-        if (
-            self._capabilities & _SSL and len(login) <= _SSL_REQUEST_BYTES
-        ):  # a login within TLS has the flag too
+        # A login within TLS has the flag too. Only a short one is the request to start TLS.
+        if self._capabilities & _SSL and len(login) <= _SSL_REQUEST_BYTES:
             raise Unreadable("tls")
         collation = int.from_bytes(login[8:9])
         self._charset = _CHARSETS.get(collation, b"")
@@ -228,15 +229,18 @@ class MySQL(Parser):
             statement = self._parse_statement(packet, self._text_of(packet))
             self._name(exchange, statement)
         elif command in (_EXECUTE, _BULK_EXECUTE):
+            # An EXECUTE has only the statement's id. Add the SQL text, so that a fault can match it.
             exchange.remember("request", statement.text)
             self._name(exchange, statement)
-            if not self._may_drop(statement, packet):
+            if not self._may_drop(
+                statement, packet
+            ):  # An injected error would keep the packet from the server.
                 exchange.refusal = None
         elif command == _PREPARE:
             statement = self._parse_statement(packet, packet[1:])
             self._last_prepared = statement
             exchange.name = "prepare"
-            exchange.deferred = True
+            exchange.deferred = True  # A later EXECUTE does the work.
         elif command == _FETCH:
             exchange.name = f"fetch of {joined(statement.names)}"
             exchange.routine = False
@@ -256,6 +260,7 @@ class MySQL(Parser):
     def _parse_statement(self, packet: bytes, text: bytes) -> _Statement:
         """Parse the SQL text of a packet, and note the engines of the tables that it defines."""
         dialect = sql.MYSQL_WITHOUT_ESCAPES if self._status & _NO_BACKSLASH_ESCAPES else sql.MYSQL
+        # Remove what would mislead the parser: bytes that only look like backslashes, and `SET STATEMENT … FOR`.
         query = _SETTINGS.sub(b"", _without_second_bytes(text, self._charset))
         statements = sql.statements(query, dialect)
         if not statements:  # the whole query may be in a comment that the server runs
@@ -265,7 +270,7 @@ class MySQL(Parser):
 
         names = [statement.name for statement in statements]
         is_truncated = len(packet) >= TEXT_BYTES or len(names) > _MAX_STATEMENTS
-        del names[_MAX_STATEMENTS:-1]
+        del names[_MAX_STATEMENTS:-1]  # Limit the list, but keep the last name, which may be a COMMIT.
         hides_work = is_truncated or bool(_DISGUISED.search(query))
         has_run_comment = b"/*!" in text or b"/*M!" in text  # the server runs such comments
         return _Statement(
@@ -280,6 +285,8 @@ class MySQL(Parser):
     def _name(self, exchange: Exchange, statement: _Statement) -> None:
         """Name an exchange after its statements, and offer a deadlock for it if one could really happen."""
         exchange.statement = statement.without_values
+        # `work` lists the statements that are not routine, such as SET or BEGIN. If the text may hide work that no
+        # name shows, the query must not pass for routine or for a plain COMMIT, so its first statement names it.
         work = [name for name in statement.names if not _is_routine(name)]
         if statement.hides_work and set(work) <= {"COMMIT"}:
             work = statement.names[:1] or ["long query"]
@@ -292,7 +299,9 @@ class MySQL(Parser):
         if "XA" in work and _XA.search(statement.text):
             self._is_xa = True
 
-        # A COMMIT gets no deadlock. Only a cluster such as Galera gives one there, and the protocol does not show it.
+        # A deadlock is possible only if the first statement waits for row locks. So a COMMIT gets none: only a cluster
+        # such as Galera gives one there, and the protocol does not show that. A real deadlock rolls the transaction
+        # back, so the server gets a ROLLBACK in place of the query. An XA transaction would refuse that ROLLBACK.
         if statement.waits_for_rows and not self._is_xa and self._has_row_locks(_table(statement.names[0])):
             # With this capability, a query starts with its number of attributes (0) and of their sets (1).
             attributes = b"\0\1" if self._capabilities & _QUERY_ATTRIBUTES else b""
@@ -321,6 +330,8 @@ class MySQL(Parser):
         previous_types = statement.types
         had_long_data = statement.has_long_data
         statement.has_long_data = False
+        # The types cannot be compared if the number of parameters is unknown, or if the packet has another layout,
+        # as in a bulk execute or with query attributes.
         if parameter_count is None or execute[0] != _EXECUTE:
             return False
         if parameter_count and self._capabilities & _QUERY_ATTRIBUTES:
@@ -344,11 +355,12 @@ class MySQL(Parser):
             stream.answer(exchange)
             exchange.outcome = yield from self._read_reply(stream, command, statement)
             if command in (_QUERY, _EXECUTE):
+                # An exchange is harmless if its whole transaction has changed nothing so far.
                 exchange.harmless = not self._may_have_written
             if not self._status & _IN_TRANSACTION:
                 self._last_statement = "nothing"
                 self._may_have_written = False
-                if not self._in_flight:
+                if not self._in_flight:  # A waiting request may have begun the next XA transaction.
                     self._is_xa = False
 
     def _note_push(self, exchange: Exchange, packet: bytes) -> None:
@@ -380,6 +392,7 @@ class MySQL(Parser):
         if packet.startswith(_ERROR):
             return "error"
         if command == _PREPARE:
+            # The reply has the statement's id and two counts. Definitions of the parameters and columns follow it.
             statement_id = packet[1:5]
             column_count = int.from_bytes(packet[5:7], "little")
             statement.parameters = int.from_bytes(packet[7:9], "little")
@@ -388,7 +401,7 @@ class MySQL(Parser):
             for count in (statement.parameters, column_count):
                 if count and metadata_follows:
                     yield from self._read_definitions(stream, count)
-        elif command in (_CHANGE_USER, _RESET):
+        elif command in (_CHANGE_USER, _RESET):  # The server has forgotten the prepared statements.
             self._prepared.clear()
             self._note_ok(packet)
         return "ok"
@@ -399,7 +412,7 @@ class MySQL(Parser):
         names = iter(statement.names)
         self._may_have_written |= statement.hides_writes
         while True:
-            name = next(names, None)
+            name = next(names, None)  # There may be more results than statements, as after a CALL.
             outcome = yield from self._read_result(stream)
             if outcome == "error":
                 self._may_have_written = True  # not every engine undoes the statement
@@ -411,7 +424,7 @@ class MySQL(Parser):
                 self._last_statement = "nothing"
             elif name and not _is_routine(name):
                 is_write = name.startswith(sql.WRITES)
-                is_empty = outcome == "empty" or (is_write and outcome == "0")
+                is_empty = outcome == "empty" or (is_write and outcome == "0")  # "0" means no changed rows.
                 outcomes.add("empty" if is_empty else "ok")
                 if is_write and not is_empty:
                     self._may_have_written = True
@@ -434,6 +447,7 @@ class MySQL(Parser):
     def _read_result(self, stream: Stream) -> Parsing[str]:
         """Read one result. Return "error", "ok", "empty" for no rows, or "0" for no changed rows."""
         packet = yield from _read_packet(stream)
+        # Before the result, the server may ask for the file of LOAD DATA LOCAL, or report its progress.
         while packet.startswith((_UPLOAD, _PROGRESS)):
             self._is_uploading |= packet.startswith(_UPLOAD)
             packet = yield from _read_packet(stream)
@@ -447,7 +461,7 @@ class MySQL(Parser):
         reader = BytesIO(packet)
         column_count = _read_integer(reader)
         are_definitions_cached = reader.read(1) == b"\0"
-        self._status &= ~_CURSOR_EXISTS
+        self._status &= ~_CURSOR_EXISTS  # Clear the flag of the previous result.
         yield from self._read_definitions(stream, 0 if are_definitions_cached else column_count)
 
         # A cursor's rows come only with a FETCH, so such a result is not known to be empty. The status that shows the
@@ -469,9 +483,8 @@ class MySQL(Parser):
         while True:
             header = yield from stream.read(_HEADER_BYTES)
             packet = yield from _read_payload(stream, header, keep=32)
-            if (
-                packet.startswith(_END) and _payload_size(header) < _FULL_PACKET_BYTES
-            ):  # otherwise a row with a huge first value
+            # A row with a huge first value starts with the same byte as the end, but fills a whole packet.
+            if packet.startswith(_END) and _payload_size(header) < _FULL_PACKET_BYTES:
                 self._note_end(packet)
                 return outcome
             if not packet.startswith(_ERROR):
@@ -528,7 +541,9 @@ def _note_engine(statement: sql.Statement) -> None:
     engines = _ENGINE.findall(statement.text)
     engine = engines[-1].lower() if engines else b""
 
+    # No other connection sees a temporary table, so its locks block nobody.
     has_row_locks = not is_temporary and engine not in _WITHOUT_ROW_LOCKS
+    # IF NOT EXISTS, or an ALTER without an engine, may leave the table as it was. Then keep what is known of it.
     may_keep_old_engine = may_exist or (statement.name == "ALTER" and not engine)
     if has_row_locks and may_keep_old_engine:
         return
@@ -539,7 +554,7 @@ def _skip_query_attributes(reader: BytesIO, query_bytes: int) -> None:
     """Read the attributes at the start of a query: their number, a bitmap of NULLs, their types, and their values."""
     count = _read_integer(reader)
     _read_integer(reader)  # the number of sets, which is always 1
-    if count > query_bytes:
+    if count > query_bytes:  # No valid query has more attributes than bytes.
         raise Unreadable
     if not count:
         return
@@ -553,7 +568,9 @@ def _skip_query_attributes(reader: BytesIO, query_bytes: int) -> None:
 
     for index, type_and_flags in enumerate(types):
         is_null = (null_bitmap >> index) & 1
-        if not type_and_flags or is_null:
+        if (
+            not type_and_flags or is_null
+        ):  # The packet was cut off before this type, or the attribute has no value.
             continue
         value_type = type_and_flags[0]
         if value_type in _SIZES:

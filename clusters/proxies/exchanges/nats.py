@@ -58,7 +58,7 @@ class Nats(Parser):
                 self._name(exchange, subject, body)
                 if not reply_to:
                     exchange.one_way = True
-                if not exchange.one_way:
+                if not exchange.one_way:  # `_name` may have set it too, for a pull.
                     store(self._requests_by_reply_subject, reply_to[0], exchange)
             elif operation in ("CONNECT", "PING", "PONG", "SUB", "UNSUB"):
                 exchange.name = operation
@@ -72,14 +72,18 @@ class Nats(Parser):
     def _name(self, exchange: Exchange, subject: str, body: bytes) -> None:
         """Name a published message by its subject, which shows whether it is a call of JetStream, an ack or a reply."""
         if api := _API.fullmatch(subject):
-            call = api[1].lower().replace(".", " ").replace("consumer msg next", "pull")
-            exchange.name = f"{call} {masked(api[2] or '')}".strip()
-            exchange.one_way = call == "pull"
+            # For example, "$JS.API.STREAM.INFO.orders" becomes "stream info orders".
+            verbs, stream_name = api.groups()
+            call = verbs.lower().replace(".", " ").replace("consumer msg next", "pull")
+            exchange.name = f"{call} {masked(stream_name or '')}".strip()
+            exchange.one_way = call == "pull"  # The pulled messages count as pushes, and not as its reply.
             exchange.routine = exchange.one_way or bool(_SETUP.fullmatch(call))
         elif ack := _ACK.fullmatch(subject):
+            # The start of the body says which kind of ack it is. The subject has the stream's name.
             exchange.name = f"{_ACKS.get(body[:4], 'ack')} {masked(ack[1])}"
         elif bucket := _BUCKET.fullmatch(subject):
-            exchange.name = f"{'kv' if bucket[1] == 'KV' else 'object'} write {masked(bucket[2])}"
+            store_kind, bucket_name = bucket.groups()
+            exchange.name = f"{'kv' if store_kind == 'KV' else 'object'} write {masked(bucket_name)}"
         elif subject.startswith("$JS.FC."):
             exchange.name = "flow control"
             exchange.routine = True
@@ -92,7 +96,7 @@ class Nats(Parser):
         while True:
             pushed = yield from stream.begin("nats")
             operation, arguments = yield from _read_control_line(stream)
-            name = ""
+            name = ""  # It stays empty for a message that only manages the connection.
             if operation in ("MSG", "HMSG"):
                 addresses, head, body = yield from _read_message(
                     stream, arguments, has_head=operation == "HMSG"
@@ -104,7 +108,7 @@ class Nats(Parser):
                 if request := self._requests_by_reply_subject.pop(subject, None):
                     _answer(stream, request, status[1] if status else b"", head, body)
                     continue
-                if not status:
+                if not status:  # A message with a status, such as an idle heartbeat, delivers nothing.
                     name = self._name_delivery(subject, reply_to)
             elif operation == "PONG" and self._pings:
                 ping, _ = self._pings.popleft()

@@ -64,14 +64,16 @@ def _operation_of_call(call: Mapping[str, object]) -> str:
     if not (isinstance(chosen_name, str) and re.fullmatch(_NAME, chosen_name, re.ASCII)):
         chosen_name = None
     query = call.get("query")
-    if not isinstance(query, str):  # a persisted query
+    # A persisted query has no text. The call then has only the query's hash, in "extensions".
+    if not isinstance(query, str):
         return chosen_name if chosen_name and "extensions" in call else ""
 
-    code = _NO_CODE.sub("", query).strip()
+    code = _NO_CODE.sub("", query).strip()  # Remove strings and comments.
     if code.startswith("{"):  # the short form of a query
         code = "query" + code
     for operation in _OPERATION.finditer(code):
         operation_type, name = operation.groups()
+        # A query may define several operations. The call's "operationName" chooses one; otherwise the first counts.
         if chosen_name in (None, name):
             # An operation without a name is called after its first field.
             first_field = _FIELD.search(code, operation.end() - 1)

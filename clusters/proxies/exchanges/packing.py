@@ -20,11 +20,14 @@ def pack(parser: object, role: str) -> str:
             f"parser of role {role} is {parser!r}; expected a subclass of crosswind.Parser"
             " with `requests` and `replies`"
         )
+    # The supervisor can import Crosswind's own modules. Any other module is copied.
     module = None if parser.__module__.startswith("crosswind.") else sys.modules.get(parser.__module__)
     if module:
         cloudpickle.register_pickle_by_value(module)
     try:
-        return base64.b64encode(pickle.dumps((sys.path, cloudpickle.dumps(parser)))).decode()
+        # The class is pickled separately, so that `unpack` can extend the import path before it loads the class.
+        pickled_class = cloudpickle.dumps(parser)
+        return base64.b64encode(pickle.dumps((sys.path, pickled_class))).decode()
     except Exception as error:
         raise ClusterError(
             f"parser of role {role} cannot be copied to the proxies ({error});"

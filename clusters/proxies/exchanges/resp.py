@@ -145,6 +145,10 @@ class Redis(Parser):
             yield
 
     def _read_commands(self, stream: Stream) -> Parsing[None]:
+        """Name each command for ever, and offer a LOADING error for those that a loading server would refuse.
+
+        The commands between MULTI and EXEC are only queued, so the EXEC is named after them.
+        """
         # Between MULTI and EXEC: an exchange that collects the text of the queued commands, and their names.
         transaction: Exchange | None = None
         queued: list[str] = []
@@ -155,13 +159,14 @@ class Redis(Parser):
             value = yield from _read_value(stream, _Value())
             name = _name(value)
             _describe_command(exchange, name, value.words)
-            self._in_flight.add(exchange, value.count - 1)
+            self._in_flight.add(exchange, value.count - 1)  # The first word is the command, and no argument.
 
             if transaction and name == "EXEC":
                 exchange.name = f"EXEC of {joined(queued) or 'nothing'}"
                 exchange.request = transaction.request
                 if first_refusable_chunk == self._chunk:
-                    # The queued commands of this chunk are refused together with the EXEC.
+                    # The queued commands of this chunk are refused together with the EXEC. The server gets a
+                    # DISCARD in its place, and the caller gets the text that Redis has for each case.
                     self._offer_loading_error(stream, _DISCARD, _ABORTED + b" previous errors.\r\n")
                 elif first_refusable_chunk is not None:
                     self._offer_loading_error(stream, _DISCARD, _ABORTED + b": " + _LOADING_TEXT)
@@ -176,7 +181,9 @@ class Redis(Parser):
                 if not _WHILE_LOADING.fullmatch(name):
                     if first_refusable_chunk is None:
                         first_refusable_chunk = self._chunk
-                    self._offer_loading_error(stream, _INVALID)
+                    self._offer_loading_error(
+                        stream, _INVALID
+                    )  # An invalid command spoils the transaction too.
                 stream.cut()  # this completes `exchange.request`
                 transaction.remember("request", exchange.request)
                 if name not in queued and len(queued) < _MAX_WORDS:
@@ -199,19 +206,23 @@ class Redis(Parser):
         """
         exchange = stream.exchange
         if self._loading.chunk != self._chunk:
+            # A new chunk begins. If the last command is still unanswered, it may have been sent together with this one.
             previous_command = next(reversed(self._loading.commands), None)
             is_unanswered = bool(previous_command and not previous_command.outcome)
             self._loading = _Loading(self._chunk, is_too_late=is_unanswered)
         loading = self._loading
         loading.commands[exchange] = request, reply
         exchange.refusal = None if loading.is_too_late else loading
-        if not exchange.routine:
+        if (
+            not exchange.routine
+        ):  # If no fault hits this command, it runs, and the later ones cannot be refused.
             loading.is_too_late = True
 
     def replies(self, stream: Stream) -> Parsing[None]:
         while True:
             pushed = yield from stream.begin("redis")
-            if self._in_flight and (yield from stream.peek(1)) in _STATUS_KINDS:  # never a push
+            # A status or an error is never a push, so its exchange is known from its first byte.
+            if self._in_flight and (yield from stream.peek(1)) in _STATUS_KINDS:
                 oldest_request, _ = self._in_flight[0]
                 stream.answer(oldest_request)
             value = yield from _read_value(stream, _Value())
@@ -227,6 +238,7 @@ class Redis(Parser):
                 if name == "RESET":
                     self._subscribed.clear()
             else:
+                # A push starts with its kind. Only messages and cache invalidations matter to the application.
                 has_message = {*_MESSAGES, b"invalidate"}.intersection(value.words[:1])
                 pushed.routine = not has_message
                 pushed.name = value.words[0].decode() if has_message else "notice"
@@ -258,6 +270,7 @@ class Redis(Parser):
         if not (was_requested or may_be_push or self._more_confirmations):
             return True  # an ordinary list that happens to start with such a word
 
+        # Only RESP2 needs `_subscribed`. There, a confirmation is an array that ends with the number of subscriptions.
         channel_kind = "shard" if command in (b"ssubscribe", b"sunsubscribe") else "ordinary"
         remaining_subscriptions = value.words[-1]
         self._subscribed.discard(channel_kind)
@@ -280,7 +293,7 @@ def _name(value: _Value) -> str:
         raise Unreadable
     command = words[0].decode().upper()
     if command == "CLIENT" and len(words) > 1 and words[1].upper() == b"REPLY":
-        raise Unreadable  # replies no longer pair with requests
+        raise Unreadable  # CLIENT REPLY can turn replies off, so that they no longer pair with requests.
 
     if command in _SCRIPTS and len(words) > 2 and words[2].isdigit():
         _, script, key_count, *keys_and_arguments = words
@@ -305,6 +318,7 @@ def _describe_command(exchange: Exchange, name: str, words: list[bytes]) -> None
 
 
 def _describe_script(exchange: Exchange, words: list[bytes]) -> None:
+    """Note what a script does: its first comment or its commands, or else the pattern of its keys."""
     command = words[0].decode().upper()
     if command == "SCRIPT" and len(words) == 3 and words[1].upper() == b"LOAD":
         lua.learn(words[2])
@@ -312,12 +326,14 @@ def _describe_script(exchange: Exchange, words: list[bytes]) -> None:
         _, script, key_count, *keys_and_arguments = words
         key_pattern = lua.key_pattern(keys_and_arguments[: int(key_count)])
         if "SHA" in command:
+            # The script's text is known only if it has passed the proxy earlier, which differs between runs. So its
+            # summary goes into the note, which is not part of the name.
             operation = key_pattern
             exchange.note = lua.note(script)
         else:
             operation = lua.learn(script) or key_pattern
         name_has_verb = (exchange.name or "").split()[-1].encode() in _VERBS
-        if not name_has_verb:
+        if not name_has_verb:  # A name such as "EVALSHA dequeue" says enough.
             exchange.operation = operation
 
 
@@ -342,6 +358,7 @@ def _read_value(stream: Stream, value: _Value, depth: int = 0) -> Parsing[_Value
     elif kind in _BULK_KINDS:
         size = _parse_size(line)
         if size >= 0:  # -1 stands for null
+            # Keep more of a script's text, because its summary needs all of it.
             word = yield from stream.read(size, keep=lua.SOURCE_BYTES if value.is_at_script else 256)
             value.add(word)
             if (yield from stream.read(2)) != b"\r\n":

@@ -40,6 +40,7 @@ class Smtp(Parser):
         chunks = bytearray()
         while True:
             exchange = yield from stream.begin("smtp")
+            # The server's last reply says whether a command, a mail or credentials come next. It applies only once.
             last_code = self._last_code
             self._last_code = b""
             is_alone = not self._in_flight
@@ -56,11 +57,12 @@ class Smtp(Parser):
             command, *arguments = line.decode("latin-1").upper().split(" ")
             if last_code == _AUTH_CHALLENGE:  # the line has credentials, and no command
                 command = "AUTH"
-            if command not in (*_ROUTINE, *_ENVELOPE):  # FTP has the same greeting
+            if command not in (*_ROUTINE, *_ENVELOPE):  # It may be FTP, which has the same greeting as SMTP.
                 raise Unreadable
             is_last_chunk = command == "BDAT" and "LAST" in arguments
             exchange.name = _MESSAGE if is_last_chunk else command
             exchange.routine = command in _ROUTINE
+            # The proxy itself sends the injected error, so no earlier command may still be waiting for its reply.
             exchange.refusal = _CLOSING if is_alone and not exchange.routine else None
 
             if command == "BDAT":
@@ -73,6 +75,7 @@ class Smtp(Parser):
                 data += line
                 chunks.clear()
             if command == "STARTTLS":
+                # End this request now. If the server agrees, the caller's next bytes are a TLS handshake.
                 stream.cut()
                 if (yield from stream.peek(1)) == _TLS_HANDSHAKE:
                     raise Unreadable("tls")
@@ -81,7 +84,7 @@ class Smtp(Parser):
         recipients: list[str] = []
         while True:
             exchange = yield from stream.begin("smtp")
-            data = None
+            data = None  # The command or mail that this reply answers; None if no request is waiting.
             if self._in_flight:
                 exchange, data = self._in_flight.popleft()
                 stream.answer(exchange)
@@ -105,6 +108,7 @@ class Smtp(Parser):
             if is_accepted and exchange.name == "MAIL":
                 recipients = []
             elif is_accepted and exchange.name == "RCPT":
+                # Take the address from "RCPT TO:<address>", if there is one.
                 recipients += re.findall(r": *<?([^\s>]*)", data.decode(errors="replace"))[:1]
             elif is_accepted and exchange.name == _MESSAGE:
                 exchange.mail = mails.row_of(recipients, bytes(data))

@@ -159,7 +159,10 @@ def _statements(text: bytes, dialect: Dialect) -> Iterator[tuple[list[tuple[int,
     # Where the current statement starts, in the bytes of `text` and in the characters of `decoded`.
     start_byte = 0
     start_character = 0
-    final_semicolon = (";", len(decoded))
+    final_semicolon = (
+        ";",
+        len(decoded),
+    )  # It ends the last statement, which may have no semicolon of its own.
     for token, end_character in (*_tokens(decoded, dialect), final_semicolon):
         if token == ";":
             statement_text = decoded[start_character:end_character]
@@ -195,14 +198,22 @@ def _tokens(text: str, dialect: Dialect) -> Iterator[tuple[str, int]]:
         if comment_depth or match.lastgroup == "comment":
             comment_depth += 1 if match[0] == "/*" else -1
         elif match.lastgroup == "quoted":
-            yield "*", position
+            yield (
+                "*",
+                position,
+            )  # In MySQL, a text in double quotes may be a name or a value, so it is masked.
         elif match.lastgroup == "token":
             yield match["token"], position
 
 
 def _name(tokens: list[tuple[int, str]]) -> str:
-    """Return the name of a statement: its verb, and its table or function if it has one."""
-    tokens = [(depth, word) for depth, word in tokens if word.upper() not in _MODIFIERS] or tokens
+    """Return the name of a statement: its verb, and its table or function if it has one, as in "UPDATE accounts".
+
+    tokens: (bracket depth, text) for each word and bracket of the statement
+    """
+    # Drop modifiers such as IGNORE, unless nothing else would remain.
+    without_modifiers = [(depth, word) for depth, word in tokens if word.upper() not in _MODIFIERS]
+    tokens = without_modifiers or tokens
     depths = [depth for depth, _ in tokens]
     words = [word.upper() for _, word in tokens]
     verb = _SYNONYMS.get(words[0], words[0][:20])
@@ -213,13 +224,16 @@ def _name(tokens: list[tuple[int, str]]) -> str:
                 return _name(tokens[index:])
         verb = "SELECT"
 
-    # Each of these lists holds indices of tokens. The first candidate gives the name.
+    # Find the token that gives the name. It usually follows a keyword, such as FROM or INTO. Each of these lists
+    # holds indices of tokens, and the first candidate wins.
     word_indices = [index for index in range(1, len(words)) if words[index] not in "()"]
     candidates = [index for index in word_indices if words[index - 1] == _BEFORE_TABLE.get(verb)]
     if verb == "SELECT" and candidates:
         candidates.sort(key=lambda index: depths[index])  # the outermost table comes first
     elif verb == "SELECT":
-        candidates = [index for index in word_indices if words[index + 1 : index + 2] == ["("]]  # functions
+        # A SELECT without a table is named after a function, which is a word before a bracket. Functions that only
+        # ask about the session come last.
+        candidates = [index for index in word_indices if words[index + 1 : index + 2] == ["("]]
         candidates.sort(key=lambda index: words[index] in ABOUT_THE_SESSION)
     elif verb in ("INSERT", "REPLACE") and not candidates:  # MySQL needs no INTO
         candidates = word_indices

@@ -45,7 +45,10 @@ def without_values(query: bytes, dialect: Dialect = POSTGRES) -> str:
 
 
 def _mask_literals(text: str, dialect: Dialect) -> str:
-    """Replace each literal by ?, and each comment by a space."""
+    """Replace each literal by ?, and each comment by a space.
+
+    `dialect` is a pattern that finds the next word ("token"), literal or comment. PostgreSQL's comments can be nested.
+    """
     parts = []
     position = 0
     comment_depth = 0
@@ -65,7 +68,9 @@ def _mask_literals(text: str, dialect: Dialect) -> str:
             parts += [between, " "]
         elif match.lastgroup == "token" or is_placeholder:
             parts += [between, lexeme]
-        elif lexeme == "1" and parts and parts[-1].upper() == "SELECT":  # an idiom, and no value
+        elif (
+            lexeme == "1" and parts and parts[-1].upper() == "SELECT"
+        ):  # `SELECT 1` is an idiom, so it is kept.
             parts.append(" 1")
         elif lexeme.startswith(("--", "#", "/*")):  # a whole comment
             parts += [between, " "]

@@ -69,6 +69,11 @@ class Stream:
         self._add(b"", exchange)
 
     def _add(self, data: bytes, exchange: Exchange, detail: object = None) -> None:
+        """Add a piece with these bytes of an exchange.
+
+        A label is the exchange's name, such as "GET -> empty". It is None until enough of the message has arrived.
+        Only a side's first piece with a label can carry the error that a fault may inject.
+        """
         side = self.side
         label = exchange.label(self.side)
         is_first_label = bool(label) and side not in exchange.named
@@ -80,6 +85,7 @@ class Stream:
             if data and side not in exchange.begun:
                 error = exchange.refusal if side == "request" else exchange.failure
 
+        # Bytes that wait in the proxy have not been forwarded, so they do not count as the start of the message.
         waits_in_proxy = side == "request" and exchange.is_buffered and not label
         if side not in exchange.begun and not waits_in_proxy:
             exchange.begun += (side,)

@@ -104,11 +104,14 @@ class Watcher:
         return stream.pieces()
 
     def _choose(self, stream: Stream, data: bytes) -> bool:
-        """Choose the parser, or return False if more bytes are needed."""
+        """Choose the parser from a connection's first bytes. Return False if more bytes are needed, or else True.
+
+        Raises Unreadable if no parser recognises the protocol.
+        """
         forwarded = self._opening[stream]
         opening = forwarded + data
         other_side_has_spoken = any(passed for other, passed in self._opening.items() if other is not stream)
-        if other_side_has_spoken:
+        if other_side_has_spoken:  # Its first message is complete, and no parser has recognised it.
             raise Unreadable
 
         needs_more_bytes = False
@@ -119,6 +122,7 @@ class Watcher:
             if is_recognised:
                 self._start(stream, forwarded, data)
                 return True
+            # None means that the parser cannot tell yet.
             if is_recognised is None and len(opening) < MOST_OPENING_BYTES:
                 needs_more_bytes = True
             if needs_more_bytes and not is_built_in:

@@ -74,13 +74,14 @@ class Bypasses:
     def look(self, *, survey: bool = True, ended: bool = False) -> None:
         """Sample the nodes' sockets once, and record the traffic that bypasses the links.
 
-        ended: whether to also check the closed connections that the kernel still lists
+        survey: whether to first list anew the sockets on which the nodes listen
+        ended:  whether to also check the closed connections that the kernel still lists
         """
         try:
             if survey:
                 self._survey()
             # Listing connections takes longer than a short one lasts, so the owners are noted first.
-            owners = self._owners.glance()
+            owners = self._owners.glance()  # {inode: node} for the sockets of the known processes
             has_new_sockets = not owners.items() <= self._socket_owners.items()
             if survey or has_new_sockets:
                 self._socket_owners |= owners
@@ -89,6 +90,7 @@ class Bypasses:
             if ended:
                 self._check_ended_connections()
         except OSError as error:
+            # The key "" is for a failure of the watch itself, which no entry of `harmless` can allow.
             self._messages[""] = (
                 f"the nodes' sockets cannot be watched ({error});"
                 " load the kernel modules tcp_diag, udp_diag and unix_diag"
@@ -156,6 +158,7 @@ class Bypasses:
         """Record each open TCP connection from one node straight to the listener of another."""
         calls = []
         for connection in sockets.tcp(sockets.CONNECTED):
+            # A socket with the inode 0 is no longer open in any process, so its caller cannot be found.
             listener = self._listener(connection.remote, connection.local) if connection.inode else None
             if listener:
                 calls.append((connection, listener))
@@ -168,7 +171,9 @@ class Bypasses:
                 message = f"{caller} dials {node} directly at {address_text(connection.remote)}"
                 self._note_tcp(node, listener, f"{message}; {self._remedy(node, listener)}")
             elif listener in self._ended_earlier and listener not in self._explained:
-                # A caller that was not found is a client only if it has not closed meanwhile.
+                # The port is an undeclared one, at which closed connections are later taken for bypasses. They are
+                # explained if the node itself or a client calls it. A caller that belongs to no node is a client only
+                # if its socket is still open. Otherwise it may be a node that closed before it was found.
                 _, caller_port = connection.local
                 is_open = connection in sockets.tcp(sockets.CONNECTED, local_port=caller_port)
                 if caller or is_open:

@@ -67,15 +67,20 @@ class Escapes:
 
     def _note(self, node: str, flow: flows.Flow, has_links: bool) -> None:
         """Record a node's new flow if it leaves the stack, or if it reaches another container past the relays."""
-        server = self._owners.get(flow.target)
+        server = self._owners.get(
+            flow.target
+        )  # The container at that address; None if it is outside the stack.
+        # Ignore the node's calls to itself, and the queries of Docker's resolver to outside name servers.
         if server == node or ip_address(flow.target).is_loopback or (flow.port == _DNS_PORT and not server):
             return
 
         address = address_text((flow.target, flow.port))
+        # A call to the outside is refused unless one of the node's exits allows it. None stands for all ports.
         allowing_exits = {(flow.target, None), (flow.target, flow.port)}
         if not server and self._refused and allowing_exits.isdisjoint(self._exits[node]):
             self._refused(node, address)
             return
+        # No fault is aimed at a container without links, so its traffic bypasses none.
         if not has_links or len(self.said) >= MOST_SEEN:
             return
 
@@ -88,7 +93,7 @@ class Escapes:
             return
         elif not server and len(self.strangers) < MOST_SEEN:
             self.strangers[node, address] = None
-        elif server and ":" in flow.target:  # an IPv6 address
+        elif server and ":" in flow.target:  # This is an IPv6 address, and the relays carry only IPv4.
             self._report(f"{node} calls port {flow.port} of {server} over IPv6", f"tcp:{flow.port}")
 
     def look_at_unix_sockets(self, node: str, pid: int, shared: Sequence[str]) -> None:
@@ -105,9 +110,8 @@ class Escapes:
                     self._report(f"{node} shares the Unix socket {path} with another service", f"unix:{path}")
 
     def _report(self, traffic: str, entry: str) -> None:
-        self.said[f"{traffic}, which no fault reaches; use TCP over IPv4, or add {entry!r} to `harmless`"] = (
-            None
-        )
+        message = f"{traffic}, which no fault reaches; use TCP over IPv4, or add {entry!r} to `harmless`"
+        self.said[message] = None  # `said` is an ordered set.
 
 
 def _unix_paths(pid: int) -> Iterator[str]:

@@ -69,19 +69,22 @@ class Strangers:
             self._watching.cancel()
 
     async def _watch(self) -> None:
+        """Sample the nodes' sockets until cancelled."""
+        # Listing the processes is slow, so it always keeps the slower pace.
         min_listing_pause_s, _ = LOOSELY
         listed_s = 0.0
         while True:
             began_s = time.process_time()
             if time.monotonic() > listed_s + min_listing_pause_s:
                 listed_s = time.monotonic()
-                self._owners.hidden()  # lists the processes anew
-            owners = self._owners.glance()
+                self._owners.hidden()  # This is called only for its side effect: it lists the processes anew.
+            owners = self._owners.glance()  # {inode: node} for the sockets of the listed processes
             has_new_sockets = not owners.keys() <= self._sampled_inodes
             if has_new_sockets:
                 with contextlib.suppress(OSError):
                     self._sample(owners)
 
+            # Pause long enough that sampling takes only its share of a core, but at most half a second.
             min_pause_s, cpu_share = self._pace
             cpu_s = time.process_time() - began_s
             await asyncio.sleep(min(0.5, max(min_pause_s, cpu_s / cpu_share)))
@@ -93,6 +96,7 @@ class Strangers:
         self._sample_unix(owners)
 
     def _sample_tcp(self, owners: Mapping[int, str]) -> None:
+        """Record each TCP connection that a node has opened to an outside server. `owners` is {inode: node}."""
         tcp_sockets = sockets.tcp(sockets.CONNECTED | sockets.LISTENING)
         # A listener has the remote port 0.
         listeners = {end.local: end.inode for end in tcp_sockets if not end.remote[1]}
@@ -101,7 +105,8 @@ class Strangers:
             remote_host, remote_port = remote
             if inode not in owners or not remote_port or remote in self._node_addresses:
                 continue
-            # While a server is being killed, its listener may be gone already. So its address counts too.
+            # Skip the connections that the node has accepted, which are those at a listener's address. A node's
+            # address counts too, because the listener of a server that is being killed may be gone already.
             was_accepted = (
                 local in self._node_addresses or _listener_inode(listeners, local, local) is not None
             )
@@ -116,6 +121,7 @@ class Strangers:
             if server_inode:
                 is_outside = self._is_outside_tcp(server_inode)
             else:
+                # The server has no socket here. If its address is local, it has just closed, and may have been a node.
                 is_on_this_machine = remote_host.startswith("127.") or remote_host == local_host
                 is_outside = not is_on_this_machine
             if is_outside:
@@ -150,6 +156,7 @@ class Strangers:
         """
         listeners = sockets.tcp(sockets.LISTENING)
         node_inodes = self._owners.find([end.inode for end in listeners])
+        # A node may also listen on its port at all addresses.
         node_addresses = {
             (host, port) for node_host, port in self._node_addresses for host in (node_host, *WILDCARDS)
         }
@@ -163,8 +170,9 @@ class Strangers:
                     # Only the first listing is kept. Later ones are compared with it.
                     self._ended_earlier.setdefault((node, listener), _ended_at(listener))
 
-        for (node, (host, port)), earlier in self._ended_earlier.items():
-            if _ended_at((host, port)) - earlier:
+        for (node, (host, port)), ended_earlier in self._ended_earlier.items():
+            newly_ended = _ended_at((host, port)) - ended_earlier
+            if newly_ended:
                 self._note(node, ("127.0.0.1" if host in WILDCARDS else host, port))
 
     def _note(self, node: str, server: Address) -> None:

@@ -98,15 +98,19 @@ def unix() -> Iterator[Unix]:
         name = attributes.get(_NAME)
         if not name:
             continue
+        # Both attributes hold inodes of 4 bytes: that of the peer, and those of the callers that wait to be accepted.
         callers = memoryview(attributes.get(_PEER, b"") + attributes.get(_ICONS, b"")).cast("I")
-        (file_inode,) = struct.unpack_from("=I", attributes.get(_FILE, bytes(4)))
+        (file_inode,) = struct.unpack_from(
+            "=I", attributes.get(_FILE, bytes(4))
+        )  # It is 0 if there is no file.
         yield Unix(
             inode,
+            # An abstract name starts with a zero byte, which is written as @.
             name=name.rstrip(b"\0").replace(b"\0", b"@").decode(errors="replace"),
             datagrams=socket_type == socket.SOCK_DGRAM,
             callers=tuple(callers),
             file=file_inode,
-            listens=(1 << state) == LISTENING,
+            listens=(1 << state) == LISTENING,  # LISTENING is a mask with one bit for each state.
         )
 
 
@@ -141,7 +145,7 @@ def _host(family: int, packed: bytes) -> str:
 
 
 def _query(kind: int, flags: int, request: bytes) -> Iterator[bytes]:
-    """Yield the kernel's answers. Raises OSError if it refuses."""
+    """Send a sock_diag request of this kind, and yield each answer without its header. Raises OSError if refused."""
     with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, _NETLINK_SOCK_DIAG) as kernel:
         kernel.send(_HEADER.pack(_HEADER.size + len(request), kind, _REQUEST | flags, 0, 0) + request)
         while True:

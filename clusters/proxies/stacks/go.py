@@ -31,8 +31,11 @@ def stack(process: Process, descriptor: int) -> Stack:
     """Return the stack, which is empty if no goroutine waits for the socket. Raises NoStack."""
     tables = _tables(process)
     frames = Stack()
-    low, high, frame_pointer = _goroutine(process, descriptor)
+    low, high, frame_pointer = _goroutine(
+        process, descriptor
+    )  # `low` and `high` are the bounds of its stack.
     while low < frame_pointer < high and len(frames) < _MAX_FRAMES:
+        # A frame pointer points to two words: the caller's frame pointer, and the return address.
         frame_pointer, return_address = process.read("2Q", frame_pointer)
         frames += tables.frames(return_address - 1)  # this address is within the call itself
     if not frames:
@@ -47,7 +50,11 @@ def stack(process: Process, descriptor: int) -> Stack:
 
 
 def _goroutine(process: Process, descriptor: int) -> tuple[int, int, int]:
-    """Return the bounds of the waiting goroutine's stack and its frame pointer, or zeros."""
+    """Return (lowest address, highest address, frame pointer) of the stack of the goroutine that waits for a socket.
+
+    Return zeros if no goroutine waits for it.
+    """
+    # /proc lists each descriptor that epoll watches ("tfd") with its data, where Go keeps a pointer to the pollDesc.
     epoll_descriptors = [number for number, target in process.files().items() if "eventpoll" in target]
     registrations = "".join((process.path / f"fdinfo/{number}").read_text() for number in epoll_descriptors)
     epoll_data = re.findall(rf"tfd: +{descriptor} .*data: +(\w+)", registrations)
@@ -59,8 +66,8 @@ def _goroutine(process: Process, descriptor: int) -> tuple[int, int, int]:
     for poll_desc, reader_offset in layouts:
         with contextlib.suppress(OSError):
             (goroutine,) = process.read("Q", poll_desc + reader_offset)
-            # The struct g starts with the bounds of its stack. Its saved registers point back to it, and one of two
-            # later words is the frame pointer.
+            # The struct g starts with the bounds of its stack. Its saved registers point back to it, which shows that
+            # the layout is right. The frame pointer is one of two later words: the one that points into the stack.
             low, high, back_pointer, *candidates = process.read("2Q56xQ16x2Q", goroutine)
             if back_pointer != goroutine:
                 continue
@@ -116,28 +123,33 @@ class _Tables:
         read = self._process.read
         function_number = bisect_right(self._code_offsets, address - self._code) - 1
         function = self._functions + self._func_offsets[function_number]
-        # These are fields of the struct _func, and one pcdata after it. A table is an offset for `_value`.
-        entry, function_name, file_table, line_table, pcdata_count, unit, inline_table = read(
-            "2I12x4I16xI", function
-        )
+        # Read fields of the struct _func, and one pcdata after it. `entry` is the function's first instruction, and
+        # `unit` its compilation unit. Each table is an offset, with which `_value` looks up an instruction.
+        fields = read("2I12x4I16xI", function)
+        entry, function_name, file_table, line_table, pcdata_count, unit, inline_table = fields
 
         def frame(name_offset: int, instruction: int) -> tuple[str, int, str]:
+            """Return (file, line, function name without its import path) for an instruction."""
+            # The file's number counts from its compilation unit, in a table of offsets of 4 bytes.
             (file_offset,) = read("I", self._units + 4 * (unit + self._value(file_table, instruction)))
             _, _, short_name = self._text(self._names + name_offset).rpartition("/")
             return self._text(self._files + file_offset), self._value(line_table, instruction), short_name
 
         instruction = address - self._code - entry  # counted from the start of the function
         has_inlined_calls = pcdata_count > _PCDATA_INLINED_CALL and inline_table
+        # Walk from the innermost inlined call outwards. The index -1 means the function's own code.
         call_index = self._value(inline_table, instruction) if has_inlined_calls else -1
         while call_index >= 0:
             (tree,) = read("I", function + _FUNC_BYTES + 4 * (pcdata_count + _FUNCDATA_INLINE_TREE))
             call = self._function_data + tree + _INLINED_CALL_BYTES * call_index
             function_id, callee_name, call_site = read("3I", call)
-            # In a known layout, the id has one byte, and the name starts after the NUL of another.
+            # Refuse to guess if this release of Go has another layout. In a known one, the id fits into one byte, and
+            # the name starts right after the NUL that ends another name.
             if function_id > 255 or not callee_name or read("B", self._names + callee_name - 1) != (0,):
                 raise NoStack(_UNKNOWN)
             yield frame(callee_name, instruction)
             instruction = call_site
+            # An outer call has a lower index. `min` makes sure that the loop ends even if the data is wrong.
             call_index = min(call_index - 1, self._value(inline_table, call_site))
         yield frame(function_name, instruction)
 

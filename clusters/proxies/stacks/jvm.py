@@ -42,8 +42,11 @@ def _dump_from_output(process: Process) -> bytes:
 
 
 def _dump_by_attaching(process: Process) -> bytes:
-    """Ask as jstack does. This needs a writable /tmp, but also works if the output is a pipe, as in a container."""
-    pid = process.status("NSpid")
+    """Return a thread dump, asked for through the JVM's attach socket, as jstack does.
+
+    This needs a writable /tmp, but also works if the JVM's output is a pipe, as in a container.
+    """
+    pid = process.status("NSpid")  # This is the pid that the JVM has inside its container.
     listener = process.path / f"root/tmp/.java_pid{pid}"
     trigger = process.path / f"root/tmp/.attach_pid{pid}"
     if not listener.exists():

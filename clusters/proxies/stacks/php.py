@@ -20,7 +20,11 @@ _UNKNOWN = "this build of PHP is not known"
 
 
 def stack(process: Process) -> Stack:
-    """Return the stack of the script that the process runs. Raises NoStack."""
+    """Return (file, line, function) for each call in the running script, the innermost first. Raises NoStack.
+
+    `process.read` takes a format of `struct` and an address. All the variables that it returns, except for the type
+    and the line, are addresses in the process.
+    """
     frames = Stack()
     call = _current_call(process)
     while call and len(frames) < _MAX_FRAMES:
@@ -28,13 +32,14 @@ def stack(process: Process) -> Stack:
         instruction, _, _, function, _, _, call = process.read("7Q", call)
         if not function:
             continue
+        # A zend_function starts with its type, its name and its class ("scope").
         function_type, function_name, scope = process.read("B7x2Q", function)
-        if function_type != _USER_FUNCTION:
+        if function_type != _USER_FUNCTION:  # A built-in function has no file and no line.
             continue
-        (line,) = process.read("24xI", instruction)
+        (line,) = process.read("24xI", instruction)  # This is the field lineno of a zend_op.
         class_name = 0
         if scope:
-            (class_name,) = process.read("8xQ", scope)
+            (class_name,) = process.read("8xQ", scope)  # This is the field name of a zend_class_entry.
         title = "::".join(_text(process, name) for name in (class_name, function_name) if name)
         frames.append((_file(process, function, line), line, title))
     return frames

@@ -26,6 +26,7 @@ _WAITS_WITHIN_S = 0.4
 _ANSWERS_WITHIN_S = 3.0
 # After so many misses in a row a link is left alone, since each miss delays the trial.
 _MAX_MISSES = 4
+_MAX_FRAMES = 200
 _NOBODY_WAITS = "no single thread or task was seen to wait for its reply"
 
 
@@ -73,7 +74,7 @@ class Senders:
             if tap not in self._owners:
                 self._owners[tap] = self._owner(tap)
             process, descriptors = self._owners[tap]
-            frames = self._await_stack(tap, process, descriptors)[:200]
+            frames = self._await_stack(tap, process, descriptors)[:_MAX_FRAMES]
             rows = [(file, line, function, _code(process, file, line)) for file, line, function in frames]
             exchange.stack = json.dumps(rows)
         except NoStack as reason:
@@ -94,6 +95,7 @@ class Senders:
         for process in self._processes(tap.caller):
             if files := process.files():
                 files_by_process[process] = files
+        # A node's processes share one network namespace, so any of them can list the ports of all sockets.
         ports = list(files_by_process)[-1].tcp_ports() if files_by_process else {}
         caller_port = tap.caller_port()
 
@@ -104,12 +106,13 @@ class Senders:
             if descriptors:
                 owners.append((process, descriptors))
                 sockets_at_port.update(files[descriptor] for descriptor in descriptors)
-        if len(owners) > 1:  # a forked worker has inherited the connection
+        # A forked worker may have inherited the connection. Then the owner is the process that waits for it.
+        if len(owners) > 1:
             owners = [
                 (process, descriptors) for process, descriptors in owners if process.reader_of(descriptors)
             ]
 
-        # Connections to different servers may share a port.
+        # Connections to different servers may share a port. The port then does not show which socket is meant.
         if len(sockets_at_port) != 1 or len(owners) != 1:
             raise NoStack("the process that sent it was not found")
         return owners[0]

@@ -57,6 +57,7 @@ def _first_message(data: bytes) -> bytearray | None:
     """Join the records of the first handshake message. Return None if more bytes are needed. Raises NoHello."""
     message = bytearray()
     position = 0
+    # Read until the message has the length that its header states. Until that header is there, the length reads as 0.
     while len(message) < _MESSAGE_HEADER_BYTES + int.from_bytes(message[1:_MESSAGE_HEADER_BYTES]):
         # The header may be incomplete. Versions range from 3.0, which is SSL, to 3.4, which is TLS 1.3.
         header = data[position : position + _RECORD_HEADER_BYTES]
@@ -64,13 +65,13 @@ def _first_message(data: bytes) -> bytearray | None:
         may_be_handshake = bytes([_HANDSHAKE, 3]).startswith(header[:2]) and minor_version <= b"\x04"
         if not may_be_handshake or position > MOST_BYTES:
             raise NoHello
-        if not message:
+        if not message:  # The first record must be TLS and not SSL 3.0, and must begin a ClientHello.
             message_type = data[_RECORD_HEADER_BYTES : _RECORD_HEADER_BYTES + 1]
             if minor_version == b"\0" or message_type not in (b"", bytes([_CLIENT_HELLO])):
                 raise NoHello
 
         start = position + _RECORD_HEADER_BYTES
-        position = start + int.from_bytes(header[3:])
+        position = start + int.from_bytes(header[3:])  # The header ends with the record's length.
         if position > len(data):
             return None
         message += data[start:position]

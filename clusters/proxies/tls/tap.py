@@ -78,6 +78,7 @@ class DecryptingTap(Tap):
         The messages with which PostgreSQL and MySQL switch to TLS are forwarded, but the parsers do not see them.
         """
         if side == "reply":
+            # PostgreSQL's answer to a request for TLS, and a TLS alert, are no part of the application's protocol.
             if self._awaits_postgres_answer or data.startswith(_ALERT):
                 self._awaits_postgres_answer = False
                 return data, None
@@ -98,7 +99,7 @@ class DecryptingTap(Tap):
         except NoHello:  # the caller does not use TLS
             self._step = super().sift
             return self._step(side, mysql_request + data)
-        if hello is None:
+        if hello is None:  # The hello is incomplete, so keep the bytes until more have come.
             self._opening = mysql_request + data
             return b"", None
 
@@ -107,8 +108,8 @@ class DecryptingTap(Tap):
         self._opening = data
         self._hello = hello
         server = self._decryptor.to_server(self.server, hello)
-        self._ends["reply"] = server
-        self._decryptor.unused[self] = None
+        self._ends["reply"] = server  # `_ends` has the TLS end at which each side's bytes arrive.
+        self._decryptor.unused[self] = None  # The connection has had no request, and no certificate, yet.
         server.receive(b"")  # this starts the handshake
         return mysql_request + server.encrypt(), None
 
@@ -116,6 +117,7 @@ class DecryptingTap(Tap):
         """Continue the handshake with the server. When it is complete, begin the one with the caller."""
         server = self._ends["reply"]
         if side == "request":
+            # The caller's bytes wait for its own handshake. If there are too many, reset without a message.
             self._opening += data
             return (b"", None) if len(self._opening) < _MAX_OPENING_BYTES else self._fail("")
         try:
@@ -128,6 +130,7 @@ class DecryptingTap(Tap):
         # The proxy's last message to the server waits, so that the server cannot leave before the caller has answered.
         self._ends["request"] = self._decryptor.to_caller(self.server, self._hello, server)
         self._step = self._greet_caller
+        # Note when the caller gets our certificate. If it closes soon after, it may have refused the certificate.
         self._decryptor.unused[self] = time.monotonic()
         return self._greet_caller("request", self._opening)
 
@@ -142,6 +145,7 @@ class DecryptingTap(Tap):
         if not caller.is_ready:
             return b"", None
         self._step = self._relay
+        # With no new bytes, `_relay` passes on what the TLS end has already received.
         passed, fate = self._relay("request", b"")
         if fate:
             return passed, fate
@@ -159,10 +163,14 @@ class DecryptingTap(Tap):
         except ssl.SSLError as error:
             needs_certificate = side == "reply" and "CERTIFICATE" in str(error.reason)
             return self._fail(problems.CLIENT_CERTIFICATE if needs_certificate else "")
-        if answer := source.encrypt():  # such as that to a KeyUpdate
+        if (
+            answer := source.encrypt()
+        ):  # TLS itself may have to answer the sender, for example after a KeyUpdate.
             self._encrypted_wire.send(_OTHER[side], answer)
 
         if side == "request" and text:
+            # A PostgreSQL login that is bound to the server's certificate cannot work with ours. Its message has the
+            # kind "p" and a small length (4 bytes), and then names the mechanism.
             binds_channel = text.startswith(b"p\0\0") and text.startswith(_BINDING, 5)
             if binds_channel:
                 return self._fail(problems.CHANNEL_BINDING)
@@ -172,6 +180,7 @@ class DecryptingTap(Tap):
         if text:
             passed, fate = super().sift(side, text)
         else:
+            # No whole record has arrived yet. A direction that a fault holds must stay held.
             passed = b""
             fate = "hold" if side in self._held else None
         if side == "request" and source.has_closed:

@@ -19,7 +19,10 @@ def context_of(certificate: str) -> ssl.SSLContext:
 
 
 async def unwrap(caller: socket.socket, plain: socket.socket, context: ssl.SSLContext) -> bool:
-    """Pass the data both ways until either side ends. Return False if the caller refuses the handshake."""
+    """Speak TLS with `caller`, and copy the plain text to and from `plain` until either side ends.
+
+    Return False if the caller refuses the handshake. A connection that merely breaks is no refusal, and gives True.
+    """
     loop = asyncio.get_running_loop()
     requests = asyncio.StreamReader()
     replies, plain_writer = await asyncio.open_connection(sock=plain)

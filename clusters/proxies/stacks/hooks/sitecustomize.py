@@ -48,7 +48,10 @@ def _serve(listener: Any) -> None:
 
 
 def _sender(thread: int, descriptor: int) -> list[FrameType]:
-    """Return the frames of the thread, or else of the task or greenlet whose innermost call has the socket."""
+    """Return the stack of the code that waits for the socket `descriptor`, innermost frame first; [] if it is unknown.
+
+    thread: the kernel's id of the thread that waits for the socket. If it is 0, search all tasks and greenlets
+    """
     import threading
 
     thread_frames = sys._current_frames()
@@ -123,6 +126,7 @@ def _waits_for(task: Any, frames: list[FrameType], child: object) -> bool:
 
 def _distance(frames: list[FrameType], descriptor: int) -> int:
     """Return how many frames and attributes lie between a wait and the socket, or 0 if it is not near."""
+    # Code that sleeps or waits for a lock is not waiting for the socket, even if it has it.
     if frames and frames[0].f_code.co_name in ("sleep", "acquire"):
         return 0
     # Each round follows one more attribute from the objects so far, and adds the objects of the next outer frame.
