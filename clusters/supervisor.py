@@ -344,9 +344,8 @@ async def main(project: str | None) -> None:
     for signal_number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
         loop.add_signal_handler(signal_number, serving.cancel)
     await asyncio.wait([serving])
-    if (
-        serving.cancelled()
-    ):  # A signal or an internal error has ended it, so the harness may still need its files.
+    if serving.cancelled():
+        # A signal or an internal error has ended the supervisor, and not the harness.
         return
 
     os.chdir("/")  # `scratch.clear` kills the processes that work in a directory that was left behind.

@@ -162,9 +162,8 @@ def _fork_below_reaper(supervisor_fd: int, keep_fds: Sequence[int], host: Host |
         # Only a child enters the host's pid namespace. It is process 1 there.
         if os.fork():
             os._exit(0)
-        host.number_from(
-            _outer_pid()
-        )  # Later pids on the host start after this one, so they differ between starts.
+        # Later pids on the host start after this one, so they differ between starts.
+        host.number_from(_outer_pid())
 
     os.write(supervisor_fd, _outer_pid().to_bytes(_PID_BYTES, "big"))
     _prctl(_PR_SET_CHILD_SUBREAPER, 1)

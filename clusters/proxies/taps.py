@@ -170,9 +170,8 @@ class Trap:
         message = piece.exchange.number, piece.side
         if link not in self.links or not self.is_due or message in self._repeats:
             return False
-        if (
-            self.after and message == self.after.struck
-        ):  # The message that fired the earlier trap does not count.
+        if self.after and message == self.after.struck:
+            # The message that fired the earlier trap does not count.
             return False
         if not (self._is_at_side(piece) and piece.matches(self.at, exact=self.exact)):
             return False
@@ -501,9 +500,8 @@ class Tap:
             if not piece.names:  # Only one piece of each message gives it its name.
                 continue
             exchange = piece.exchange
-            self._taps.unasked.see(
-                self, piece, self._taps.open
-            )  # This tracks requests that come from timers.
+            # This tracks requests that come from timers.
+            self._taps.unasked.see(self, piece, self._taps.open)
             if side == "request":
                 self.asked = exchange
             if "SUBSCRIBE" in exchange.title or "LISTEN" in exchange.title:

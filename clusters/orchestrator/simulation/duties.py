@@ -298,9 +298,8 @@ class Duties:
         acts_as_leader = is_leader and self._node.led_since_ns is not None
         if is_leader:
             self._election_reset_ns = now_ns
-            is_newly_elected = (
-                self._elected is None or self._elected[1] != core.current_term
-            )  # [1] is the term.
+            # `_elected` is (time of the election, term).
+            is_newly_elected = self._elected is None or self._elected[1] != core.current_term
             if is_newly_elected:
                 self._elected = now_ns, core.current_term
         elif self._elected is not None:

@@ -113,9 +113,8 @@ class _Confirms:
         if not self.waiting:
             return None
         self.held += piece.data
-        self.answered |= self.waiting & {
-            piece.exchange
-        }  # Add the piece's exchange if it is a refused publish.
+        # Add the piece's exchange if it is a refused publish.
+        self.answered |= self.waiting & {piece.exchange}
         # The last piece of a message has a label. A heartbeat has none, but is routine. An empty piece only marks
         # another publish that the same confirm answers.
         is_whole = piece.label or piece.exchange.routine

@@ -373,9 +373,8 @@ class _Gateway:
             return b"", b""
         data = bytes(held)
         held.clear()
-        if not isinstance(
-            unit, _Unit
-        ):  # The parser has given up on this connection, so the bytes pass unchanged.
+        if not isinstance(unit, _Unit):
+            # The parser has given up on this connection, so the bytes pass unchanged.
             return data, b""
 
         frame = unit.frame

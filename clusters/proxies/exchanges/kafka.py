@@ -131,9 +131,8 @@ class Kafka(Parser):
             header = yield from message.read(_REQUEST_HEADER.size)
             api_key, version, correlation, client_name_bytes = _REQUEST_HEADER.unpack(header)
             api, request_schema, reply_schema = _api(api_key, version)
-            yield from message.read(
-                max(client_name_bytes, 0)
-            )  # Skip the client's name. Its length is -1 for null.
+            # Skip the client's name. Its length is -1 for null.
+            yield from message.read(max(client_name_bytes, 0))
 
             exchange.routine = bool(_ROUTINE.fullmatch(api))
             summary = yield from message.body(None if exchange.routine else request_schema)

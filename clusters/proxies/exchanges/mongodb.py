@@ -174,9 +174,8 @@ class MongoDB(Parser):
             may_fail = request.opcode == _OP_MSG  # our errors are OP_MSG, which never answers an OP_QUERY
             exchange.refusal = self._refusal(request, transaction) if may_fail else None
             if transaction and may_write:
-                transaction.writes += (
-                    1  # `_conclude` takes it back if the reply shows that nothing has changed.
-                )
+                # `_conclude` takes it back if the reply shows that nothing has changed.
+                transaction.writes += 1
             if transaction and commits:
                 transaction.has_ended = True
 
@@ -282,9 +281,8 @@ class MongoDB(Parser):
 
         # `harmless` means that the exchange has changed nothing.
         if command == "commitTransaction":
-            exchange.harmless = (
-                transaction is not None
-            )  # It is corrected below if the transaction has written.
+            # This is corrected below if the transaction has written.
+            exchange.harmless = transaction is not None
         elif command in _WRITES or command == "getMore":
             exchange.harmless = outcome == "empty"
         else:

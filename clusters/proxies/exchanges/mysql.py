@@ -232,9 +232,8 @@ class MySQL(Parser):
             # An EXECUTE has only the statement's id. Add the SQL text, so that a fault can match it.
             exchange.remember("request", statement.text)
             self._name(exchange, statement)
-            if not self._may_drop(
-                statement, packet
-            ):  # An injected error would keep the packet from the server.
+            if not self._may_drop(statement, packet):
+                # An injected error would keep the packet from the server.
                 exchange.refusal = None
         elif command == _PREPARE:
             statement = self._parse_statement(packet, packet[1:])
@@ -568,9 +567,8 @@ def _skip_query_attributes(reader: BytesIO, query_bytes: int) -> None:
 
     for index, type_and_flags in enumerate(types):
         is_null = (null_bitmap >> index) & 1
-        if (
-            not type_and_flags or is_null
-        ):  # The packet was cut off before this type, or the attribute has no value.
+        if not type_and_flags or is_null:
+            # The packet was cut off before this type, or the attribute has no value.
             continue
         value_type = type_and_flags[0]
         if value_type in _SIZES:

@@ -181,9 +181,8 @@ class Redis(Parser):
                 if not _WHILE_LOADING.fullmatch(name):
                     if first_refusable_chunk is None:
                         first_refusable_chunk = self._chunk
-                    self._offer_loading_error(
-                        stream, _INVALID
-                    )  # An invalid command spoils the transaction too.
+                    # An invalid command spoils the transaction too.
+                    self._offer_loading_error(stream, _INVALID)
                 stream.cut()  # this completes `exchange.request`
                 transaction.remember("request", exchange.request)
                 if name not in queued and len(queued) < _MAX_WORDS:
@@ -213,9 +212,8 @@ class Redis(Parser):
         loading = self._loading
         loading.commands[exchange] = request, reply
         exchange.refusal = None if loading.is_too_late else loading
-        if (
-            not exchange.routine
-        ):  # If no fault hits this command, it runs, and the later ones cannot be refused.
+        if not exchange.routine:
+            # If no fault hits this command, it runs, and the later ones cannot be refused.
             loading.is_too_late = True
 
     def replies(self, stream: Stream) -> Parsing[None]:

@@ -159,10 +159,8 @@ def _statements(text: bytes, dialect: Dialect) -> Iterator[tuple[list[tuple[int,
     # Where the current statement starts, in the bytes of `text` and in the characters of `decoded`.
     start_byte = 0
     start_character = 0
-    final_semicolon = (
-        ";",
-        len(decoded),
-    )  # It ends the last statement, which may have no semicolon of its own.
+    # An added semicolon ends the last statement, which may have no semicolon of its own.
+    final_semicolon = (";", len(decoded))
     for token, end_character in (*_tokens(decoded, dialect), final_semicolon):
         if token == ";":
             statement_text = decoded[start_character:end_character]
@@ -198,10 +196,8 @@ def _tokens(text: str, dialect: Dialect) -> Iterator[tuple[str, int]]:
         if comment_depth or match.lastgroup == "comment":
             comment_depth += 1 if match[0] == "/*" else -1
         elif match.lastgroup == "quoted":
-            yield (
-                "*",
-                position,
-            )  # In MySQL, a text in double quotes may be a name or a value, so it is masked.
+            # In MySQL, a text in double quotes may be a name or a value, so it is masked.
+            yield "*", position
         elif match.lastgroup == "token":
             yield match["token"], position
 

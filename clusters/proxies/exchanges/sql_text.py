@@ -68,9 +68,8 @@ def _mask_literals(text: str, dialect: Dialect) -> str:
             parts += [between, " "]
         elif match.lastgroup == "token" or is_placeholder:
             parts += [between, lexeme]
-        elif (
-            lexeme == "1" and parts and parts[-1].upper() == "SELECT"
-        ):  # `SELECT 1` is an idiom, so it is kept.
+        elif lexeme == "1" and parts and parts[-1].upper() == "SELECT":
+            # `SELECT 1` is an idiom, so it is kept.
             parts.append(" 1")
         elif lexeme.startswith(("--", "#", "/*")):  # a whole comment
             parts += [between, " "]

@@ -67,9 +67,8 @@ class Escapes:
 
     def _note(self, node: str, flow: flows.Flow, has_links: bool) -> None:
         """Record a node's new flow if it leaves the stack, or if it reaches another container past the relays."""
-        server = self._owners.get(
-            flow.target
-        )  # The container at that address; None if it is outside the stack.
+        # The container at that address; None if it is outside the stack.
+        server = self._owners.get(flow.target)
         # Ignore the node's calls to itself, and the queries of Docker's resolver to outside name servers.
         if server == node or ip_address(flow.target).is_loopback or (flow.port == _DNS_PORT and not server):
             return

@@ -100,9 +100,8 @@ def unix() -> Iterator[Unix]:
             continue
         # Both attributes hold inodes of 4 bytes: that of the peer, and those of the callers that wait to be accepted.
         callers = memoryview(attributes.get(_PEER, b"") + attributes.get(_ICONS, b"")).cast("I")
-        (file_inode,) = struct.unpack_from(
-            "=I", attributes.get(_FILE, bytes(4))
-        )  # It is 0 if there is no file.
+        # The file's inode is 0 if the socket has no file.
+        (file_inode,) = struct.unpack_from("=I", attributes.get(_FILE, bytes(4)))
         yield Unix(
             inode,
             # An abstract name starts with a zero byte, which is written as @.

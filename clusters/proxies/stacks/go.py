@@ -31,9 +31,8 @@ def stack(process: Process, descriptor: int) -> Stack:
     """Return the stack, which is empty if no goroutine waits for the socket. Raises NoStack."""
     tables = _tables(process)
     frames = Stack()
-    low, high, frame_pointer = _goroutine(
-        process, descriptor
-    )  # `low` and `high` are the bounds of its stack.
+    # `low` and `high` are the bounds of the goroutine's stack.
+    low, high, frame_pointer = _goroutine(process, descriptor)
     while low < frame_pointer < high and len(frames) < _MAX_FRAMES:
         # A frame pointer points to two words: the caller's frame pointer, and the return address.
         frame_pointer, return_address = process.read("2Q", frame_pointer)

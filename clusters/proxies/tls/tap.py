@@ -163,9 +163,8 @@ class DecryptingTap(Tap):
         except ssl.SSLError as error:
             needs_certificate = side == "reply" and "CERTIFICATE" in str(error.reason)
             return self._fail(problems.CLIENT_CERTIFICATE if needs_certificate else "")
-        if (
-            answer := source.encrypt()
-        ):  # TLS itself may have to answer the sender, for example after a KeyUpdate.
+        if answer := source.encrypt():
+            # TLS itself may have to answer the sender, for example after a KeyUpdate.
             self._encrypted_wire.send(_OTHER[side], answer)
 
         if side == "request" and text:
