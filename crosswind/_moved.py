@@ -253,6 +253,11 @@ MOVED = {
     "harness.trial:REHEARSAL_DEADLINE_S": "harness.adapters.system:REHEARSAL_DEADLINE_S",
     "reports.page.index:Entry": "reports.page.index:IndexEntry",
     "reports.page.linear:Step": "reports.page.linear:LinearizationStep",
+    "checkers.transactions.order:Step": "checkers.transactions.order:Precedence",
+    "harness.search.loop:Search": "harness.search.loop:TaskSource",
+    "harness.search.probe:Finding": "harness.search.probe:SimulatedViolation",
+    "reports.findings:Finding": "reports.findings:RunFinding",
+    "reports.exploration.order:Step": "reports.exploration.order:RaceStep",
     "reports.findings:Event": "reports.rows:Event",
 }
 # The modules that have lost a name, and the packages that have lost a module.

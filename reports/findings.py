@@ -27,7 +27,17 @@ from crosswind.reports.rows import (
 from crosswind.reports.rules import FAILED_CHECK, QUOTING, RULES, rule_of
 from crosswind.reports.stored.statements import statements_of
 
-__all__ = ["RULES", "Consequence", "Finding", "Row", "call_row", "counted", "find", "log_indices", "rows_of"]
+__all__ = [
+    "RULES",
+    "Consequence",
+    "Row",
+    "RunFinding",
+    "call_row",
+    "counted",
+    "find",
+    "log_indices",
+    "rows_of",
+]
 
 # A title explains the steps of a cycle up to this length. For a longer cycle, it only names the first operations.
 _MAX_STEPS_TOLD = 3
@@ -83,7 +93,7 @@ class _Reported(NamedTuple):
 
 
 @dataclass(slots=True)
-class Finding:
+class RunFinding:
     """An anomaly that is not a consequence of an earlier anomaly.
 
     number:       the position in the report, starting at 1
@@ -175,7 +185,7 @@ class Consequence:
     at: str
 
 
-def find(measured: Measured, verdicts: Sequence[Verdict]) -> list[Finding]:
+def find(measured: Measured, verdicts: Sequence[Verdict]) -> list[RunFinding]:
     """Return the findings of all verdicts. Safety violations come first, and each group is sorted by time."""
     reports = _in_causal_order(measured, verdicts)
     # Each item is an anomaly that no earlier one explains, and the anomalies that it explains.
@@ -297,7 +307,7 @@ def _explains(cause: _Reported, effect: _Reported) -> bool:
     return cause.layer <= effect.layer and cause.visible_ns <= effect.visible_ns
 
 
-def _finding(measured: Measured, number: int, verdict: Verdict, anomaly: Anomaly) -> Finding:
+def _finding(measured: Measured, number: int, verdict: Verdict, anomaly: Anomaly) -> RunFinding:
     """Describe an anomaly for a report, with its rule, nodes, rows and circumstances."""
     measured = measured.of(verdict.workload)
     time_ns = _moment(measured, anomaly)
@@ -317,7 +327,7 @@ def _finding(measured: Measured, number: int, verdict: Verdict, anomaly: Anomaly
     rule = rule_of(verdict, anomaly)
     if verdict.workload:
         rule += f" (workload {verdict.workload})"
-    return Finding(
+    return RunFinding(
         number=number,
         checker=verdict.checker,
         anomaly=anomaly,

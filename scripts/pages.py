@@ -30,7 +30,7 @@ from crosswind.harness.adapters.fault_matrix import WAYS, Least, Led, Most, faul
 from crosswind.harness.judging.judge import judge
 from crosswind.nemesis import NEMESES
 from crosswind.nemesis.schedule import FILE as SCHEDULE
-from crosswind.reports.findings import Finding
+from crosswind.reports.findings import RunFinding
 from crosswind.reports.measure import Measured
 from crosswind.reports.page.html import render
 from crosswind.reports.stored.record import SCHEMA, Run, load
@@ -69,7 +69,7 @@ HEADINGS = {
 }
 
 
-def judged(run: Run) -> tuple[Measured, Finding]:
+def judged(run: Run) -> tuple[Measured, RunFinding]:
     """Judge a run, and return its measurements and its first finding. Raises ValueError if it has none."""
     failed_verdicts = tuple(verdict for verdict in judge(run) if verdict.valid is Validity.NO)
     measured, findings = findings_of(replace(run, verdicts=failed_verdicts))
@@ -213,7 +213,7 @@ def finding_page(name: str) -> str:
     )
 
 
-def _faults(measured: Measured, finding: Finding) -> Iterator[str]:
+def _faults(measured: Measured, finding: RunFinding) -> Iterator[str]:
     """Describe the faults that had ended when the error showed."""
     for fault in measured.faults:
         if fault.healed_ns is not None and fault.healed_ns <= (finding.time_ns or fault.healed_ns):

@@ -16,7 +16,7 @@ from crosswind.checkers.classics.calls import named, precedes
 from crosswind.checkers.history import Call, Op, order
 from crosswind.checkers.transactions.codes import REALTIME, WR
 from crosswind.checkers.transactions.cycles import worst_cycles
-from crosswind.checkers.transactions.order import Graph, Step
+from crosswind.checkers.transactions.order import Graph, Precedence
 from crosswind.checkers.verdict import Anomaly, Dependency
 
 # The most steps of a cycle that a message describes.
@@ -89,7 +89,7 @@ def _cycles(polled: Sequence[Polled]) -> Iterator[Anomaly]:
     for record_number, record in enumerate(polled):
         sender = numbers[record.sender.invoke.index]
         poller = numbers[record.poller.invoke.index]
-        graph.link(sender, poller, Step(sender, poller, WR, read=record_number))
+        graph.link(sender, poller, Precedence(sender, poller, WR, read=record_number))
 
     # Real time is a chain of further nodes, the moments. Each return leads to a new moment, and each moment leads to
     # the transactions that are invoked before the next one.
@@ -100,7 +100,7 @@ def _cycles(polled: Sequence[Polled]) -> Iterator[Anomaly]:
         else:
             graph.link(moment, moment + 1, None)
             moment += 1
-            graph.link(number, moment, Step(number, -1, REALTIME))
+            graph.link(number, moment, Precedence(number, -1, REALTIME))
 
     # The nodes that a topological sort leaves over include all cycles.
     unsortable = graph.sort(range(len(graph.out)))
@@ -109,7 +109,7 @@ def _cycles(polled: Sequence[Polled]) -> Iterator[Anomaly]:
             yield _anomaly(cycle.steps, calls, polled)
 
 
-def _anomaly(steps: Sequence[Step], calls: Sequence[Call], polled: Sequence[Polled]) -> Anomaly:
+def _anomaly(steps: Sequence[Precedence], calls: Sequence[Call], polled: Sequence[Polled]) -> Anomaly:
     cycle = []
     for step in steps:
         source = calls[step.source].invoke

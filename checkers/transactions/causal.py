@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 
 from crosswind.checkers.transactions.codes import INITIAL, PROCESS, VIEW, WR
 from crosswind.checkers.transactions.facts import Facts, Read
-from crosswind.checkers.transactions.order import Cycle, Step
+from crosswind.checkers.transactions.order import Cycle, Precedence
 
 # A vector clock: how many writers of each chain are in a causal past.
 Clock = dict[int, int]
@@ -33,7 +33,7 @@ class Causes:
     chain. This keeps the vector clocks short, although every crashed client continues as a new process.
     """
 
-    def __init__(self, facts: Facts, sessions: Iterable[Step]) -> None:
+    def __init__(self, facts: Facts, sessions: Iterable[Precedence]) -> None:
         """Index the reads and writes. `sessions` has a step from each transaction to the next one of its process."""
         self._facts = facts
         # {transaction: the previous transaction of its process}
@@ -53,7 +53,9 @@ class Causes:
         self._chain_positions: dict[int, tuple[int, int]] = {}
         self._writer_numbers: dict[int, dict[int, list[int]]] = defaultdict(dict)
 
-    def steps(self, order: Sequence[int], left_s: Callable[[], float], memory_bytes: int) -> Iterator[Step]:
+    def steps(
+        self, order: Sequence[int], left_s: Callable[[], float], memory_bytes: int
+    ) -> Iterator[Precedence]:
         """Yield the dependencies between writers that causal consistency requires.
 
         Each leads from a writer in a read's causal past to the writer of the version that was read, or to INITIAL.
@@ -132,7 +134,7 @@ class Causes:
         chain, number = self._chain_positions[writer]
         return clock.get(chain, 0) >= number
 
-    def _overwritten(self, read: Read, clock: Clock) -> Iterator[Step]:
+    def _overwritten(self, read: Read, clock: Clock) -> Iterator[Precedence]:
         """Yield the dependencies that order other writes of the key before the write that `read` saw.
 
         This applies to the writers in the reader's causal past. Only the last such writer in each chain (see Causes)
@@ -145,7 +147,7 @@ class Causes:
                 continue
             last_number = numbers[writers_in_past - 1]
             if last_number > writer_clock.get(chain, 0):
-                yield Step(self._chains[chain][last_number - 1], read.writer, VIEW, read.key, read.op)
+                yield Precedence(self._chains[chain][last_number - 1], read.writer, VIEW, read.key, read.op)
 
     def _append_to_chain(self, writer: int, chain: int | None, free_chains: set[int]) -> int:
         """Append a writer to a chain of causally ordered writers, and return the chain's number.
@@ -175,7 +177,7 @@ class Causes:
             self._writer_numbers[key].setdefault(chain, []).append(number)
         return chain
 
-    def _path(self, view: Step) -> tuple[Step, ...]:
+    def _path(self, view: Precedence) -> tuple[Precedence, ...]:
         """Return the causal path from the source of the dependency `view` to the transaction that ran `view.read`.
 
         Return an empty tuple if that transaction read directly from the source.
@@ -185,14 +187,16 @@ class Causes:
             return ()
 
         # Search breadth-first from the reader back to the source. Note for each cause its step toward the reader.
-        step_from: dict[int, Step] = {}
+        step_from: dict[int, Precedence] = {}
         queue = deque([reader])
         while view.source not in step_from:
             effect = queue.popleft()
             for cause, read in self._causes(effect):
                 if cause not in step_from:
                     step_from[cause] = (
-                        Step(cause, effect, WR, read.key, read.op) if read else Step(cause, effect, PROCESS)
+                        Precedence(cause, effect, WR, read.key, read.op)
+                        if read
+                        else Precedence(cause, effect, PROCESS)
                     )
                     queue.append(cause)
 

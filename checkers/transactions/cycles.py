@@ -7,7 +7,7 @@ from itertools import pairwise
 
 from crosswind.checkers.transactions.codes import PROCESS, REALTIME, RW, VIEW, WR, WW
 from crosswind.checkers.transactions.consistency import CAUSALITY, CYCLES, variant
-from crosswind.checkers.transactions.order import Cycle, Graph, Step
+from crosswind.checkers.transactions.order import Cycle, Graph, Precedence
 
 # How many nodes one search for a shorter cycle may visit. That takes about a second.
 _MAX_VISITS = 300_000
@@ -60,7 +60,7 @@ def _shortest(graph: Graph, stuck: Collection[int], opening: int, others: int) -
 
     visits = 0
 
-    def links(node: int) -> Iterator[tuple[int, Step | None]]:
+    def links(node: int) -> Iterator[tuple[int, Precedence | None]]:
         """Yield the links that the path may take from a node. A link without a step is no dependency, and is free."""
         nonlocal visits
         visits += 1
@@ -154,7 +154,7 @@ def _leaf_cycles(cycle: Cycle) -> Iterator[Cycle]:
         yield from _leaf_cycles(case)
 
 
-def _all_steps(cycle: Cycle) -> Iterator[Step]:
+def _all_steps(cycle: Cycle) -> Iterator[Precedence]:
     """Yield the dependencies of a cycle, and recursively the dependencies that justify them."""
     for step in cycle.steps:
         yield step

@@ -23,7 +23,7 @@ from crosswind.checkers.transactions.codes import (
 )
 from crosswind.checkers.transactions.columns import TransactionColumns
 from crosswind.checkers.transactions.consistency import Model
-from crosswind.checkers.transactions.order import Step
+from crosswind.checkers.transactions.order import Precedence
 from crosswind.checkers.transactions.words import listed_values, named, op_of, read_in_words
 from crosswind.checkers.verdict import Anomaly
 from crosswind.checkers.words import literal
@@ -452,14 +452,14 @@ def _is_subsequence(some: Sequence[int], elements: Sequence[int]) -> bool:
     return all(version in rest for version in some)  # `in` consumes the iterator up to each match
 
 
-def steps(facts: Facts) -> Iterator[Step]:
+def steps(facts: Facts) -> Iterator[Precedence]:
     """Yield the dependencies that the reads imply. They hold for every possible order of the remaining versions."""
     # The writers of a list are in the order that reads show. Those that no read shows come after the last of them.
     for key, order in facts.orders.items():
-        yield from (Step(earlier, later, WW, key) for earlier, later in pairwise(order))
+        yield from (Precedence(earlier, later, WW, key) for earlier, later in pairwise(order))
         if order:
             yield from (
-                Step(order[-1], transaction, WW, key)
+                Precedence(order[-1], transaction, WW, key)
                 for transaction in facts.unseen[key]
                 if transaction != order[-1]
             )
@@ -468,13 +468,15 @@ def steps(facts: Facts) -> Iterator[Step]:
     needs_rw = facts.model.includes("snapshot-isolation")
     for key, reads in facts.reads.items():
         yield from (
-            Step(read.writer, read.transaction, WR, key, read.op) for read in reads if read.writer != INITIAL
+            Precedence(read.writer, read.transaction, WR, key, read.op)
+            for read in reads
+            if read.writer != INITIAL
         )
         if needs_rw:
             yield from _overwritten(facts, key, reads)
 
 
-def _overwritten(facts: Facts, key: int, reads: Sequence[Read]) -> Iterator[Step]:
+def _overwritten(facts: Facts, key: int, reads: Sequence[Read]) -> Iterator[Precedence]:
     """Yield the rw dependencies from each reader to transactions that certainly wrote a later version of the key."""
     order = facts.orders.get(key, [])
     next_writer = dict(pairwise([INITIAL, *order]))
@@ -499,10 +501,10 @@ def _overwritten(facts: Facts, key: int, reads: Sequence[Read]) -> Iterator[Step
             later_writers = updaters[read.writer][:_MAX_LATER_WRITERS]
         for writer in later_writers:
             if writer != read.transaction:
-                yield Step(read.transaction, writer, RW, key, read.op)
+                yield Precedence(read.transaction, writer, RW, key, read.op)
 
 
-def views(facts: Facts) -> Iterator[Step]:
+def views(facts: Facts) -> Iterator[Precedence]:
     """Yield the dependencies between writers that a model with atomic views implies.
 
     Suppose a transaction reads a write of transaction A, and reads key k from transaction B. If A also wrote k, then A
@@ -523,4 +525,4 @@ def views(facts: Facts) -> Iterator[Step]:
             for other in reads:
                 other_wrote_key = other.writer != read.writer and (read.key, other.writer) in writes
                 if other_wrote_key and (not only_earlier_reads or other.op < read.op):
-                    yield Step(other.writer, read.writer, VIEW, read.key, read.op)
+                    yield Precedence(other.writer, read.writer, VIEW, read.key, read.op)

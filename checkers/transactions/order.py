@@ -10,7 +10,7 @@ from typing import NamedTuple
 NO_LEVELS: frozenset[int] = frozenset()
 
 
-class Step(NamedTuple):
+class Precedence(NamedTuple):
     """A dependency: transaction `source` must come before transaction `target`.
 
     relation: WW, WR, RW, PROCESS, REALTIME or VIEW (checkers.transactions.codes)
@@ -27,11 +27,11 @@ class Step(NamedTuple):
     relation: int
     key: int = -1
     read: int = -1
-    since: tuple[tuple[Step, Cycle], ...] = ()
+    since: tuple[tuple[Precedence, Cycle], ...] = ()
     levels: frozenset[int] = NO_LEVELS
-    via: tuple[Step, ...] = ()
+    via: tuple[Precedence, ...] = ()
 
-    def is_same_dependency(self, other: Step) -> bool:
+    def is_same_dependency(self, other: Precedence) -> bool:
         """Return whether the two steps are equal, apart from their justifications."""
         return (
             self.source == other.source
@@ -48,9 +48,9 @@ class Cycle(NamedTuple):
     cases: alternative dependencies of which one must hold, each with the cycle that it would create
     """
 
-    steps: tuple[Step, ...]
+    steps: tuple[Precedence, ...]
     levels: frozenset[int] = NO_LEVELS
-    cases: tuple[tuple[Step, Cycle], ...] = ()
+    cases: tuple[tuple[Precedence, Cycle], ...] = ()
 
     def transactions(self) -> list[int]:
         """Return the transactions on the cycle. For a proof by cases, include the transactions of every case."""
@@ -63,7 +63,7 @@ class Graph:
 
     Each transaction has `width` consecutive nodes, and those of transaction t start at `t * width`. The nodes after
     the last transaction represent points in real time.
-    An edge without a Step does not count toward the length of a path.
+    An edge without a Precedence does not count toward the length of a path.
 
     moment: the first node that represents a point in time
     out, into: for each node, its outgoing links as (successor, step), and its predecessors
@@ -74,12 +74,12 @@ class Graph:
     def __init__(self, transactions: int, width: int, moments: int) -> None:
         self.width = width
         self.moment = transactions * width
-        self.out: list[list[tuple[int, Step | None]]] = [[] for _ in range(self.moment + moments)]
+        self.out: list[list[tuple[int, Precedence | None]]] = [[] for _ in range(self.moment + moments)]
         self.into: list[list[int]] = [[] for _ in self.out]
         self.place: list[int] = []
         self.trail: list[tuple[int, int]] = []
 
-    def link(self, a: int, b: int, step: Step | None) -> None:
+    def link(self, a: int, b: int, step: Precedence | None) -> None:
         """Add a link without checking or updating the topological order."""
         self.out[a].append((b, step))
         self.into[b].append(a)
@@ -114,7 +114,7 @@ class Graph:
             return []
         return [node for node, place in enumerate(self.place) if place < 0]
 
-    def add(self, a: int, b: int, step: Step) -> None:
+    def add(self, a: int, b: int, step: Precedence) -> None:
         """Add an edge from `a` to `b`, which must not create a cycle, and restore the topological order."""
         place = self.place
         if place[a] > place[b]:
@@ -131,7 +131,7 @@ class Graph:
                 place[node] = new_place
         self.link(a, b, step)
 
-    def path(self, a: int, b: int) -> tuple[Step, ...] | None:
+    def path(self, a: int, b: int) -> tuple[Precedence, ...] | None:
         """Return the shortest path from a to b, or None."""
         high = self.place[b]
         if self.place[a] > high:
@@ -148,16 +148,16 @@ class Graph:
         self,
         a: int,
         b: int,
-        links: Callable[[int], Iterable[tuple[int, Step | None]]],
+        links: Callable[[int], Iterable[tuple[int, Precedence | None]]],
         most: float = float("inf"),
-    ) -> tuple[Step, ...] | None:
+    ) -> tuple[Precedence, ...] | None:
         """Return the shortest path from `a` to `b` that has at most `most` steps, or None.
 
         links: a function that returns the outgoing links of a node
         """
-        # This is a breadth-first search. A link without a Step adds no length, so its end goes to the front.
+        # This is a breadth-first search. A link without a Precedence adds no length, so its end goes to the front.
         distance = {a: 0}
-        came_from: dict[int, tuple[int, Step | None]] = {}
+        came_from: dict[int, tuple[int, Precedence | None]] = {}
         queue = deque([a])
         while queue:
             node = queue.popleft()
@@ -175,9 +175,11 @@ class Graph:
                         queue.append(successor)
         return None
 
-    def _steps(self, a: int, b: int, came_from: dict[int, tuple[int, Step | None]]) -> tuple[Step, ...]:
+    def _steps(
+        self, a: int, b: int, came_from: dict[int, tuple[int, Precedence | None]]
+    ) -> tuple[Precedence, ...]:
         """Return the steps of the path from `a` to `b`, by following `came_from` backwards from `b`."""
-        steps: list[Step] = []
+        steps: list[Precedence] = []
         node = b
         # A step into a point in time has no target. It gets the next transaction on the path.
         target = -1

@@ -25,9 +25,9 @@ from crosswind.checkers.transactions.codes import (
 )
 from crosswind.checkers.transactions.cycles import worst_cycles
 from crosswind.checkers.transactions.facts import Facts, Read, steps, views
-from crosswind.checkers.transactions.order import NO_LEVELS, Cycle, Graph, Step
+from crosswind.checkers.transactions.order import NO_LEVELS, Cycle, Graph, Precedence
 
-Alternatives = tuple[Step, ...]
+Alternatives = tuple[Precedence, ...]
 # With more reads than this, it takes too long to look for the shortest cycle.
 _MAX_READS_TO_SHORTEN = 20_000
 # In the field `read`, marks a ww step that holds only in the current order, so that it can still be reversed.
@@ -44,7 +44,7 @@ class Clash(NamedTuple):
     """
 
     alternatives: Alternatives
-    shown: tuple[tuple[Step, int], ...] = ()
+    shown: tuple[tuple[Precedence, int], ...] = ()
     levels: frozenset[int] = NO_LEVELS
 
 
@@ -97,7 +97,7 @@ class OrderSearch:
     def commit(self, t: int) -> int:
         return t * self.width + self.width - 1
 
-    def ends(self, step: Step) -> tuple[int, int]:
+    def ends(self, step: Precedence) -> tuple[int, int]:
         """Return the two graph nodes that a dependency connects.
 
         A transaction reads at its start node and writes at its commit node.
@@ -123,7 +123,7 @@ class OrderSearch:
             moment = graph.moment + number
             for transaction in returned:
                 # The step's target is -1 for now. A path through this point in time fills in the transaction.
-                graph.link(self.commit(transaction), moment, Step(transaction, -1, REALTIME))
+                graph.link(self.commit(transaction), moment, Precedence(transaction, -1, REALTIME))
             for transaction in invoked:
                 graph.link(moment, self.start(transaction), None)
             if number:
@@ -164,7 +164,7 @@ class OrderSearch:
             returned.append(transaction)
         return moments
 
-    def sessions(self) -> Iterator[Step]:
+    def sessions(self) -> Iterator[Precedence]:
         """Yield the dependencies that keep each process' transactions in order, unless real time implies them."""
         facts = self.facts
         time = facts.model.time
@@ -175,7 +175,7 @@ class OrderSearch:
         for transaction in sorted(facts.committed, key=self._began):
             previous = last_acknowledged.get(self.process[transaction])
             if previous is not None:
-                yield Step(previous, transaction, PROCESS)
+                yield Precedence(previous, transaction, PROCESS)
             if self.status[transaction] == OK:
                 last_acknowledged[self.process[transaction]] = transaction
 
@@ -231,7 +231,7 @@ class OrderSearch:
                 cycle = self._resolve(decision.clash, {**decision.refuted, decision.tried: refutation})
         return []
 
-    def require(self, more: Iterable[Step]) -> list[Cycle]:
+    def require(self, more: Iterable[Precedence]) -> list[Cycle]:
         """Add dependencies that certainly hold, and return the cycles that they create.
 
         Call this only after a `run` that did not have to choose between alternatives.
@@ -288,7 +288,7 @@ class OrderSearch:
         self.graph.add(*self.ends(step), step._replace(since=since, levels=levels))
         return None
 
-    def _against_time(self, step: Step) -> int:
+    def _against_time(self, step: Precedence) -> int:
         """Return how far a dependency points backwards in estimated time."""
         a, b = self.ends(step)
         return self.hints[a] - self.hints[b]
@@ -330,7 +330,7 @@ class OrderSearch:
         shorter = worst_cycles(self.graph, stuck) if stuck else []
         return shorter if any(len(other.steps) < len(cycle.steps) for other in shorter) else [cycle]
 
-    def _certain_rw_steps(self) -> Iterator[Step]:
+    def _certain_rw_steps(self) -> Iterator[Precedence]:
         """Yield an rw dependency from each reader to the next writer of the key.
 
         A read is skipped unless that writer certainly comes after the version that was read.
@@ -341,12 +341,12 @@ class OrderSearch:
                 overwriter = next_writer.get(read.writer)
                 if overwriter is None or overwriter == read.transaction:
                     continue
-                step = Step(read.transaction, overwriter, RW, key, read.op)
+                step = Precedence(read.transaction, overwriter, RW, key, read.op)
                 if read.writer == INITIAL:
                     yield step
                 elif path := self.graph.path(self.commit(read.writer), self.start(overwriter)):
                     # That path proves the order of the two writes: the reverse order would close a cycle with it.
-                    reversed_order = Step(overwriter, read.writer, WW, key)
+                    reversed_order = Precedence(overwriter, read.writer, WW, key)
                     yield step._replace(since=((reversed_order, Cycle((reversed_order, *path))),))
 
     # Where an order breaks the model.
@@ -375,7 +375,7 @@ class OrderSearch:
             # Under snapshot isolation, a writer must start after the previous one has committed.
             for first, second in pairwise(writers):
                 if place[self.start(second)] < place[self.commit(first)]:
-                    return Clash((Step(second, first, WW, key), Step(first, second, WW, key)))
+                    return Clash((Precedence(second, first, WW, key), Precedence(first, second, WW, key)))
 
         next_writer = dict(pairwise([INITIAL, *writers]))
         for read in self.facts.reads[key]:
@@ -391,7 +391,7 @@ class OrderSearch:
             if is_forbidden:
                 # The overwriter must come either before the version that was read, or after the reader.
                 return Clash(
-                    (*_swapped_writers(read, overwriter), Step(reader, overwriter, RW, key, read.op))
+                    (*_swapped_writers(read, overwriter), Precedence(reader, overwriter, RW, key, read.op))
                 )
         return None
 
@@ -404,14 +404,14 @@ class OrderSearch:
         orders = {key: self.in_order(key) for key in self.facts.writers}
         # The present order also orders the writers of each key. These ww links are tentative: the graph does not have
         # them, so they can still be reversed.
-        tentative_links: dict[int, list[tuple[int, Step]]] = {}
+        tentative_links: dict[int, list[tuple[int, Precedence]]] = {}
         for key, writers in orders.items():
             for first, second in pairwise(writers):
                 tentative_links.setdefault(first, []).append(
-                    (second, Step(first, second, WW, key, _TENTATIVE))
+                    (second, Precedence(first, second, WW, key, _TENTATIVE))
                 )
 
-        def links_up_to(max_place: int, node: int) -> Iterator[tuple[int, Step | None]]:
+        def links_up_to(max_place: int, node: int) -> Iterator[tuple[int, Precedence | None]]:
             for successor, step in (*self.graph.out[node], *tentative_links.get(node, ())):
                 if place[successor] <= max_place:
                     yield successor, step
@@ -430,7 +430,7 @@ class OrderSearch:
         return None
 
 
-def _levels(path: tuple[Step, ...]) -> frozenset[int]:
+def _levels(path: tuple[Precedence, ...]) -> frozenset[int]:
     return NO_LEVELS.union(*(step.levels for step in path))
 
 
@@ -439,10 +439,10 @@ def _swapped_writers(read: Read, later: int) -> Alternatives:
 
     The dependency is wrapped in a tuple. The tuple is empty if the read saw the initial value.
     """
-    return () if read.writer == INITIAL else (Step(later, read.writer, WW, read.key),)
+    return () if read.writer == INITIAL else (Precedence(later, read.writer, WW, read.key),)
 
 
-def _view_clash(read: Read, later: int, path: tuple[Step, ...]) -> Clash:
+def _view_clash(read: Read, later: int, path: tuple[Precedence, ...]) -> Clash:
     """Return the Clash for a cycle with one rw dependency, listing the ways to break the cycle.
 
     Each alternative reverses the order of two versions of one key. This is the key that was read, or a key on `path`
@@ -453,11 +453,11 @@ def _view_clash(read: Read, later: int, path: tuple[Step, ...]) -> Clash:
     """
     alternatives = list(_swapped_writers(read, later))
     # Each step of the cycle comes with the index of the alternative that would remove it, or -1 if there is none.
-    shown = [(Step(read.transaction, later, RW, read.key, read.op), 0 if alternatives else -1)]
+    shown = [(Precedence(read.transaction, later, RW, read.key, read.op), 0 if alternatives else -1)]
     for step in path:
         if step.read == _TENTATIVE:
             shown.append((step._replace(read=-1), len(alternatives)))
-            alternatives.append(Step(step.target, step.source, WW, step.key))
+            alternatives.append(Precedence(step.target, step.source, WW, step.key))
         else:
             shown.append((step, -1))
     return Clash(tuple(alternatives), tuple(shown), _levels(path))

@@ -10,7 +10,7 @@ from itertools import chain
 
 from crosswind.checkers.transactions.codes import INITIAL, PROCESS, REALTIME, RW, VIEW, WR, WRITE, WW
 from crosswind.checkers.transactions.columns import TransactionColumns
-from crosswind.checkers.transactions.order import Cycle, Step
+from crosswind.checkers.transactions.order import Cycle, Precedence
 from crosswind.checkers.verdict import Dependency
 from crosswind.checkers.words import literal, shown
 
@@ -76,7 +76,7 @@ def _describe_write(columns: TransactionColumns, transaction: int, key: int) -> 
     return f"appended {value} to {name}" if columns.kind == "list-append" else f"wrote {name} = {value}"
 
 
-def step_in_words(c: TransactionColumns, step: Step, a: str = "", b: str = "") -> str:
+def step_in_words(c: TransactionColumns, step: Precedence, a: str = "", b: str = "") -> str:
     """Explain why a dependency's source comes before its target. The text calls the source `a` and the target `b`.
 
     Both names default to the transactions' indices. An example for WR is "#4 read x = 1, after #2 wrote x = 1".
@@ -100,7 +100,7 @@ def step_in_words(c: TransactionColumns, step: Step, a: str = "", b: str = "") -
     return f"{b} {_describe_write(c, target, key)} after {a} {_describe_write(c, source, key)}{_because(c, step)}"
 
 
-def _why_visible(columns: TransactionColumns, view: Step, source: str) -> str:
+def _why_visible(columns: TransactionColumns, view: Precedence, source: str) -> str:
     """Explain why a reader must have seen a certain write: the one made by the source transaction of `view`."""
     write = _describe_write(columns, view.source, view.key)
     if not view.via:
@@ -111,7 +111,7 @@ def _why_visible(columns: TransactionColumns, view: Step, source: str) -> str:
     return f"{source}, which {write}, causally precedes it ({'; '.join(causes)})"
 
 
-def _because(columns: TransactionColumns, step: Step) -> str:
+def _because(columns: TransactionColumns, step: Precedence) -> str:
     """Return a remark in parentheses that explains why the writes of a dependency can have no other order.
 
     Return "" if no explanation is needed, for example if a read shows the order directly.
@@ -127,12 +127,12 @@ def _because(columns: TransactionColumns, step: Step) -> str:
     return f" (no other order is possible: {'; '.join(reasons[:_MAX_REASONS])}{more})"
 
 
-def _refutation(alternative: Step, cycle: Cycle) -> list[Step]:
+def _refutation(alternative: Precedence, cycle: Cycle) -> list[Precedence]:
     """Return the steps that form a cycle together with `alternative`, and so rule it out."""
     return [step for step in _all_steps(cycle) if not step.is_same_dependency(alternative)]
 
 
-def _all_steps(cycle: Cycle) -> Iterator[Step]:
+def _all_steps(cycle: Cycle) -> Iterator[Precedence]:
     yield from cycle.steps
     yield from chain.from_iterable(_all_steps(case) for _, case in cycle.cases)
 
@@ -167,8 +167,8 @@ def cycle_in_words(c: TransactionColumns, cycle: Cycle) -> str:
     return f"{'; '.join(clauses[:-1])}; but {clauses[-1]}. No order has {all_of_them}"
 
 
-def dependencies(c: TransactionColumns, steps: Iterable[Step]) -> tuple[Dependency, ...]:
-    """Convert each Step to a Dependency between two operations. Skip the steps that involve the initial state."""
+def dependencies(c: TransactionColumns, steps: Iterable[Precedence]) -> tuple[Dependency, ...]:
+    """Convert each Precedence to a Dependency between two operations. Skip the steps that involve the initial state."""
     converted = []
     for step in steps:
         if INITIAL in (step.source, step.target):

@@ -20,7 +20,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 
 from crosswind.clusters.facts import Facts
-from crosswind.reports.exploration.order import Step
+from crosswind.reports.exploration.order import RaceStep
 
 # The outcomes of a request that found nothing, or that failed.
 NOTHING = ("empty", "0", "error")
@@ -42,7 +42,7 @@ class Request:
     actor: str
     slept: bool
     since_s: float = field(default_factory=time.monotonic)
-    step: Step | None = None
+    step: RaceStep | None = None
     # Whether its reply has come, and is a step of its own: it has woken a worker, or it is slow.
     is_kept: bool = False
     is_slow: bool = False

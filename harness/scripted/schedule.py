@@ -48,7 +48,7 @@ from crosswind.reports.exploration.order import (
     STARTS,
     TO,
     TO_ITS_END,
-    Step,
+    RaceStep,
     split_turn,
 )
 
@@ -154,7 +154,7 @@ class Trace:
     """
 
     choices: list[Choice] = field(default_factory=list)
-    steps: list[Step] = field(default_factory=list)
+    steps: list[RaceStep] = field(default_factory=list)
     doubts: dict[str, None] = field(default_factory=dict)
     calls: int = 0
     left: bool = False
@@ -468,7 +468,7 @@ class Schedule:
             )
         return {request.actor for request in answered if request.is_kept and request.is_slow}
 
-    def _take_chosen_step(self, choice: Choice, step: Step, able_actors: list[str]) -> None:
+    def _take_chosen_step(self, choice: Choice, step: RaceStep, able_actors: list[str]) -> None:
         """Take the chosen step. `choice.mark` may ask for a simultaneous step, a slow reply or a whole polling loop."""
         next_actor, _ = self._upcoming_turn()
         has_partner = next_actor in able_actors and next_actor != choice.actor and not self._joined_numbers
@@ -527,17 +527,17 @@ class Schedule:
         self._advance()
         self._await_jobs(waiting_workers)
 
-    def _record_step(self, actor: str, request: Request | None) -> Step:
+    def _record_step(self, actor: str, request: Request | None) -> RaceStep:
         """Add the step that an actor is about to take to the trace."""
         if node := self._deliveries().get(actor):
-            step = Step(actor, self._stage.hide(self._pushes["held"][node]), is_push=True)
+            step = RaceStep(actor, self._stage.hide(self._pushes["held"][node]), is_push=True)
         elif request is None:
-            step = Step(actor, "starts")
+            step = RaceStep(actor, "starts")
         elif request.is_kept:
             reply = "slow reply" if request.is_slow else "reply"
-            step = Step(actor, f"gets the {reply} to {self._label(request)}", is_slow=request.is_slow)
+            step = RaceStep(actor, f"gets the {reply} to {self._label(request)}", is_slow=request.is_slow)
         else:
-            step = request.step = Step(actor, self._label(request), self._link(request))
+            step = request.step = RaceStep(actor, self._label(request), self._link(request))
             step.has_job = request.facts["source"] in self._woken_workers
             step.exchange = request.facts["number"]
             request.repeats = repeated(request, self._taken, is_function=actor in self._functions)
@@ -708,7 +708,7 @@ class Schedule:
                 self._last_moved = answered.actor
                 if answered.step and answered.step.waited:
                     self._trace.steps.append(
-                        Step(answered.actor, f"{answered.step.label} goes on", is_wake=True)
+                        RaceStep(answered.actor, f"{answered.step.label} goes on", is_wake=True)
                     )
                 self._advance([answered.facts["number"]])
                 last_progress_s = time.monotonic()

@@ -14,7 +14,7 @@ Result_contra = TypeVar("Result_contra", contravariant=True)
 TICK_S = 0.5
 
 
-class Search(Protocol[Task, Result_contra]):
+class TaskSource(Protocol[Task, Result_contra]):
     """Decides what runs next, and collects the results."""
 
     def next_task(self) -> Task | None:
@@ -31,7 +31,7 @@ class Search(Protocol[Task, Result_contra]):
 
 
 def drive(
-    search: Search[Task, Result_contra],
+    search: TaskSource[Task, Result_contra],
     work: Callable[[Task], Result_contra],
     executor: Executor,
     at_a_time: int,

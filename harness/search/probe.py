@@ -32,7 +32,7 @@ class OutOfTimeError(Exception):
 
 
 @dataclass(frozen=True, slots=True)
-class Finding:
+class SimulatedViolation:
     """A violation that a simulated run has shown.
 
     by:   the name of the checker that found it, or "recovery". It is "progress" if the run did not terminate
@@ -54,7 +54,7 @@ class Probe:
     """
 
     plan: Plan
-    findings: tuple[Finding, ...]
+    findings: tuple[SimulatedViolation, ...]
     vacuous: str
     trace_hash: int
     simulated_s: float
@@ -103,7 +103,7 @@ def probe(
     if isinstance(watchdog, Watchdog) and not to_the_end:
         watchdog.on_violation = partial(_abandon, trial, clock)
 
-    findings: list[Finding] = []
+    findings: list[SimulatedViolation] = []
     try:
         with contextlib.suppress(HaltedError):  # `_abandon` has halted the loop.
             simulation.run_in_simulator(trial, cluster, None)
@@ -116,7 +116,7 @@ def probe(
 
     if isinstance(watchdog, Watchdog):
         findings += (
-            Finding(INVARIANTS, violation.kind, violation.message, violation.time_ns)
+            SimulatedViolation(INVARIANTS, violation.kind, violation.message, violation.time_ns)
             for violation in watchdog.violations
         )
     if out_of_time and not findings:
@@ -139,14 +139,16 @@ def probe(
     )
 
 
-def _non_termination(error: BaseException) -> Finding | None:
+def _non_termination(error: BaseException) -> SimulatedViolation | None:
     """Return a finding if `error` means that the simulation would never end. Otherwise return None."""
     if isinstance(error, BaseExceptionGroup):
         return next(filter(None, map(_non_termination, error.exceptions)), None)
     if isinstance(error, StormError):
-        return Finding("progress", "message-storm", f"{error}: each message leads to more messages")
+        return SimulatedViolation(
+            "progress", "message-storm", f"{error}: each message leads to more messages"
+        )
     if isinstance(error, (RestlessError, StandstillError, simulation.EndlessError)):
-        return Finding("progress", "no-end", str(error))
+        return SimulatedViolation("progress", "no-end", str(error))
     return None
 
 
@@ -155,7 +157,7 @@ def _abandon(trial: Trial, clock: VirtualClock) -> None:
     clock.loop.halt()
 
 
-def _client_findings(trial: Trial) -> list[Finding]:
+def _client_findings(trial: Trial) -> list[SimulatedViolation]:
     """Return the violations that clients could see: a failure to recover, or a history that is not linearizable.
 
     If a fault is still active, only the check of recovery is skipped.
@@ -164,15 +166,15 @@ def _client_findings(trial: Trial) -> list[Finding]:
     findings = [] if still_harmed(history) else _recovery_findings(trial)
     verdict = linearizability(history)
     findings += (
-        Finding(verdict.checker, anomaly.kind, anomaly.message, anomaly.time_ns)
+        SimulatedViolation(verdict.checker, anomaly.kind, anomaly.message, anomaly.time_ns)
         for anomaly in verdict.anomalies
     )
     if verdict.valid is Validity.UNKNOWN:
-        findings.append(Finding(verdict.checker, "undecided", verdict.summary))
+        findings.append(SimulatedViolation(verdict.checker, "undecided", verdict.summary))
     return findings
 
 
-def _recovery_findings(trial: Trial) -> list[Finding]:
+def _recovery_findings(trial: Trial) -> list[SimulatedViolation]:
     """Return a finding for each way in which the cluster failed to recover after the last fault."""
     problems = []  # (kind, message)
     facts = trial.facts
@@ -193,7 +195,7 @@ def _recovery_findings(trial: Trial) -> list[Finding]:
         )
 
     explanation = _describe_lagging_nodes(trial) if problems else ""
-    return [Finding("recovery", kind, message + explanation) for kind, message in problems]
+    return [SimulatedViolation("recovery", kind, message + explanation) for kind, message in problems]
 
 
 def _offline_workers(trial: Trial) -> list[str]:

@@ -31,7 +31,7 @@ REPLAYS = 300
 
 
 @dataclass(slots=True)
-class Step:
+class RaceStep:
     """One step of an actor in a race. A step is usually one request.
 
     If `link` is empty, the step is not a request. It only records that the actor continued to run.
@@ -111,7 +111,7 @@ def parse_order(text: str) -> list[str]:
     return turns
 
 
-def overlaps(steps: Sequence[Step]) -> bool:
+def overlaps(steps: Sequence[RaceStep]) -> bool:
     """Return whether an actor took a step between two steps of another actor, or at the same time as one.
 
     A worker that found no work counts only if it asked for the job that another worker was working on.
@@ -142,7 +142,7 @@ def overlaps(steps: Sequence[Step]) -> bool:
     return False
 
 
-def is_serial(steps: Sequence[Step]) -> bool:
+def is_serial(steps: Sequence[RaceStep]) -> bool:
     """Return whether the actors ran one after another, and none of them is a background worker.
 
     An order with a background worker is never serial, since the worker's steps could have come at other times.
@@ -150,6 +150,6 @@ def is_serial(steps: Sequence[Step]) -> bool:
     return all(len(step.actor) == 1 for step in steps) and not overlaps(steps)
 
 
-def _is_idle(step: Step) -> bool:
+def _is_idle(step: RaceStep) -> bool:
     found_nothing = step.outcome in ("empty", "0") or step.label in ("COMMIT of nothing", "ROLLBACK")
     return found_nothing and not step.has_job

@@ -12,7 +12,7 @@ from typing import Literal
 from crosswind.checkers.verdict import Validity
 from crosswind.reports.account import Account, Effect
 from crosswind.reports.exploration.finding import Finding
-from crosswind.reports.exploration.order import RACE, WITH, Step
+from crosswind.reports.exploration.order import RACE, WITH, RaceStep
 from crosswind.reports.exploration.statement import Statement
 
 TRIAL_VARIABLE = "CROSSWIND_TRIAL"
@@ -219,7 +219,7 @@ class Trial:
     # Of a race: the order, such as "A:2 B:5 A:3", how often it stopped an actor that could go on, and its steps.
     order: str = ""
     switches: int = 0
-    steps: list[Step] = field(default_factory=list, repr=False)
+    steps: list[RaceStep] = field(default_factory=list, repr=False)
     longest_hold_s: float = 0.0
     guesses: list[str] = field(default_factory=list)
     # Whether the scenario had returned when the fault hit.

@@ -10,7 +10,7 @@ from crosswind.checkers.history import Call
 from crosswind.checkers.runs.maintained import MAINTENANCE
 from crosswind.checkers.verdict import Anomaly
 from crosswind.reports import words
-from crosswind.reports.findings import Finding, find
+from crosswind.reports.findings import RunFinding, find
 from crosswind.reports.hunt.journal import Failure
 from crosswind.reports.hunt.names import name_of, workloads_in
 from crosswind.reports.measure import Measured
@@ -18,7 +18,7 @@ from crosswind.reports.rows import calls_named, time_of
 from crosswind.reports.stored.record import Run
 
 
-def failures_in(run: Run, measured: Measured, findings: Sequence[Finding]) -> list[Failure]:
+def failures_in(run: Run, measured: Measured, findings: Sequence[RunFinding]) -> list[Failure]:
     """Return a failure for each workload, checker and symptom of a run. Those of `findings` come first.
 
     A run's report lists an anomaly under an earlier one that may have caused it. That is only a guess, so a hunt
@@ -46,7 +46,7 @@ def failures_in(run: Run, measured: Measured, findings: Sequence[Finding]) -> li
     return list(failures.values())
 
 
-def failure_in(run: Run, measured: Measured, finding: Finding) -> Failure:
+def failure_in(run: Run, measured: Measured, finding: RunFinding) -> Failure:
     """Convert a run's finding to a `Failure`. Its name includes the faults that began before the finding appeared."""
     anomaly = finding.anomaly
     # Find the one workload that showed the anomaly, if the run has several.
@@ -84,7 +84,7 @@ def failure_in(run: Run, measured: Measured, finding: Finding) -> Failure:
     )
 
 
-def _shown_ns(measured: Measured, finding: Finding) -> float:
+def _shown_ns(measured: Measured, finding: RunFinding) -> float:
     """Return the time by which a finding had appeared, or infinity if it has no time."""
     if finding.loss is not None:
         return finding.loss.end_ns
@@ -94,7 +94,7 @@ def _shown_ns(measured: Measured, finding: Finding) -> float:
     return max([finding.time_ns, *ends_ns])
 
 
-def _likeliest_cause(run: Run, finding: Finding, earlier_faults: Mapping[int, str]) -> int | None:
+def _likeliest_cause(run: Run, finding: RunFinding, earlier_faults: Mapping[int, str]) -> int | None:
     """Return the step of the fault that most likely caused a finding: the last one before it.
 
     For lost data, prefer the last fault that killed nodes after the data was last known to exist.

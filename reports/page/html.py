@@ -19,7 +19,7 @@ from crosswind.checkers.verdict import Anomaly, Validity, Verdict
 from crosswind.checkers.words import count
 from crosswind.reports import points, words
 from crosswind.reports.context import cause_since_ns
-from crosswind.reports.findings import Finding, counted, find
+from crosswind.reports.findings import RunFinding, counted, find
 from crosswind.reports.measure import LEAST_NS, Measured, measure, phases
 from crosswind.reports.page import environment, moments
 from crosswind.reports.page.charts import charts
@@ -141,7 +141,7 @@ def _scale(measured: Measured) -> TimeScale:
     return TimeScale(first_ns, measured.end_ns, measured.start_ns)
 
 
-def _span(measured: Measured, finding: Finding, ns: int, before_ns: int) -> tuple[int, int]:
+def _span(measured: Measured, finding: RunFinding, ns: int, before_ns: int) -> tuple[int, int]:
     """Return the start and end of the time to show around a finding.
 
     For lost data, this covers the whole period in which the loss may have happened.
@@ -152,14 +152,14 @@ def _span(measured: Measured, finding: Finding, ns: int, before_ns: int) -> tupl
     return min(ns - before_ns, cause_since_ns(measured, loss) - BEFORE_NS), max(ns, loss.end_ns) + AFTER_NS
 
 
-def _output_span(measured: Measured, finding: Finding) -> tuple[int, int] | None:
+def _output_span(measured: Measured, finding: RunFinding) -> tuple[int, int] | None:
     if finding.time_ns is None:
         return None
     start_ns, end_ns = _span(measured, finding, finding.time_ns, _OUTPUT_BEFORE_NS)
     return max(start_ns, measured.start_ns), min(end_ns, measured.end_ns)
 
 
-def _pictures(run: Run, measured: Measured, finding: Finding, objects: Objects | None) -> dict[str, Any]:
+def _pictures(run: Run, measured: Measured, finding: RunFinding, objects: Objects | None) -> dict[str, Any]:
     """Return the illustrations for a finding, under the names that the template uses.
 
     These are the cluster's timeline, the merged event log, the Raft logs, a linearization, and the dependency cycle.
@@ -195,7 +195,7 @@ def _pictures(run: Run, measured: Measured, finding: Finding, objects: Objects |
     }
 
 
-def _anomaly_to_linearize(finding: Finding) -> Anomaly | None:
+def _anomaly_to_linearize(finding: RunFinding) -> Anomaly | None:
     """Return the finding's anomaly, or else a consequence that violates linearizability. It needs two operations."""
     anomalies = [finding.anomaly]
     anomalies += [effect.anomaly for effect in finding.consequences if effect.checker == LINEARIZABILITY]

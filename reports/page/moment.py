@@ -11,7 +11,7 @@ from typing import Any
 from crosswind.checkers.raft.node_log import NodeLog
 from crosswind.checkers.verdict import Anomaly
 from crosswind.reports import words
-from crosswind.reports.findings import Finding
+from crosswind.reports.findings import RunFinding
 from crosswind.reports.measure import Measured
 from crosswind.reports.rows import log_indices
 
@@ -82,7 +82,7 @@ class Logs:
         return any(cell.differs for _, cells in self.rows for cell in cells)
 
 
-def window(measured: Measured, finding: Finding) -> Window | None:
+def window(measured: Measured, finding: RunFinding) -> Window | None:
     """Return the merged event log from BEFORE_NS before an anomaly to AFTER_NS after it.
 
     Older events are included if they involve the anomaly's log index.

@@ -14,7 +14,7 @@ from crosswind.checkers.history import History
 from crosswind.checkers.verdict import Validity, Verdict
 from crosswind.checkers.words import count
 from crosswind.reports import isolation, words
-from crosswind.reports.findings import Finding, counted, find
+from crosswind.reports.findings import RunFinding, counted, find
 from crosswind.reports.measure import Measured, measure
 from crosswind.reports.rows import Row
 from crosswind.reports.secrets import hide
@@ -105,7 +105,7 @@ def failure(path: Path, *, colour: bool = False) -> str:
     return "\n".join([*lines, *footer])
 
 
-def _finding_lines(run: Run, finding: Finding, room: int) -> list[str]:
+def _finding_lines(run: Run, finding: RunFinding, room: int) -> list[str]:
     """Explain a run's first finding in about `room` lines, starting with the run's outcome."""
     if finding.crash:
         room += 3
@@ -127,7 +127,7 @@ def figures(history: History) -> dict[str, int]:
     return measure(history).counts | {"leader_changes": leader_changes(history)}
 
 
-def findings_of(run: Run) -> tuple[Measured, list[Finding]]:
+def findings_of(run: Run) -> tuple[Measured, list[RunFinding]]:
     """Return a run's measured history, and its findings."""
     time_zero = run.meta.get("time_zero")
     measured = measure(
@@ -138,7 +138,7 @@ def findings_of(run: Run) -> tuple[Measured, list[Finding]]:
     return measured, find(measured, run.verdicts or ())
 
 
-def story(finding: Finding, room: int = 6) -> list[str]:
+def story(finding: RunFinding, room: int = 6) -> list[str]:
     """Describe a finding in about `room` lines: its headline, its rows, the model that holds, and its context."""
     model_lines = _wrapped(finding.holds, 2)
     room -= len(model_lines)
@@ -158,7 +158,7 @@ def story(finding: Finding, room: int = 6) -> list[str]:
     return [*headline_lines, *_table(rows), *model_lines, *_wrapped(context, max_context_height)]
 
 
-def _fitted_headline(finding: Finding, max_lines: int) -> list[str]:
+def _fitted_headline(finding: RunFinding, max_lines: int) -> list[str]:
     """Wrap a finding's headline. If it is too long, first drop details from its middle, since its end is the proof."""
     headline = finding.headline
     if len(_wrapped(headline)) > max_lines:

@@ -8,7 +8,7 @@ from crosswind.checkers.verdict import Anomaly, Validity, Verdict
 from crosswind.harness.cli.sweep import _print_failures
 from crosswind.harness.planning.plan import Plan
 from crosswind.harness.search import repeat
-from crosswind.harness.search.probe import Finding
+from crosswind.harness.search.probe import SimulatedViolation
 from crosswind.harness.search.saved import Saved
 from crosswind.harness.search.shrink import Shown, shrink
 from crosswind.harness.search.sweep import Campaign, Tally
@@ -63,7 +63,9 @@ def test_a_sweep_prints_each_kind_of_violation(capsys):
     campaign = Campaign()
     kinds_by_seed = {1: ["no-recovery", "stale-read"], 2: ["stale-read"], 3: ["lost-append"]}
     found = [
-        SimpleNamespace(plan=campaign.plan(seed), findings=[Finding("checker", kind, "") for kind in kinds])
+        SimpleNamespace(
+            plan=campaign.plan(seed), findings=[SimulatedViolation("checker", kind, "") for kind in kinds]
+        )
         for seed, kinds in kinds_by_seed.items()
     ]
     _print_failures(campaign, Tally(found=found), ())

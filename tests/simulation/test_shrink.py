@@ -19,7 +19,7 @@ from crosswind.harness.cli import main
 from crosswind.harness.planning.plan import Plan
 from crosswind.harness.run import run_plan
 from crosswind.harness.search import saved
-from crosswind.harness.search.probe import Finding, Probe, probe
+from crosswind.harness.search.probe import Probe, SimulatedViolation, probe
 from crosswind.harness.search.replay import found_again, replay
 from crosswind.harness.search.shrink import CannotShrinkError, Shrunk, shrink
 from crosswind.harness.simulation import Tuning, tuning
@@ -99,7 +99,7 @@ def test_a_regression_test_finds_the_bug_though_its_own_seed_no_longer_shows_it(
     kinds = {was.plan.seed + 2: "no-progress", was.plan.seed + 5: kind}
 
     def shows(plan: Plan, *, schedule: Sequence[Step], tuning: Tuning) -> Probe:
-        findings = (Finding("invariants", kinds[plan.seed], ""),) if plan.seed in kinds else ()
+        findings = (SimulatedViolation("invariants", kinds[plan.seed], ""),) if plan.seed in kinds else ()
         return Probe(plan, findings, "", 0, 1.0, 0.0, 9, tuple(schedule), {}, {})
 
     monkeypatch.setattr("crosswind.harness.search.replay.probe", shows)
@@ -122,7 +122,7 @@ def test_a_smaller_run_must_show_the_same_kind_of_violation(monkeypatch: pytest.
 
     def another(plan: Plan, *, schedule: Sequence[Step], tuning: Tuning) -> Probe:
         kind = "two-leaders" if tuple(schedule) == was.schedule else "no-progress"
-        return replace(one, findings=(Finding("invariants", kind, ""),))
+        return replace(one, findings=(SimulatedViolation("invariants", kind, ""),))
 
     monkeypatch.setattr("crosswind.harness.search.probe.probe", another)
     found = shrink(was)

@@ -21,7 +21,7 @@ from crosswind.harness.commands import pasteable
 from crosswind.harness.planning.plan import Plan
 from crosswind.harness.search import saved
 from crosswind.harness.search.executors import pool, processes
-from crosswind.harness.search.probe import Finding, Probe, probe
+from crosswind.harness.search.probe import Probe, SimulatedViolation, probe
 from crosswind.harness.search.sweep import Campaign, Tally, probe_all, sweep
 from crosswind.reports.stored.record import RecordError, RunDirectory
 from crosswind.workloads.register import Registers
@@ -250,7 +250,7 @@ def swept_seeds(monkeypatch: pytest.MonkeyPatch) -> list[int]:
 
     def noted(plan: Plan, *, inside: bool, until_s: float | None) -> Probe:
         seeds.append(plan.seed)
-        findings = (Finding("invariants", "two-votes", ""),) if plan.seed == 1 else ()
+        findings = (SimulatedViolation("invariants", "two-votes", ""),) if plan.seed == 1 else ()
         return Probe(plan, findings, "", 0, 1.0, 0.0, 9, (), {}, {})
 
     monkeypatch.setattr("crosswind.harness.search.sweep.probe", noted)

@@ -11,7 +11,7 @@ from crosswind.clusters.proxies.exchanges.sql import calls_own_function
 from crosswind.harness.explore.races.orders import Order, Orders
 from crosswind.harness.scripted.schedule import NAMES, Choice, Schedule, Stage, Trace
 from crosswind.reports.account import Account
-from crosswind.reports.exploration.order import Step, overlaps, parse_order, spell_order
+from crosswind.reports.exploration.order import RaceStep, overlaps, parse_order, spell_order
 from crosswind.reports.exploration.result import ORDERS
 
 STARTED = {"A": "1", "B": "2", "C": "3"}
@@ -185,13 +185,15 @@ def test_equal_reads_without_a_pause_are_no_poll():
 )
 def test_an_idle_worker_overlaps_only_with_one_whose_job_it_asks_for(steps, expected):
     words = map(str.split, steps.split(", "))
-    assert overlaps([Step(actor, label, "w -> db", outcome) for actor, label, outcome in words]) is expected
+    assert (
+        overlaps([RaceStep(actor, label, "w -> db", outcome) for actor, label, outcome in words]) is expected
+    )
 
 
 @pytest.mark.parametrize("has_job", [True, False])
 def test_a_worker_with_a_job_overlaps_even_if_it_finds_nothing(has_job):
-    push = Step("A", "LPUSH", "client -> db", "ok")
-    look = Step("worker", "GET", "w -> db", "empty", has_job=has_job)
+    push = RaceStep("A", "LPUSH", "client -> db", "ok")
+    look = RaceStep("worker", "GET", "w -> db", "empty", has_job=has_job)
     assert overlaps([push, look, push]) is has_job
 
 

@@ -9,7 +9,7 @@ from crosswind.harness.explore.lines.places import Places
 from crosswind.reports.exploration import excerpt
 from crosswind.reports.exploration.finding import Finding, Rule
 from crosswind.reports.exploration.finding_text import by_cause, entry_lines
-from crosswind.reports.exploration.order import Step
+from crosswind.reports.exploration.order import RaceStep
 from crosswind.reports.exploration.result import Message, Trial
 
 READ = "SELECT n FROM t"
@@ -34,7 +34,7 @@ def trial_of(rule, *rows, stacks=(), case="pay"):
             Message(0, "api", protocol, "reply", f"{name} -> ok", number, protocol, False, fault, **more)
         )
         if rule == "serial":
-            trial.steps.append(Step(actor, name, exchange=number))
+            trial.steps.append(RaceStep(actor, name, exchange=number))
     return trial
 
 
