@@ -56,12 +56,15 @@ class Capacity:
             self._free_bytes_without_clusters = now.free_bytes
             return True
 
+        # The number of clusters may double each time that the newest ones have had SETTLE_S to show their needs.
         if now.at_s - self._grown_s >= SETTLE_S:
             self._growth_limit = 2 * self._peak
         limit = min(self.most, self._growth_limit)
         if now.at_s < self._limited_until_s:
             limit = min(limit, self._limit_after_stall)
         bytes_per_cluster = max(CLUSTER_BYTES, (self._free_bytes_without_clusters - now.free_bytes) / running)
+        # Memory must suffice for the new cluster and a spare one. Of the new cluster's CPU usage, half must fit within
+        # BUSY_SHARE, which rounds the number of clusters to the nearest whole one.
         return (
             running < limit
             and now.free_bytes >= 2 * bytes_per_cluster

@@ -1,7 +1,11 @@
 """Builds a hunt's coverage record (`Account`), which says what was tried and what was left out.
 
 It lists every workload, kind of fault, pair of faults, node count, load variation, crash point and run.
-A case counts as tried only if a judged run shows that it was tried.
+A case counts as tried only if a judged run shows that it was tried. A run is judged if its `ending` is "yes" (passed)
+or "no" (failed); `_UNJUDGED` describes the other endings.
+
+A case that was left out has an `Effect` on the hunt's verdict: UNKNOWN keeps the hunt from passing, INCOMPLETE marks
+a gap in its coverage, and NONE is no gap.
 """
 
 from __future__ import annotations
@@ -73,6 +77,7 @@ def _enter_choices(
             continue
         endings = {outcome.ending for outcome in outcomes if case in cases_drawn(outcome)[unit]}
         reason = space.why_not(case) or _why_untried(unit, case, endings, outcomes)
+        # A hunt cannot pass without a case that the user named, unless a known finding has ended that case's runs.
         if space.is_asked(case) and "excluded" not in endings:
             account.leave_out(unit, case, f"asked for, but {reason}", Effect.UNKNOWN)
         else:
@@ -105,7 +110,8 @@ def _had_no_turn(outcome: Outcome, fault: str) -> bool:
 def _enter_pairs(account: Account, space: Space, outcomes: Sequence[Outcome]) -> None:
     """Record each ordered pair of faults in the account.
 
-    One proven variant counts for the whole pair. But a variant that the user named must itself be proven.
+    A pair has variants, which differ in when the second fault begins and which node it hits. One variant whose effect
+    is proven counts for the whole pair. But a variant that the user named must itself be proven.
     """
     proven_pairs: set[Pair] = set()
     begun_cases: set[str] = set()
@@ -128,6 +134,7 @@ def _enter_pairs(account: Account, space: Space, outcomes: Sequence[Outcome]) ->
         account.tried(PAIRS, _case_of(pair))
 
     for pair in space.asked_pairs:
+        # If the user did not say which node the second fault hits (`on` is ""), a proof for any node is enough.
         if not any(pair in (proven, proven._replace(on="")) for proven in proven_pairs):
             reason = f"{pair} was asked for, but {why_untried(pair)}"
             account.leave_out(PAIRS, _case_of(pair), reason, Effect.UNKNOWN)
@@ -150,7 +157,7 @@ def _enter_combinations(account: Account, space: Space, outcomes: Sequence[Outco
 
     tried_count = 0
     possible_count = 0
-    # {the parts that the hunt has dropped: the number of combinations that have them}
+    # {the parts with which the system could not run, such as "bank with nodes=1": how many combinations have them}
     dropped_counts = Counter[str]()
     for workload, (fault, nodes) in product(space.workloads, space.alone):
         if (workload, fault, nodes) in tried_combinations:
@@ -221,7 +228,8 @@ def _enter_runs(account: Account, space: Space, outcomes: Sequence[Outcome]) -> 
     for outcome in outcomes:
         mix = outcome.attempt.mix
         case = f"run {outcome.attempt.number}"
-        # The system may need more nodes, or a call that our disks lack.
+        # A run that could not begin its load is tolerated if the system has never served on such nodes and disks, but
+        # has served on at least as many nodes. It may simply need more nodes, or a call that our faulty disks lack.
         is_tolerated = (
             outcome.ending == "dropped" and mix.nodes <= max_nodes_served and not space.has_served(mix)
         )
@@ -230,6 +238,7 @@ def _enter_runs(account: Account, space: Space, outcomes: Sequence[Outcome]) -> 
         if outcome.is_judged:
             account.tried(RUNS, case)
         elif outcome.doubted:
+            # The machine may have caused this run's failure. The hunt cannot pass until a recheck has settled that.
             is_unresolved = outcome.suspect is not None and outcome.attempt.number not in rechecked_runs
             account.leave_out(RUNS, case, outcome.why, Effect.UNKNOWN if is_unresolved else Effect.INCOMPLETE)
         elif broke or (outcome.ending, outcome.reached) == ("dropped", "load"):

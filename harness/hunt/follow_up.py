@@ -64,7 +64,9 @@ def follow_up(
 ) -> Attempt | None:
     """Return the next run that repeats or shrinks a failure, or None if no more runs are needed.
 
-    others: the hunt's other failures. most_s: the faults are repeated only within this time
+    number: the number that the new run gets
+    others: the hunt's other failures
+    most_s: the faults are repeated only within this time
     """
     mix = case.smallest.attempt.mix
     failure = case.failure
@@ -72,6 +74,7 @@ def follow_up(
     faults = faults_of(plan, failure)
 
     def attempt(purpose: Purpose, mix: Mix, kept_faults: Sequence[Fault]) -> Attempt:
+        """Build a run that injects `kept_faults`, a part of the failure's faults, as often as its time allows."""
         is_shrink = purpose == "shrink"
         if faults and not kept_faults and MANY_KEYS not in mix.shapes:
             # Without faults, the load needs to last only until the failure showed.
@@ -83,9 +86,11 @@ def follow_up(
         steps = in_order([step for fault in kept_faults for step in fault])
         wanted_s = min(REPEAT_S, REPEAT_SHARE * options.time_s)
         if is_shrink:
+            # A smaller run starts its faults at once, and gets half of the time.
             steps = sooner(steps)
             wanted_s /= 2
 
+        # The run also needs CALM_S without faults at its end, and its quiet time.
         times = _repetitions(plan, steps, min(wanted_s, most_s - CALM_S - mix.quiet_s))
         mix = mix_for(options, mix, repeated(steps, times, _gap_s(plan)))
         first_run = case.first.attempt.number
@@ -96,6 +101,8 @@ def follow_up(
     finished_runs = [outcome for outcome in case.follow_ups if outcome.ending != "cut"]
     shrinks = [outcome for outcome in finished_runs if outcome.attempt.purpose == "shrink"]
     if _may_shrink(case, finished_runs, shrinks):
+        # Take the first simpler version that is new. The failing run itself counts as tried. A version is also skipped
+        # if it is only a part of a run that has passed, since it would most likely pass too.
         tried_conditions = [_conditions(attempt("shrink", mix, faults))]
         tried_conditions += [_conditions(shrink.attempt) for shrink in shrinks]
         passed_conditions = [_conditions(shrink.attempt) for shrink in shrinks if shrink.ending == "yes"]
@@ -183,6 +190,7 @@ def mix_for(options: Options, mix: Mix, steps: Sequence[Step]) -> Mix:
         turns=(),
         stretch=1.0,
     )
+    # The plan has the last word on the length, since it may need more time than was asked for.
     return structs.replace(fitted(shorter), time_limit_s=plan_of(options, fitted(shorter)).length_s)
 
 
@@ -194,7 +202,8 @@ def _packed(faults: Sequence[Fault]) -> list[Fault]:
         if packed:
             previous_inject, _ = packed[-1]
             is_second_of_pair = inject.follows and inject.follows.step == previous_inject.number
-            # The two faults of a pair move together.
+            # The second fault of a pair keeps the shift of the first, so that the two move together. Any other fault
+            # moves so far that it begins at most LONGEST_GAP_S after the last heal.
             if not is_second_of_pair:
                 last_heal_s = max(earlier_heal.at_s for _, earlier_heal in packed)
                 shift_s = max(0.0, inject.at_s - last_heal_s - LONGEST_GAP_S)
@@ -216,9 +225,13 @@ def _simpler_versions(
     """Yield simpler versions of a failing run, each as (mix, faults).
 
     Versions with fewer kinds of fault or without the crash point come first, since they decide the finding's name.
+
+    others:   the hunt's other failures, which hint at the likeliest kind of fault
+    included: the workloads and faults that the user added with --include
     """
     failure = case.failure
     blamed_faults = [(inject, heal) for inject, heal in faults if inject.number == failure.blamed]
+    # Among equally suspicious kinds, the blamed fault goes first, and then the latest.
     kinds = _kinds_by_suspicion(failure, [*blamed_faults, *reversed(faults)], others, included)
     likeliest_kind = kinds[:1]
 
@@ -231,11 +244,12 @@ def _simpler_versions(
     if mix.background_maintenance:
         yield narrow_mix.without(BACKGROUND), faults
     if case.is_at_point:
-        yield (
-            narrow_mix,
-            [_without_crash_point(plan, fault, early=False) for fault in of_kinds(likeliest_kind)],
-        )
-    # In a run of pairs, the last one is the likeliest cause. Once it is alone, its halves are tried below.
+        ordinary_faults = [
+            _without_crash_point(plan, fault, early=False) for fault in of_kinds(likeliest_kind)
+        ]
+        yield narrow_mix, ordinary_faults
+    # In a run of pairs, the last pair is the likeliest cause. So the guesses are: the last pair, the likeliest kind of
+    # fault, the pair before the last, and no fault at all. The other pairs are tried near the end.
     single_pairs = [(narrow_mix, pair) for pair in _pairs_latest_first(faults)]
     yield from single_pairs[:1]
     yield narrow_mix, of_kinds(likeliest_kind)
@@ -308,17 +322,21 @@ def _halving(items: Sequence[str]) -> Iterator[list[str]]:
 def _without_crash_point(plan: Plan, fault: Fault, *, early: bool) -> Fault:
     """Convert a fault at a crash point into an ordinary fault with the same effect, not tied to any disk call.
 
-    early: use the effect that the fault has before the crash point is reached, if it has such an effect
+    early: use the effect that the fault has before the crash point is reached, if it has such an effect. For example,
+           a crash point during recovery first kills the node, so that the node has to recover
+
+    A fault that has no crash point, or no effect there (the option "harm"), is returned unchanged.
     """
     inject, heal = fault
     point_options = inject.options
     if "point" not in point_options or not point_options.get("harm"):
         return fault
 
-    # The option `pick` selects a node by a fraction from 0 to 1. Take the middle of the range of the node that was hit.
+    # Find the node that the crash point hit, among those that the fault aims at. `aim` is a node, a role, or "" for all.
     roles = plan.subject.roles(plan)
     nodes = [node for node, role in roles.items() if inject.aim in ("", node, role)]
-    hit_index = next((index for index, node in enumerate(nodes) if node in point_options["nodes"].split()), 0)
+    hit_nodes = point_options["nodes"].split() if nodes else []
+    hit_index = next((index for index, node in enumerate(nodes) if node in hit_nodes), 0)
 
     effect = point_options["harm"]
     if early:
@@ -332,6 +350,7 @@ def _without_crash_point(plan: Plan, fault: Fault, *, early: bool) -> Fault:
         ERROR: ("disk", "errors", {"of": "one", "times": 1}),
     }
     nemesis, target, options = ordinary_faults[effect]
+    # The option `pick` selects a node by a fraction from 0 to 1. The middle of the hit node's range selects it again.
     pick = round((hit_index + 0.5) / len(nodes), 3)
     ordinary_inject = replace(inject, nemesis=nemesis, target=target, options={"pick": pick, **options})
     return ordinary_inject, replace(ordinary_inject, at_s=heal.at_s, action="heal")

@@ -1,6 +1,11 @@
 """Runs a hunt in the loop of search/loop.py, and saves each result.
 
-The hunt divides its time between new runs and runs that repeat or shrink its findings.
+The hunt divides its time between new runs and runs that repeat or shrink its findings (follow-ups). A recheck repeats a
+failure that a busy machine may have caused, while no other cluster runs.
+
+A run's `ending` is "yes" (passed), "no" (failed), "unknown", "vacuous", "excluded" (it hit a known finding), "dropped"
+(the system could not run this configuration) or "cut" (its time ran out). `reached` is the last phase that it entered:
+"start", "rehearsal" or "load". `attempt.of` is the number of the run that a follow-up is about, and otherwise None.
 """
 
 from __future__ import annotations
@@ -81,8 +86,12 @@ class Hunt:
         self._notes: list[str] = []
         self._chooser = Chooser(space)
         self._jobs: dict[int, Job] = {}  # of the running attempts
-        self._points: dict[int, list[dict[str, Any]]] = defaultdict(list)  # by the number of nodes
+        # {node count: the crash points that runs have seen and tried}
+        self._points: dict[int, list[dict[str, Any]]] = defaultdict(list)
+        # The crash points at which the system has failed. Later runs avoid them.
         self._avoided_points: list[dict[str, Any]] = []
+
+        # A resumed hunt continues the clock and the numbers of its earlier runs, and learns from them again.
         self._began_s = clock() - max((outcome.at_s for outcome in earlier), default=0.0)
         self._last_number = max((outcome.attempt.number for outcome in earlier), default=0)
         for outcome in earlier:
@@ -192,8 +201,10 @@ class Hunt:
         if self.interrupted:
             return False
         is_following_up = any(attempt.of is not None for attempt in self.running.values())
+        # After a finding, the hunt ends as soon as there is nothing more to repeat or shrink.
         if self._has_found and not is_following_up and not self._follow_up():
             return False
+        # Past its time limit, the hunt still waits for as long as a job may take to be interrupted and judged.
         if self.spent_s < self.options.time_s + JUDGED_WITHIN_S + 3 * GRACE_S:
             return True
 
@@ -291,17 +302,20 @@ class Hunt:
         if self._has_found:
             return None
         if not self._space.has_worked:
-            # A run that one workload has ended does not count, since another workload may still work.
+            # No run has reached its load yet. After FALSE_STARTS such runs, the system's description counts as broken.
+            # Follow-ups do not count, nor does a run that one workload has ended, since another may still work.
             false_starts = [
                 outcome for outcome in self.outcomes if not outcome.attempt.of and not outcome.culprits
             ]
             if len(false_starts) >= FALSE_STARTS:
                 return None
 
-        # Try the usual overhead first. The last run may count on the least overhead: if it is cut short, only time
-        # is lost that no other run fits.
-        assumed_overheads_s = [self._overhead_s, self._overheads_s[0]]
+        # The overhead is the time that a run takes beyond its load. Assume the usual overhead first. If no run fits
+        # then, assume the smallest one seen: should that run be cut short, no other could have used its time anyway.
+        smallest_overhead_s = self._overheads_s[0]
+        assumed_overheads_s = [self._overhead_s, smallest_overhead_s]
         # A slow first start must not end a hunt that has tried no fault, and has a good part of its time left.
+        # Such a hunt makes one more run, whose load gets half of the time left.
         is_early = not self.running and self.spent_s < EARLY * self.options.time_s
         if is_early and not any(outcome.faults for outcome in self.outcomes):
             assumed_overheads_s.append(self._left_s / 2)
@@ -326,9 +340,12 @@ class Hunt:
         outcome.doubted = False
         found_symptoms = [finding.name.symptom for finding in self.findings]
         if attempt.rechecks or (failure and failure.name.symptom in found_symptoms):
+            # The run was alone on the machine, or other runs have shown the same symptom. So the failure is real.
             confirm_suspects(outcome, found_symptoms)
             return
-        # A cluster with fewer nodes than usual may have waited for its peers, which is not the machine's fault.
+
+        # A run with fewer nodes than the usual count, `nodes[0]`, may have waited for its peers. Only a run with enough
+        # nodes that still gave up casts suspicion on the machine.
         gave_up = outcome.ending == "dropped" and attempt.mix.nodes >= self._space.nodes[0]
         if may_be_stall:
             set_aside(outcome, STALLED)
@@ -340,15 +357,14 @@ class Hunt:
         if self._capacity is None:
             return
         self._capacity.note_end(len(self.running), stalled=outcome.stall_s > 0)
-        rechecked = next(
+        # If this run is a recheck, find the original run that it repeats.
+        original = next(
             (earlier for earlier in self.outcomes if earlier.attempt.number == outcome.attempt.rechecks), None
         )
-        if (
-            rechecked
-            and rechecked.reached == "start"
-            and not rechecked.stall_s
-            and outcome.reached != "start"
-        ):
+        # Without a stall to explain it, the original can have failed to start only because of the other clusters.
+        failed_beside_others = original is not None and original.reached == "start" and not original.stall_s
+        started_alone = outcome.reached != "start"
+        if failed_beside_others and started_alone:
             self._capacity.most = 1
             self._notes = [DISTURBED]
 
@@ -370,10 +386,12 @@ class Hunt:
 
     def _follow_up(self) -> Attempt | None:
         """Return a run for the most urgent finding, if there is time for it."""
+        # With --all, follow-ups wait until the first runs are done, since those find the most.
         is_beginning = self._last_number < FIRST_RUNS and self.spent_s < FIRST_SHARE * self.options.time_s
         if self.options.all and is_beginning:
             return None
 
+        # Add up the time of all runs, and that of the follow-ups among them. An active run counts with its estimate.
         overhead_s = self._overhead_s
         costs_s = [(outcome.attempt, outcome.took_s) for outcome in self.outcomes]
         costs_s += [(attempt, _planned_s(attempt.mix) + overhead_s) for attempt in self.running.values()]
@@ -395,6 +413,8 @@ class Hunt:
                 continue
             cost_s = _planned_s(attempt.mix) + overhead_s
             if cost_s <= self._left_s:
+                # Only the most urgent finding that fits is considered. With --all, it must stay within the share of the
+                # follow-ups. Without --all the search is over, and follow-ups may use all of the time.
                 share = FOLLOW_UP_SHARE if _is_urgent(case) else FOLLOW_UP_SHARE / 2
                 is_within_share = follow_ups_s + cost_s <= share * (total_s + cost_s)
                 return attempt if is_within_share or not self.options.all else None

@@ -67,7 +67,8 @@ def carry_out(job: Job) -> JobResult:
     began_s = time.monotonic()
     with (
         TemporaryFile() as request,
-        TemporaryFile(dir=MEMORY if os.access(MEMORY, os.W_OK) else None) as reply,  # the disk may fill up
+        # The reply is kept in memory if possible, since the disk may fill up.
+        TemporaryFile(dir=MEMORY if os.access(MEMORY, os.W_OK) else None) as reply,
         TemporaryFile() as archive,
         TemporaryFile() as output,
         TemporaryFile() as report,
@@ -92,7 +93,9 @@ def carry_out(job: Job) -> JobResult:
             passing_sigquit_to(process.pid),
         ):
             in_time = _wait(process, began_s + job.within_s)
-            is_stuck = not in_time and not _interrupt(process)
+            # A run that is out of time gets Ctrl-C. It is stuck if it has to be terminated after that.
+            ended_by_itself = in_time or _interrupt(process)
+            is_stuck = not ended_by_itself
 
         reply.seek(0)
         archive.seek(0)
@@ -104,11 +107,14 @@ def carry_out(job: Job) -> JobResult:
                 why = f"the run was not judged within {JUDGED_WITHIN_S:.0f} s after its time was up"
             else:
                 why = _describe_exit(process.returncode, output)
+            # A run catches Ctrl-C once it has begun. So a process that died of it was still starting, and is not broken.
             had_not_begun = not in_time and process.returncode in (-signal.SIGINT, 128 + signal.SIGINT)
             outcome = Outcome(job.attempt, "unknown", words.visible(why), "start", broke=not had_not_begun)
 
+        # If the process has reported a bug in Crosswind, raise it. But a violation ("no") matters more, and is kept.
         if outcome.ending != "no":
             raise_reported(report.fileno())
+        # A run that lacks a verdict only because it was interrupted counts as cut short.
         if not in_time and outcome.ending in ("unknown", "dropped") and not outcome.broke:
             outcome.ending = "cut"
             outcome.why = ""

@@ -12,9 +12,11 @@ from crosswind.reports.hunt.names import is_excluded
 def record_failures(
     outcome: Outcome, certain: Sequence[Failure], suspects: Sequence[Failure], patterns: Sequence[str]
 ) -> None:
-    """Store a run's failures in its outcome, and set the ending. Each failure is compared with the patterns alone.
+    """Store a run's failures in its outcome, and set its ending to "no", or to "excluded" if all of them are known.
 
-    suspects: the failures that a stall of the machine may have caused. If only these are new, the outcome is `doubted`
+    certain:  the failures that no stall of the machine can explain
+    suspects: the failures that a stall may have caused. If only these are new, the outcome is `doubted`
+    patterns: the patterns of --known. A failure that matches one is known, and any other is new
     """
     known_failures = [
         failure
@@ -26,7 +28,9 @@ def record_failures(
 
     outcome.ending = "no" if new_failures or new_suspects else "excluded"
     outcome.doubted = bool(new_suspects) and not new_failures
-    outcome.failure = (new_failures or new_suspects or known_failures)[0]
+    # The run's main failure is the first of the most serious group. The other three fields hold the remaining ones.
+    most_serious_group = new_failures or new_suspects or known_failures
+    outcome.failure = most_serious_group[0]
     outcome.further = tuple(new_failures[1:])
     outcome.known = tuple(failure for failure in known_failures if failure is not outcome.failure)
     outcome.suspects = tuple(failure for failure in new_suspects if failure is not outcome.failure)

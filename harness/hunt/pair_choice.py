@@ -74,6 +74,7 @@ class PairChooser:
         A crashed node must then recover while the other fault is active, which never happens in everyday use.
         A partitioned node must notice that it is no longer the leader while the other fault is active.
 
+        weights:    {fault: its weight}, for the faults that the run may inject
         at_commits: prefer a crash while links are slow or a node is away. The open commits must survive it
         """
         plans = {fault: self._space.alone[fault, nodes] for fault in weights}
@@ -82,6 +83,7 @@ class PairChooser:
         classes = {fault: (frozenset(does.harms), takes_away(does)) for fault, does in effects.items()}
         groups, tries = self._group_pairs(nodes, classes)
 
+        # The lowest draw wins, and high weights make a low draw likely. The tiny addend keeps the rate above zero.
         tie_breakers = {
             pair: rng.expovariate(weights[pair.first] * weights[pair.second] + 1e-9) for pair in pairs
         }
@@ -100,6 +102,8 @@ class PairChooser:
         for turn in itertools.count(1):
             if not remaining:
                 return
+            # Untried pairs that the user named go first. Otherwise, two of every three turns go to an urgent pair: a
+            # crash or a partition during another fault. The best-ranked class of that other fault is taken first.
             preferred = [pair for pair in remaining if pair in requested_pairs and not tries[pair]]
             if not preferred and turn % 3 != 0:
                 untried = [
@@ -136,6 +140,7 @@ class PairChooser:
                     classes=both_classes,
                     class_variant=(both_classes, pair.when, pair.on),
                 )
+                # The tries of this variant add to those of each of its four groups.
                 tries.update(dict.fromkeys(groups[pair], self._tries[str(pair)]))
         return groups, tries
 

@@ -58,12 +58,13 @@ def answer(job: Job, scratch: Path, tell: Callable[[Outcome], object] = lambda o
     gave_up = threading.Event()
     run: Run | None = None
     error: BaseException | None = None
-    crash = ""
+    error_message = ""
     if job.start_s is not None:
         threading.Timer(job.start_s, _expect_operations, (runs, gave_up)).start()
 
     try:
-        system = Reference(job.options.system)  # a run stays in the process that has its objects
+        # The system is loaded once, here. Marking it as loadable keeps the run in this process, which has its objects.
+        system = Reference(job.options.system)
         system.thing = load_system(job.options.system)
         system.loadable = True
         plan = plan_of(
@@ -72,33 +73,39 @@ def answer(job: Job, scratch: Path, tell: Callable[[Outcome], object] = lambda o
             fail_fast=True,
             tried=tuple(job.tried),
         )
-        again(plan, runs, steps_of(plan, attempt), None)
+        # This executes the run once, and saves it under `runs`.
+        again(plan, runs, steps_of(plan, attempt), tuning=None)
     except UnsavedViolationError as unsaved:
+        # The run has found a violation but could not be saved, so it is taken from memory.
         run = unsaved.run
     except InternalError:
         raise
     except BaseException as raised:
         # The run is saved and judged as far as it got.
         error = raised
+        # If an interrupt came while another error was handled, that error is the one to report.
         if isinstance(raised, KeyboardInterrupt) and raised.__cause__:
             error = raised.__cause__
-        crash = (
-            f"the nodes did not serve within {job.start_s:.0f} s" if gave_up.is_set() else _one_line(error)
-        )
+        if gave_up.is_set():
+            error_message = f"the nodes did not serve within {job.start_s:.0f} s"
+        else:
+            error_message = _one_line(error)
 
     # The run has ended. A late interrupt must not keep its result from being reported.
     signal.signal(signal.SIGINT, signal.SIG_IGN)
     try:
         run = run or load((runs / LATEST).resolve())
-        outcome = _outcome(job, run, crash, error)
+        outcome = _outcome(job, run, error_message, error)
     except RecordError as read_error:
-        outcome = Outcome(attempt, "unknown", crash or str(read_error), "start")
+        outcome = Outcome(attempt, "unknown", error_message or str(read_error), "start")
     outcome.why = words.without_middle(words.visible(outcome.why), _MAX_QUOTED_CHARACTERS)
+    # Only a run that has found a violation ("no") is archived.
     if run is None or outcome.ending != "no":
         tell(outcome)
         return JobResult(outcome)
 
-    # One command serves all failures of the run, so it needs the faults before the latest of them.
+    # One command reproduces all failures of the run. Each failure's schedule holds the faults that began before it, so
+    # the longest one covers them all. If that is empty, the run's whole schedule is used.
     schedules = [failure.schedule for failure in (*outcome.new_failures, *outcome.suspects)]
     schedule = max(schedules, key=len) or run.meta["schedule"]
     if schedule:
@@ -125,10 +132,10 @@ def _expect_operations(runs: Path, gave_up: threading.Event) -> None:
         os.kill(os.getpid(), signal.SIGINT)
 
 
-def _outcome(job: Job, run: Run, crash: str, error: BaseException | None) -> Outcome:
+def _outcome(job: Job, run: Run, error_message: str, error: BaseException | None) -> Outcome:
     """Summarize a finished run as an `Outcome`.
 
-    crash, error: the message and the exception of the error that ended the run early, if any
+    error_message, error: the message and the exception of the error that ended the run early; "" and None if none did
     """
     attempt = job.attempt
     metadata = run.history.facts
@@ -136,6 +143,7 @@ def _outcome(job: Job, run: Run, crash: str, error: BaseException | None) -> Out
     outcome = Outcome(attempt, run.validity.value, reached="rehearsal" if run.history.ops else "start")
     outcome.misspelled = tuple(metadata.get("misspelled", ()))
     outcome.stall_s = stall_s(run.history)
+    # To blame for an early end are two workloads that share their data, or else the one whose rehearsal was under way.
     culprits = metadata.get("shared_data") or [metadata.get("rehearsing", "")]
     outcome.culprits = tuple(workload for workload in culprits if workload in attempt.mix.workloads)
     if "load" in metadata.get("phases", ()):
@@ -149,23 +157,27 @@ def _outcome(job: Job, run: Run, crash: str, error: BaseException | None) -> Out
         certain_failures = [failure for failure in failures if failure not in suspects]
         record_failures(outcome, certain_failures, suspects, job.options.exclude)
         # A node that exits by itself while it starts, and not by a signal, may have been given a wrong setting.
+        # The hunt takes a failure that has a `why` as a sign of that.
         if outcome.reached == "start" and all(
             0 <= node_exit["code"] < _BY_SIGNAL for node_exit in metadata["exits"]
         ):
-            outcome.why = crash
+            outcome.why = error_message
         return outcome
 
     outcome.broke = _has_broken(run, outcome, error)
     if outcome.reached != "load" or (outcome.broke and attempt.mix.nemeses == CALM):
+        # The system cannot run this configuration even without faults, so the hunt drops it.
         outcome.ending = "dropped"
-        outcome.why = crash
+        outcome.why = error_message
     elif run.validity is not Validity.YES:
         reasons = (verdict.summary for verdict in run.verdicts or () if verdict.valid is run.validity)
-        outcome.why = crash or words.readable(next(reasons, "the run was not judged"))
-        outcome.doubted = not crash and only_time_undecided(run.verdicts or ())
+        outcome.why = error_message or words.readable(next(reasons, "the run was not judged"))
+        # If a checker only ran out of time, a busy machine may be the cause, and the hunt rechecks the run.
+        outcome.doubted = not error_message and only_time_undecided(run.verdicts or ())
     elif isinstance(error, Exception):
+        # The checkers found nothing, but a run that an error has ended must not pass.
         outcome.ending = "unknown"
-        outcome.why = crash
+        outcome.why = error_message
     return outcome
 
 
@@ -180,6 +192,7 @@ def _record_coverage(outcome: Outcome, run: Run) -> None:
     outcome.effective = tuple(hunt_name for hunt_name, name in names if name in proven_faults)
     outcome.unproven = tuple(hunt_name for hunt_name, name in names if name in unproven_faults)
 
+    # The pairs of faults are translated into the hunt's names too. A pair is proven if any of its injections is.
     hunt_names = {name: hunt_name for hunt_name, name in names}
     recorded_pairs = {
         (record["name"], not missing_proof) for record, missing_proof in made_pairs(run.history)
@@ -233,6 +246,8 @@ def _end_with_hunt() -> None:
 
 
 def _main(request_fd: int, reply_fd: int, archive_fd: int) -> None:
+    """Read the job from `request_fd` and run it. Write its outcome and its archive to the other two, and exit."""
+    # The hunt ends a run with SIGINT, which must raise KeyboardInterrupt even if the parent ignores that signal.
     signal.signal(signal.SIGINT, signal.default_int_handler)
     threading.Thread(target=_end_with_hunt, daemon=True).start()
     try:
@@ -246,7 +261,8 @@ def _main(request_fd: int, reply_fd: int, archive_fd: int) -> None:
     except (OSError, RecordError, ClusterError):  # the machine's fault, such as a full disk
         traceback.print_exc()
         os._exit(1)
-    os._exit(0)  # a client's thread may never end
+    # A normal exit would wait for the clients' threads, and one of them may never end.
+    os._exit(0)
 
 
 if __name__ == "__main__":

@@ -50,8 +50,9 @@ def collect(options: Options) -> Sources:
     for folder in folders:
         files.update(folder.glob("*.py"))
         for package in folder.iterdir():
-            # Take a subfolder only if it has been imported as a package.
-            if str(package) in getattr(sys.modules.get(package.name), "__path__", ()):
+            # Take a subfolder only if it has been imported as a package, whose `__path__` then lists it.
+            imported_paths = getattr(sys.modules.get(package.name), "__path__", ())
+            if str(package) in imported_paths:
                 files.update(package.rglob("*.py"))
     readable = [file for file in files if file.is_file() and os.access(file, os.R_OK)]
     if sum(file.stat().st_size for file in readable) > MOST_BYTES:

@@ -109,13 +109,13 @@ class Space:
         self._check_names([*user_workloads, *user_faults])
         self._requested_faults = kinds_in(options.nemeses)
 
-        # Node counts, pairs of faults and workloads.
+        # Node counts, pairs of faults and workloads. By default, a hunt uses a usual cluster and a single node. The
+        # system's layout decides how many nodes each of these really has.
         usual_nodes = [len(system.layout(count).roles) for count in (NODES, 1)]
         self.nodes = self._node_counts(options.nodes or usual_nodes)
         self.asked_pairs = list(filter(None, map(Pair.parse, options.nemeses)))
-        exclusions = dict.fromkeys(system.options.not_promised, _UNPROMISED) | dict.fromkeys(
-            options.without, _WITHOUT
-        )
+        unpromised = dict.fromkeys(system.options.not_promised, _UNPROMISED)
+        exclusions = unpromised | dict.fromkeys(options.without, _WITHOUT)
         self.unwanted_pairs = {
             name: reason for name, reason in exclusions.items() if name == ALL_PAIRS or Pair.parse(name)
         }
@@ -125,7 +125,8 @@ class Space:
         self.groups = machines.groups(options.ssh, max(self.nodes)) if options.ssh else []
         self._check_groups(self._plan_of(NO_FAULT, max(self.nodes)))
 
-        # Faults.
+        # Faults. Unless the user names some, these are all that the system supports. Those that only mix other faults
+        # are left out, since the hunt does its own mixing.
         self._supported = self._supported_on(self._plan_of(NO_FAULT).network)
         faults = list(self._requested_faults)
         if not faults:
@@ -161,9 +162,11 @@ class Space:
         return {nodes: self._pairs_on(nodes) for nodes in self.nodes}
 
     def _pairs_on(self, nodes: int) -> list[Pair]:
+        """Return every variant of every pair of faults that the hunt may try on this number of nodes."""
         plans = {
             fault: plan for (fault, count), plan in self.alone.items() if count == nodes and fault != NO_FAULT
         }
+        # A plan may name a fault differently from the hunt, and `ways` below needs the plan's names.
         names_in_plans = {fault: plan.fault_words[0] for fault, plan in plans.items()}
         nemeses = {name: nemesis for plan in plans.values() for name, nemesis in plan.faults().items()}
 
@@ -176,13 +179,14 @@ class Space:
                 Pair(first, second, when) for first, second, when in product(faults, faults, (DURING, AFTER))
             ]
 
-        # Each variant of a pair says which node the second fault hits.
+        # `ways` gives the possible variants of a pair. Each says in `on` which node the second fault hits.
         roles = self.system.layout(nodes).roles
         variants = []
         for pair in pairs:
             for variant in ways(pair.renamed(names_in_plans), nemeses, roles):
                 variants.append(pair._replace(on=variant.on))
         unwanted_pairs = set(map(Pair.parse, self.unwanted_pairs))
+        # An unwanted pair that names no node (`on` is "") excludes all of its variants.
         return [
             pair
             for pair in dict.fromkeys(variants)
@@ -202,13 +206,12 @@ class Space:
         if word in WORKLOADS and word not in self.system.workloads:
             return "Client lacks their methods"
         if word in NEMESES and word not in self._supported:
+            # Another network may support the fault. With --ssh, there is no other network to suggest.
             other_networks = () if self.groups else (HOSTS, PROXIES)
             networks = [network for network in other_networks if word in self._supported_on(network)]
-            return (
-                f"they need --network={networks[0]}"
-                if networks
-                else "the system's class does not support them"
-            )
+            if networks:
+                return f"they need --network={networks[0]}"
+            return "the system's class does not support them"
         return f"not named in {_flag_for(word)}"
 
     def why_needless(self, word: str) -> str:
@@ -225,9 +228,10 @@ class Space:
             return "" if can_apply else "no workload or fault of this hunt takes it"
         if word in NEMESES and does_of(word).mixes:
             return "it only mixes other faults"
-        is_orchestrator_fault = word in OF_THE_ORCHESTRATOR or (
-            word in NEMESES and NEMESES[word].on != "nodes"
-        )
+        # The orchestrator is Crosswind's built-in system. Only it has targets other than nodes, and only it offers the
+        # capabilities that some workloads list in `needs`.
+        hits_other_than_nodes = word in NEMESES and NEMESES[word].on != "nodes"
+        is_orchestrator_fault = word in OF_THE_ORCHESTRATOR or hits_other_than_nodes
         is_orchestrator_workload = word in WORKLOADS and WORKLOADS[word].needs
         return "only for the orchestrator" if is_orchestrator_fault or is_orchestrator_workload else ""
 
@@ -308,6 +312,7 @@ class Space:
                 self._incompatible_workloads.update(map(frozenset, combinations(suspects, 2)))
                 return
             why = outcome.failure.name if outcome.failure else outcome.why
+            # The failed combination consists of the run's node count and disks, and only the suspected workloads.
             self._failed_parts[parts.difference(mix.workloads).union(suspects)] = f"dropped: {why}"
         elif outcome.reached == "load":
             self._working_parts.add(parts)
@@ -318,6 +323,7 @@ class Space:
 
         A later run may show that a part which was blamed for an earlier failure does work.
         """
+        # Withdraw the earlier exclusions. A part is a workload, "nodes=N", or DISKS for a run with faulty disks.
         for dropped in self._dropped_parts:
             del self.left_out[_joined(dropped)]
 
@@ -375,6 +381,7 @@ class Space:
                 # The options that exclude something also take node counts and pairs of faults.
                 if option != "--include":
                     is_node_count = re.fullmatch(r"nodes=\d+", name)
+                    # `kinds_in` gives the two faults of a pair such as "kill-during-clock", and both must exist.
                     is_pair = name == ALL_PAIRS or set(kinds_in([name])) <= valid_names
                     if is_node_count or is_pair:
                         continue
@@ -399,6 +406,7 @@ class Space:
                 continue
             if _exclusion_names(name) & set(self.options.without):
                 self.left_out[name] = _WITHOUT
+            # --include overrides `not_promised`.
             elif _exclusion_names(name) & (unpromised - set(self.options.include)):
                 self.left_out[name] = _UNPROMISED
             elif does_of(name).opt_in:
@@ -466,6 +474,7 @@ class Space:
 
         added_faults = {name for name, _ in self.alone}
         if len(self.alone) == choices_before:
+            # No form of the fault can run on any node count. That is an error only if the user named the fault.
             if self.is_asked(fault):
                 raise refusals[fault]
             too_few = fault in NEMESES and self.system.nemesis(fault).min_nodes > max(self.nodes)
