@@ -159,6 +159,7 @@ def explore(
     assumed:    which of the trials that seem to repeat others to try, in the last round: a "sample", "all" or "none"
     """
     __tracebackhide__ = True
+    # An option that the caller did not give is passed as None, since a judgement by the stores has other defaults.
     is_seed_random = seed is None
     seed = seed_of_test() if seed is None else seed
     try:
@@ -171,6 +172,7 @@ def explore(
         )  # fmt: skip
     except PlanError as error:
         raise error.with_traceback(None) from None
+
     if judge is not False:
         judged_result = _search_by_stores(
             system, scenario, faults, _rules_of(judge, check, crash_states), options
@@ -186,9 +188,13 @@ def explore(
     if faults is None:
         faults = list(AT_DISK) if on_disk else "lose-reply,crash"
     selected_faults = fault_names(faults)
+    # `float` turns the `_Default` markers into plain numbers.
     watch_s, timeout_s, late_s, recover_s = map(float, (watch_s, timeout_s, late_s, recover_s))
     limits = limits_of(fail_fast, time_limit_s)
     is_race = RACE in selected_faults
+
+    # Choose one of three searches: the orders of a race, faults at disk calls, or faults at exchanges. Nothing starts
+    # yet. A PlanError is the caller's mistake, so it is raised without Crosswind's part of the traceback.
     try:
         selection, order = _select(selected_faults, options, on_disk=on_disk)
         run = OrderedScenario(scenario, timeout_s, order) if is_race else Scenario(scenario, timeout_s, check)
@@ -218,11 +224,11 @@ def explore(
     except PlanError as error:
         raise error.with_traceback(None) from None
 
+    # From here on, the system's secrets are known, and are hidden in all output.
     learn(system_object)
     print_services(system_object)
-    source_texts = spell(
-        sys._getframe(2), system=system, scenario=scenario
-    )  # the frame above checks_keywords
+    # The report shows the arguments as the caller wrote them. The caller's frame is the one above `checks_keywords`.
+    source_texts = spell(sys._getframe(2), system=system, scenario=scenario)
     result = Exploration(
         system=hide(source_texts["system"]),
         scenario=hide(source_texts["scenario"]),

@@ -56,23 +56,26 @@ def search_races(
     progress: Progress,
     selection: Selection,
 ) -> None:
-    """Try the orders and the selected faults within them, until a failure is confirmed.
+    """Try the orders of a race and the selected faults within them, until a failure is confirmed.
 
-    Then try the faults as a search without races does, which also knows first runs, later runs and timers.
+    Then try the faults once more, as a search without races does. Only that search also covers a cluster's first run,
+    exchanges that occur only in later runs, and timers.
     """
     order_runner = OrderRunner(runner, scenario)
     faults = selection if selection.has_faults else None
     with _finishing(runner, result), ExitStack() as cleanup:
-        (first_trial, trace) = order_runner.warm_up(result, progress)
+        first_trial, trace = order_runner.warm_up(result, progress)
         sources = list[Source]()
+        # `is_single` and `scenario.single` mean that the user has asked for only one fault, or only one order.
         result.is_replay = selection.is_single
         if not selection.is_single:
             races = RaceSource(order_runner, result, progress, options, faults, ends_at_failure=True)
             sources.append(cleanup.enter_context(closing(races)))
             races.begin_with(first_trial, trace)
+            # The last round, of trials that seem to repeat others, waits until the faults below have had their turn.
             TrialSearch(sources, options.seed, progress).run(before=Round.ASSUMED)
         if faults and not (scenario.single or result.failures):
-            planner = cleanup.enter_context(closing(ScenarioPlanner(runner, result, progress, 1)))
+            planner = cleanup.enter_context(closing(ScenarioPlanner(runner, result, progress, depth=1)))
             single_faults = FaultSource(
                 runner, planner, faults, result, progress, options, Costs(runner.cluster)
             )
@@ -86,12 +89,14 @@ def find_lines(runner: Runner, scenario: Scenario, result: Exploration) -> None:
         return
 
     def running_app() -> App:
-        if isinstance(scenario, OrderedScenario):  # warm up as the search did
+        # Warm up as the search did: "" runs the requests in their default order, and None does not order them.
+        if isinstance(scenario, OrderedScenario):
             scenario.order = "" if result.baseline.order else None
         runner.ensure_cluster()
         return runner.cluster.app
 
     trial_runner = OrderRunner(runner, scenario) if isinstance(scenario, OrderedScenario) else runner
+    # Take the first trial of each group of equal failures, if its failure was confirmed and came again.
     trials = [
         trial for trial, *_ in grouped_failures(result) if trial in result.failures and not trial.vanished
     ]

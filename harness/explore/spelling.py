@@ -16,6 +16,7 @@ def spell(caller: FrameType, **arguments: object) -> dict[str, str]:
     """Return {argument name: source text}, showing how the code in frame `caller` wrote the given arguments."""
     nodes_by_name: dict[str | None, ast.expr] = {}
     if call := _call(caller):
+        # After a starred argument, the positions of the others are unknown.
         positional_nodes = takewhile(lambda node: not isinstance(node, ast.Starred), call.args)
         nodes_by_name = dict(zip(arguments, positional_nodes, strict=False))
         nodes_by_name |= {keyword.arg: keyword.value for keyword in call.keywords}
@@ -26,6 +27,7 @@ def spell(caller: FrameType, **arguments: object) -> dict[str, str]:
             source_texts[name] = _global_name(caller, value) or name
         else:
             text = ast.unparse(_WithoutLocals(caller).visit(node))
+            # These two kinds of expression need parentheses to be pasted into another one.
             source_texts[name] = f"({text})" if isinstance(node, (ast.Lambda, ast.IfExp)) else text
     return source_texts
 

@@ -5,6 +5,15 @@
 - A deep run injects only one kind of fault: at successive crash points, repeatedly, or for longer than usual.
 
 Each fault and workload has a weight, which is divided by how often it was tried. All systems use the same weights.
+
+The terms of this module:
+
+- A *mix* is the configuration of one run. `CALM` is the value of its `nemeses` if the run has no faults.
+- A *turn* is one injection of a fault, or of a pair of faults. `Mix.turns` lists the pairs; only pair runs have any.
+- A *shape* is a variation of the load, such as a hot key or large values.
+- A workload, fault or shape is *due* while it still has to be tried, and *asked* or *requested* if a flag names it.
+- A run's `ending` is "yes" if it passed, and "no" if it found a violation. Only these two count as *judged*.
+- `max_s` is the time that the hunt has left for a run's load. `room_s` is the part of it that this run may use.
 """
 
 from __future__ import annotations
@@ -124,6 +133,12 @@ KEYS = 4000
 VALUE_BYTES = (5_000, 70_000)
 QUIET_S = 5.0
 STRETCH = 3.0
+# A fault fits into a run only if the time left is at least this multiple of the fault's usual duration.
+_TIME_MARGIN = 1.5
+# A pair run plans pairs for this multiple of its time.
+_OVERBOOKING = 1.5
+# A workload's score halves after this many runs with any faults.
+_RUNS_TO_HALVE_SCORE = 6
 
 
 class Chooser:
@@ -161,12 +176,15 @@ class Chooser:
         self._turns_s: dict[int, list[float]] = defaultdict(list)
         self._overheads_s: list[float] = []
 
+        # {fault: its name within the name of a finding}. `harms` translates the one into the other.
         self._name_in_findings = {
             fault: harms(plan.fault_words)[0] for (fault, _), plan in space.alone.items()
         }
+        # The faults of the findings that the user has declared as known, with --known.
         self._known_faults = {
             fault for pattern in space.options.exclude for fault in Name.parse(pattern).faults
         }
+        # {the name of a finding: the faults that most likely caused it}
         self._blamed_faults: dict[Name, set[str]] = defaultdict(set)
         # Faults that are known to fail would end broad runs early, and take the blame for other bugs.
         self._masking_faults = set(self._known_faults)
@@ -189,6 +207,7 @@ class Chooser:
         Later runs avoid the cause of a failure, since it would mask other bugs. They also avoid faults without effect.
         """
         mix = outcome.attempt.mix
+        # This chooser has drawn the run, unless the run repeats, shrinks or rechecks an earlier one.
         is_drawn = (
             mix in self._running_mixes
             and outcome.attempt.purpose == "search"
@@ -201,7 +220,7 @@ class Chooser:
         if outcome.is_judged or outcome.failure:
             self._tried.update(mix.workloads)
             if mix.turns:
-                # A half of a pair hits only one node, so it does not replace a turn of its own.
+                # A fault within a pair hits only one node, so it still has to be tried alone.
                 self._effective_in_pairs.update(outcome.faults_tried)
             else:
                 self._tried.update(outcome.faults_tried)
@@ -216,6 +235,7 @@ class Chooser:
             # A run that repeats or shrinks a failure does not count that failure again.
             if is_drawn or not self._failures[key]:
                 self._failures[key] += 1
+            # `failure.blamed` is the number of the step that most likely caused the failure.
             blamed_nemeses = (
                 step["nemesis"] for step in failure.schedule if step["number"] == failure.blamed
             )
@@ -244,15 +264,18 @@ class Chooser:
             self._has_calibrated = True
         if run_type == "deep" and outcome.ending == "no" and mix.nemeses != CALM:
             self._deep_finds += 1
+        # A stall of the machine, or the other fault of a pair, may be why a fault had no effect. Such runs are skipped.
         if not outcome.stall_s and not mix.turns:
             self._count_faults_without_effect(outcome)
         self._count_inconclusive(outcome)
 
+        # Measure what a run spends outside its load, and how long a plain outage takes on this number of nodes.
         if outcome.reached == "load" and outcome.failure is None:
             self._overheads_s.append(outcome.took_s - mix.time_limit_s - mix.quiet_s)
         if run_type == "broad" and outcome.ending == "yes" and outcome.faults:
             costs = [self._cost(fault, mix.nodes) for fault in outcome.effective or mix.nemeses]
-            self._turns_s[mix.nodes].append(mix.time_limit_s / outcome.faults / statistics.mean(costs))
+            seconds_per_injection = mix.time_limit_s / outcome.faults
+            self._turns_s[mix.nodes].append(seconds_per_injection / statistics.mean(costs))
 
         # A run without a verdict is suspicious, so the first such deep run does not count as a try.
         candidate = mix.nemeses[0], mix.nodes
@@ -297,18 +320,21 @@ class Chooser:
         return replace(mix, sql_variations=variations.joined(sql_variations))
 
     def _choose(self, number: int, max_s: float) -> Mix | None:
+        """Choose the mix of run `number`, without its SQL variations. Return None if no run fits into `max_s`."""
         rng = Random(f"{self._space.options.seed}/hunt/{number}")
+        # A fault is a candidate only if some workload can run with it.
         candidates = [
             (fault, nodes) for fault, nodes in self._space.alone if self._workload_scores([fault], nodes)
         ]
-        fault_free_counts = [nodes for fault, nodes in candidates if fault == NO_FAULT]
+        fault_free_node_counts = [nodes for fault, nodes in candidates if fault == NO_FAULT]
         is_fault_free_running = any(running.nemeses == CALM for running in self._running_mixes)
 
         # A short run without faults comes first: it shows a broken description, and bugs that need no fault.
         mix: Mix | None
-        if fault_free_counts and not self._space.has_worked and not is_fault_free_running:
-            mix = self._fault_free_mix(rng, fault_free_counts[0])
+        if fault_free_node_counts and not self._space.has_worked and not is_fault_free_running:
+            mix = self._fault_free_mix(rng, fault_free_node_counts[0])
         elif restart_mix := self._restart_mix(rng, candidates, max_s):
+            # This run is complete: it has a seed, and must keep the default load.
             return restart_mix
         else:
             mix = self._most_urgent_mix(rng, candidates, max_s)
@@ -317,20 +343,24 @@ class Chooser:
 
         mix = self._with_load_variation(rng, mix, max_s)
         mix = replace(mix, seed=rng.randrange(1, 1_000_000))
-        allows_background = mix.nemeses not in (CALM, (Maintenance.name,)) and all(
-            self._inconclusive_runs[workload] < 2 for workload in mix.workloads
-        )
-        return replace(mix, background_maintenance=allows_background and self._has_background(_run_type(mix)))
+        # Background maintenance runs beside other faults, so the run needs some. It is also left out for a workload
+        # whose runs keep ending without a verdict.
+        has_other_faults = mix.nemeses not in (CALM, (Maintenance.name,))
+        workloads_get_verdicts = all(self._inconclusive_runs[workload] < 2 for workload in mix.workloads)
+        has_background = has_other_faults and workloads_get_verdicts and self._has_background(_run_type(mix))
+        return replace(mix, background_maintenance=has_background)
 
     def _most_urgent_mix(self, rng: Random, candidates: Sequence[Candidate], max_s: float) -> Mix | None:
         """Return a run of the most urgent type that is possible, or None if no fault fits into the time."""
         candidates = [
             (fault, nodes)
             for fault, nodes in candidates
-            if fault == NO_FAULT or self._cost_s(fault, nodes) * 1.5 <= max_s
+            if fault == NO_FAULT or self._cost_s(fault, nodes) * _TIME_MARGIN <= max_s
         ]
-        has_faults = any(fault != NO_FAULT for fault, _ in candidates)
-        if not candidates or (not has_faults and len(self._space.faults) > 1):
+        some_fault_fits = any(fault != NO_FAULT for fault, _ in candidates)
+        # The hunt's faults always include NO_FAULT, so a second entry is a real fault.
+        hunt_has_faults = len(self._space.faults) > 1
+        if not candidates or (hunt_has_faults and not some_fault_fits):
             return None
 
         builders = {"broad": self._broad_mix, "pairs": self._pairs_mix, "deep": self._deep_mix}
@@ -375,12 +405,15 @@ class Chooser:
         A hunt makes this run once, after it has tried its first faults. With one node, no replica can hide data that
         a restart loses or brings back. The run uses the default load options, so deleted keys are left alone.
         """
+        # The nodes are restarted by a kill if the hunt has that fault for one node, and otherwise by a stop.
         fault = next((name for name in (Kill.name, Stop.name) if (name, 1) in candidates), None)
         if fault is None or self._deep_runs[fault, 1] or self._is_masking(fault) or max_s < SHORTEST_S:
             return None
+        # Without replicas, the ordinary runs already show what a restart loses.
         if not self._space.system.has_replicas:
             return None
         has_tried_a_fault = any(name in self._tried for name in self._space.faults if name != NO_FAULT)
+        # The faults and pairs that the user named go before this run.
         if not has_tried_a_fault or self._has_untried_requested_fault or self._pair_chooser.has_asked_due:
             return None
         return Mix(
@@ -406,6 +439,8 @@ class Chooser:
         due_faults = [fault for fault, _ in self._mixable(candidates) if self._is_due(fault)]
         is_requested_fault_due = any(map(self._space.is_asked, due_faults))
         is_first_run_on_shards = self._space.is_sharded and not any(run_counts.values())
+        # Pairs go first if the user named one that is untried. On shards, the first run is a pair run too: it kills
+        # nodes during commits (see `_in_doubt_mix`). Only a single fault that the user named is more urgent.
         if (self._pair_chooser.has_asked_due or is_first_run_on_shards) and not is_requested_fault_due:
             return ["pairs", "broad", "deep"]
         if self._space.is_sharded and run_counts["pairs"]:
@@ -423,19 +458,26 @@ class Chooser:
         run_counts: Mapping[str, int],
         max_s: float,
     ) -> list[str]:
-        """Return the types of run that may start next while some faults are untried, the most urgent first."""
+        """Return the types of run that may start next while some faults are untried, the most urgent first.
+
+        run_counts: {type of run: how many runs count against its share}
+        """
+        # When only broad runs can still try every fault in time, one pair run must be enough.
         if self._is_last_call(candidates, max_s) and run_counts["pairs"]:
             return ["broad", "deep"]
 
+        # A deep run starts if deep runs have had less than their share, and are less than a third of the active runs.
         running = Counter(_run_type(mix) for mix in self._running_mixes if mix.nemeses != CALM)
         deep_is_behind = run_counts["deep"] * sum(SHARES.values()) < SHARES["deep"] * sum(run_counts.values())
-        few_deep_are_running = running.total() - running["deep"] > 2 * running["deep"]
+        other_running_runs = running.total() - running["deep"]
+        few_deep_are_running = other_running_runs > 2 * running["deep"]
         if deep_is_behind and few_deep_are_running:
             return ["deep"]
 
         # A hunt cannot pass if a fault that the user named is never tried, so such a fault goes before pairs.
         may_run_pairs = self._has_calibrated and not any(map(self._space.is_asked, due_faults))
-        # The faults of a run without a verdict join no pair until smaller runs have cleared them.
+        # Usually pair runs keep level with broad runs. But the faults of a run without a verdict join no pair until
+        # smaller runs have cleared them, so until then a single pair run is enough.
         has_inconclusive_fault = any(self._inconclusive_runs[fault] for fault in due_faults)
         max_pair_runs = 1 if has_inconclusive_fault else run_counts["broad"]
         if may_run_pairs and run_counts["pairs"] < max_pair_runs:
@@ -544,14 +586,16 @@ class Chooser:
         weights = {
             fault: self._weight_in_pairs(fault, nodes) for fault, count in candidates if count == nodes
         }
+        # Every second pair run prefers pairs that crash a node while transactions commit.
         at_commits = bool(self._space.transactional) and self._runs_begun("pairs") % 2 == 0
         # Each pair run without a verdict halves the number of pairs.
         max_turns = max(1, (2 * MOST_KINDS) >> self._inconclusive_runs[ALL_PAIRS])
+        # The names of the chosen pairs, and the time that it takes to inject each of them once.
         turns: list[str] = []
         round_s = 0.0
         for pair in self._pair_chooser.in_order(rng, pairs, nodes, weights, at_commits=at_commits):
             # More are planned than are likely to fit, since the next run takes those that had no turn.
-            if round_s > 1.5 * room_s or len(turns) >= max_turns:
+            if round_s > _OVERBOOKING * room_s or len(turns) >= max_turns:
                 break
             turns.append(str(pair))
             round_s += self._pair_cost_s(pair, nodes)
@@ -616,10 +660,13 @@ class Chooser:
         is_due = self._runs_begun("pairs") % IN_DOUBT_EVERY == 0 and not self._pair_chooser.has_asked_due
         if not (space.is_sharded and is_due and pair in pairs):
             return None
+        # Starting from no workload, this finds one with transactions over several keys, or "" if there is none.
         workload = self._with_transactions([], [Kill.name], nodes)
         if not workload:
             return None
-        length_s = self._length_of_turns_s(room_s, min(room_s, IN_DOUBT_TURNS * self._turn_s(nodes)))
+        # The run uses all of its time, but no more than IN_DOUBT_TURNS outages need.
+        max_length_s = min(room_s, IN_DOUBT_TURNS * self._turn_s(nodes))
+        length_s = self._length_of_turns_s(round_s=room_s, room_s=max_length_s)
         keys = SPREAD_KEYS if has_keys(workload) else None
         return Mix(
             workload=workload,
@@ -636,19 +683,23 @@ class Chooser:
         """Return a run that injects many kinds of fault one after another, or None if no two can share a run."""
         mixable = self._mixable(candidates)
         if self._keys_are_due(max_s) and max_s < KEYS_LAST_S and not self._is_last_call(candidates, max_s):
-            # Time runs out for a run with many keys, which can only have faults that were tried before.
-            mixable = [(fault, nodes) for fault, nodes in mixable if not self._is_due(fault)] or mixable
+            # The run with many keys must start now or never. `_with_many_keys` accepts only a run whose faults were
+            # all tried before, so this run is limited to such faults, if there are any.
+            tried_candidates = [(fault, nodes) for fault, nodes in mixable if not self._is_due(fault)]
+            mixable = tried_candidates or mixable
         if not mixable:
             return None
 
-        counts_of_due_faults = [nodes for fault, nodes in mixable if self._is_due(fault)]
-        if counts_of_due_faults:
-            nodes = counts_of_due_faults[0]
+        # While faults are untried, the run takes the node count of the first of them, and as many faults as it can.
+        # Later runs vary both.
+        node_counts_of_due_faults = [nodes for fault, nodes in mixable if self._is_due(fault)]
+        if node_counts_of_due_faults:
+            nodes = node_counts_of_due_faults[0]
         else:
-            nodes = self._choose_nodes(rng, "broad", dict.fromkeys(count for _, count in mixable))
-        costs = {fault: self._cost(fault, nodes) for fault, count in mixable if count == nodes}
+            nodes = self._choose_nodes(rng, "broad", dict.fromkeys(node_count for _, node_count in mixable))
+        costs = {fault: self._cost(fault, nodes) for fault, node_count in mixable if node_count == nodes}
         room_s = self._max_load_s(nodes, max_s)
-        max_faults = MOST_KINDS if counts_of_due_faults else rng.randint(3, MOST_KINDS)
+        max_faults = MOST_KINDS if node_counts_of_due_faults else rng.randint(3, MOST_KINDS)
 
         faults = self._broad_faults(rng, costs, nodes, room_s, max_faults)
         round_s = self._turn_s(nodes) * sum(costs[fault] for fault in faults)
@@ -670,13 +721,17 @@ class Chooser:
         turn_s = self._turn_s(nodes)
 
         def score(fault: str) -> tuple[bool, bool, int, bool, bool, float]:
-            """Return a partly random sort key that decides how early a fault is chosen.
+            """Return a partly random sort key. The fault with the greatest key is chosen first.
 
-            The fault's weight matters most in the first runs. Later, the seed has more influence on the order.
+            Untried faults go first, and among them those that the user named. Next come those with the fewest runs
+            without a verdict, those that no pair has tried either, and the favoured slow fault. Chance breaks ties.
             """
             weight = self._fault_weight(fault, nodes) / max(1, costs[fault]) / (1 + self._uses[fault])
             is_due = self._is_due(fault)
-            random_priority = weight ** (0.5 if self._has_calibrated else 4) / rng.expovariate(1)
+            # The weight matters most in the first runs. Later, the seed has more influence on the order.
+            exponent = 0.5 if self._has_calibrated else 4
+            # Dividing by an exponential draw makes a fault's chance to be first proportional to the numerator.
+            random_priority = weight**exponent / rng.expovariate(1)
             return (
                 is_due and self._space.is_asked(fault),
                 is_due,
@@ -687,6 +742,8 @@ class Chooser:
             )
 
         def fits(group: Sequence[str], other: str) -> bool:
+            """Tell whether the run has time for `other` beside the faults in `group`. Two faults always have time."""
+            # The system still serves during a light fault, so such a fault may fill the rest of the run.
             share = 1 if costs[other] == LIGHT else OUTAGE_SHARE
             needed_s = turn_s * sum(costs[fault] for fault in (*group, other))
             return len(group) < max_faults and (needed_s <= share * room_s or len(group) < 2)
@@ -695,7 +752,7 @@ class Chooser:
         if faults[0] == favoured_fault:
             # Swap the first two, so that the fault most likely to find a bug does not wait for the slow one.
             faults[:2] = reversed(faults[:2])
-        # Slow links stretch the phases of a commit across shards, and cost little time.
+        # Slow links stretch the phases of a commit across shards, and cost little time. So on shards they go first.
         has_latency = Latency.name in costs and not self._inconclusive_runs[Latency.name]
         if self._space.is_sharded and has_latency and not self._has_untried_requested_fault:
             faults = list(dict.fromkeys([Latency.name, *faults]))
@@ -728,16 +785,19 @@ class Chooser:
 
         at_points = _family(fault) == CRASH_POINT
         min_length_s = self._space.alone[fault, nodes].length_s
-        # The first deep run of a fault with a high weight has only one workload.
+        # The first deep run of a fault that weighs more than a pause is devoted to the single best workload.
         has_high_weight = self._weight(fault) > does_of("pause").hunt_weight
         has_one_workload = has_high_weight and not self._deep_runs[fault, nodes]
 
-        # Long faults are tried once, and after that in one of three runs that allow them.
+        # Long faults, which last STRETCH times as long as usual, are tried once, and after that in one of three runs
+        # that allow them.
         may_be_long = not (at_points or has_one_workload or requested) and self._cost(fault, nodes) != LIGHT
         is_long = may_be_long and (self._is_due(LONG_FAULTS) or rng.choice((True, False, False)))
         has_time_for_long = STRETCH * min_length_s <= min(max_s, 2 * self._run_budget_s)
         stretch = STRETCH if is_long and has_time_for_long else 1.0
 
+        # Back to back, each fault starts as soon as the system serves again. That is the default. Long faults and
+        # crash points follow an ordinary schedule instead, if the hunt has the time that such a schedule needs.
         back_to_back = min_length_s > max_s or (stretch == 1 and not at_points)
         length_s = max(CALM_S, self._deep_length_s(rng, fault, nodes, max_s, stretch))
         if not back_to_back:
@@ -765,6 +825,8 @@ class Chooser:
             nodes_factor = ONE_NODE_AT_POINTS
         else:
             nodes_factor = ONE_NODE
+        # All faults at crash points form one family. This fault's own runs count in full, since they are in both
+        # terms. Other runs of its family, such as those on other node counts, count as the fraction KIN.
         family_runs = sum(runs for (other, _), runs in self._deep_runs.items() if _family(other) == family)
         tries = (1 - KIN) * self._deep_runs[fault, nodes] + KIN * family_runs
         return nodes_factor * self._fault_weight(fault, nodes) / (1 + tries)
@@ -775,11 +837,13 @@ class Chooser:
         Use the first variation that still has to be tried and fits the run. If there is none, choose at random.
         """
         if mix.keys:
+            # The run has already chosen its number of keys, as `_in_doubt_mix` does, and stays as it is.
             return mix
         if many_keys_mix := self._with_many_keys(rng, mix, max_s):
             return many_keys_mix
 
-        # Apply all other variations, keep those that the workloads support, and then remove those not chosen.
+        # To learn which variations the workloads support, apply them all (`keys=1` is the hot key), and let `fitted`
+        # remove the unsupported ones. Those that are not chosen are removed at the end.
         quiet_s = self._quiet_time_s(rng, mix, max_s)
         value_bytes = min(rng.choice(VALUE_BYTES), self._space.system.max_value_bytes)
         varied_mix = fitted(replace(mix, keys=1, value_bytes=value_bytes, quiet_s=quiet_s))
@@ -787,6 +851,7 @@ class Chooser:
             shape for shape in (HOT_KEY, QUIET_TIME, LARGE_VALUES) if shape in varied_mix.shapes
         ]
 
+        # A hot key may take away the run's transactions over several keys, so it may need other workloads.
         hot_key_workload = self._with_transactions(mix.workloads, mix.nemeses, mix.nodes, has_hot_key=True)
         useful_shapes = supported_shapes
         if not self._is_hot_key_useful(mix, hot_key_workload):
@@ -938,14 +1003,13 @@ class Chooser:
         scores = {}
         for workload in space.workloads:
             if space.allows(Mix(workload, tuple(faults), nodes)):
-                weight = self._weight(workload) * math.prod(
-                    factors.get(workload, 1) for factors in factor_tables
-                )
+                suitability = math.prod(factors.get(workload, 1) for factors in factor_tables)
+                weight = self._weight(workload) * suitability
                 # Earlier runs lower the score: much if they had these faults, and a little otherwise.
-                runs_per_fault = sum(
-                    self._combination_runs[workload, fault, nodes] for fault in faults
-                ) / len(faults)
-                scores[workload] = weight / (1 + runs_per_fault) / (1 + self._uses[workload] / 6)
+                runs_with_faults = sum(self._combination_runs[workload, fault, nodes] for fault in faults)
+                runs_per_fault = runs_with_faults / len(faults)
+                all_runs = self._uses[workload]
+                scores[workload] = weight / (1 + runs_per_fault) / (1 + all_runs / _RUNS_TO_HALVE_SCORE)
 
         # A workload that fails without any fault would hide what the faults cause.
         for (name, workload, failed_nodes), times in self._failures.items():
@@ -968,6 +1032,7 @@ class Chooser:
         space = self._space
         scores = self._workload_scores(faults, nodes)
         best_workload = _best_with_jitter(rng, scores)
+        # This limit keeps out a workload that has failed without faults, whose score has fallen by FAILED_WORKLOAD.
         min_score = FAILED_WORKLOAD * 2 * max(scores.values())
 
         def rank(workload: str) -> tuple[bool, bool, bool, bool, float]:
@@ -990,16 +1055,17 @@ class Chooser:
             key=rank,
             reverse=True,
         )
-        return self._with_transactions(
-            self._fitting_group(ranked_workloads, MOST_WORKLOADS + 1, fits), faults, nodes
-        )
+        # `fits` limits the size of the group. The size given here matters only once it is halved: 4, then 2, then 1.
+        group = self._fitting_group(ranked_workloads, MOST_WORKLOADS + 1, fits)
+        return self._with_transactions(group, faults, nodes)
 
     def _with_transactions(
         self, group: Sequence[str], faults: Sequence[str], nodes: int, *, has_hot_key: bool = False
     ) -> str:
-        """Join the workloads of a run. If it has faults, add transactions over several keys where they are missing.
+        """Return the workloads in `group` joined by "+". A run with faults also gets a transactional workload.
 
-        Only these commit on several nodes. A workload that fails without faults, or spoils its runs, is not added.
+        Only transactions over several keys commit on several nodes. The added workload may replace the last one of a
+        full group. None is added that fails without faults, or whose runs keep ending without a verdict.
         """
         space = self._space
         if tuple(faults) == CALM:
@@ -1007,12 +1073,13 @@ class Chooser:
 
         failing_workloads = {workload for name, workload, _ in self._failures if name.faults == CALM}
         known_findings = map(Name.parse, space.options.exclude)
+        # In the name of a finding without faults, `place` holds the workload.
         failing_workloads |= {name.place for name in known_findings if name.faults == CALM}
         for workload in space.transactional:
             if has_hot_key and has_keys(workload):
                 continue  # On a hot key, this workload would have only one key.
             if workload in group:
-                break
+                break  # The group already has the best transactional workload that is available.
             partners = group[: MOST_WORKLOADS - 1]
             joined_workloads = "+".join([*partners, workload])
             is_sound = workload not in failing_workloads and self._inconclusive_runs[workload] < ASKED_TRIES

@@ -332,10 +332,10 @@ def _without_crash_point(plan: Plan, fault: Fault, *, early: bool) -> Fault:
     if "point" not in point_options or not point_options.get("harm"):
         return fault
 
-    # Find the node that the crash point hit, among those that the fault aims at. `aim` is a node, a role, or "" for all.
+    # Find the node that the crash point hit, among those the fault aims at. `aim` is a node, a role, or "" for all.
     roles = plan.subject.roles(plan)
     nodes = [node for node, role in roles.items() if inject.aim in ("", node, role)]
-    hit_nodes = point_options["nodes"].split() if nodes else []
+    hit_nodes = point_options["nodes"].split()
     hit_index = next((index for index, node in enumerate(nodes) if node in hit_nodes), 0)
 
     effect = point_options["harm"]

@@ -107,7 +107,7 @@ def carry_out(job: Job) -> JobResult:
                 why = f"the run was not judged within {JUDGED_WITHIN_S:.0f} s after its time was up"
             else:
                 why = _describe_exit(process.returncode, output)
-            # A run catches Ctrl-C once it has begun. So a process that died of it was still starting, and is not broken.
+            # A run catches Ctrl-C once it has begun. So a process that died of it was still starting, not broken.
             had_not_begun = not in_time and process.returncode in (-signal.SIGINT, 128 + signal.SIGINT)
             outcome = Outcome(job.attempt, "unknown", words.visible(why), "start", broke=not had_not_begun)
 

@@ -86,10 +86,9 @@ def answer(job: Job, scratch: Path, tell: Callable[[Outcome], object] = lambda o
         # If an interrupt came while another error was handled, that error is the one to report.
         if isinstance(raised, KeyboardInterrupt) and raised.__cause__:
             error = raised.__cause__
-        if gave_up.is_set():
-            error_message = f"the nodes did not serve within {job.start_s:.0f} s"
-        else:
-            error_message = _one_line(error)
+        error_message = (
+            f"the nodes did not serve within {job.start_s:.0f} s" if gave_up.is_set() else _one_line(error)
+        )
 
     # The run has ended. A late interrupt must not keep its result from being reported.
     signal.signal(signal.SIGINT, signal.SIG_IGN)

@@ -209,9 +209,8 @@ class Space:
             # Another network may support the fault. With --ssh, there is no other network to suggest.
             other_networks = () if self.groups else (HOSTS, PROXIES)
             networks = [network for network in other_networks if word in self._supported_on(network)]
-            if networks:
-                return f"they need --network={networks[0]}"
-            return "the system's class does not support them"
+            unsupported = "the system's class does not support them"
+            return f"they need --network={networks[0]}" if networks else unsupported
         return f"not named in {_flag_for(word)}"
 
     def why_needless(self, word: str) -> str:

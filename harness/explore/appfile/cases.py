@@ -1,6 +1,10 @@
 """Turns a recording into cases, and reports the requests that get none in the coverage.
 
-Nothing is replayed until a case is due.
+Nothing is replayed until a case is due. Its `locate` function then finds the state from which it starts, or raises
+LeftOut. An example is a recorded request that can be replayed. Its `facts`, or its work, are its changes to the
+application's main tables; a fact of the kind "touch" only renews a timestamp.
+
+A status is a text such as "201" or "302 to /login". So `status >= "400"` compares texts, by their leading digits.
 """
 
 from __future__ import annotations
@@ -70,10 +74,11 @@ class Chooser:
         cases += self._races(kinds, is_named=bool(selected_names))
         cases += self._lookups()
 
-        examples = {example.action: example for example in self._examples}
+        # Two edits of one row are tried first, and logins and GETs last.
+        example_by_action = {example.action: example for example in self._examples}
         cases.sort(
             key=lambda case: partners.turn(
-                [examples[action] for action in case.actions if action in examples]
+                [example_by_action[action] for action in case.actions if action in example_by_action]
             )
         )
         if not selected_names:
@@ -81,6 +86,7 @@ class Chooser:
 
         selected_cases: dict[str, Case] = {}
         for name in selected_names:
+            # If no case has this name, it may be a name of an earlier release, or a pair in the other order.
             matches = named(cases, [name]) or named(cases, _spellings(name, cases))
             if not matches:
                 names = ", ".join(dict.fromkeys(case.name for case in cases if len(case.actions) == 1))
@@ -113,21 +119,23 @@ class Chooser:
         facts = {request: self._main_facts(request) for request in requests}
         indices = {request: index for index, request in enumerate(self._recording.requests)}
         name_counts = Counter[str]()
+        # One route may serve several forms, which change different columns. They are named "route", "route #2", etc.
         forms = _Forms()
         former_forms = _Forms()
-        successors = dict[
-            str, str
-        ]()  # {a name in earlier releases: the first of today's names that stands for it}
+        # {a name in earlier releases: the first of today's names that stands for it}
+        successors: dict[str, str] = {}
 
         # The requests that do real work come first, and so get the lowest numbers.
         for request in sorted(requests, key=lambda request: not facts[request]):
             name = names[request]
             former_names: tuple[str, ...] = ()
             if request.changes and request.status >= "400":
+                # A request that wrote although it was refused is named with its status.
                 name += f" -> {request.status}"
             elif facts[request]:
                 name = forms.name(name, [fact for fact in facts[request] if fact.kind != "touch"])
                 # Earlier releases knew only routes, and explored only the first request of each form.
+                # Users may have stored such a name, so the first example that had it also answers to it.
                 former_name = former_forms.name(self._routes[request], facts[request])
                 successors.setdefault(former_name, name)
                 if successors[former_name] == name and former_name != name:
@@ -197,23 +205,32 @@ class Chooser:
             for case in (single_case, race):
                 yield replace(case, locate=partial(self._replayable, case, example))
             if is_first:
+                # The first example also races in the variants that `Repeats` makes of its race with its own copy.
                 for variant in Repeats(example.action, example.recorded.before).variants(race):
                     assert variant.locate
                     yield replace(variant, locate=partial(_controlled, variant.locate, [example]))
 
     def _replayable(self, case: Case, example: Example, bench: Bench) -> Case:
-        """Return a case if its request still works. The recording may have filled a cache that saves it a write."""
+        """Replay a case's request, and return the case. Raises LeftOut if the request no longer works.
+
+        Recorded work that the replay lacks is reported as a blind spot. For example, the recording may have filled a
+        cache that now saves the request a write.
+        """
         missing_work = _expect_work(example, bench)
+        # The missing work may have been a timer's. So learn what changes without a request, unless that is known
+        # already, and replay the request again.
         if missing_work and bench.watch_idle(None):
             missing_work = _expect_work(example, bench)
 
-        # The service may remember the request in its memory. Then a restart brings the work back.
+        # The service may remember the request in its memory. Then a restart brings the work back. It is tried only for
+        # changes to a known row (`fact.key`), and not for tables where an earlier restart did not help.
         tables_missing_updates = {fact.table for fact in missing_work if fact.key} - self._lost_tables
         if tables_missing_updates and not bench.restarted:
             bench.recovery.take(case, Step.RESTART)
             missing_work = _expect_work(example, bench)
             self._lost_tables |= {fact.table for fact in missing_work}
             if tables_missing_updates - self._lost_tables:
+                # The restart has helped, so this request needs a restart before each of its runs.
                 bench.recovery.forgetful.add(example.action.name)
 
         for table in sorted({fact.table for fact in missing_work}):
@@ -225,11 +242,14 @@ class Chooser:
         """Yield the races within each kind, and one for each two kinds.
 
         No pair is skipped for its tables, since views and triggers hide which tables a request uses.
+
+        is_named: whether the user has selected cases by name. If so, the number of races has no limit
         """
         races = _candidate_pairs(kinds)
         ranked_pairs = sorted(races, key=lambda pair: rank(races[pair][0]), reverse=True)
 
-        # Each kind's best race is likely. The better pairs come later in this loop, and replace the others.
+        # The best race of each kind is marked as likely, so that it is tried early. Both of its requests must do work,
+        # or have been refused. The better pairs come later in this loop, and replace the others.
         first_of_kind = {example: kind[0] for kind in kinds for example in kind}
         best_pair_by_kind = dict[Example, Pair]()
         for pair in reversed(ranked_pairs):
@@ -266,15 +286,15 @@ class Chooser:
             yield replace(case, locate=partial(_controlled, partial(locate, case), pairs[0]))
 
     def _lookups(self) -> Iterator[Case]:
-        """Yield a race of two clients for each get-or-create."""
+        """Yield a race of two clients for each get-or-create: a read that finds nothing, and then the write."""
         seen_names = set[str]()
         for example in self._examples:
             if not example.facts:
                 continue
             write = example.recorded
-            earlier_requests = self._recording.requests[
-                max(0, example.index - _MAX_LOOKUP_DISTANCE) : example.index
-            ]
+            first_index = max(0, example.index - _MAX_LOOKUP_DISTANCE)
+            earlier_requests = self._recording.requests[first_index : example.index]
+            # Search backwards from the write. Its lookup cannot lie before another request that did work.
             for read in reversed(earlier_requests):
                 if work(read.changes):
                     break
@@ -332,6 +352,7 @@ def _candidate_pairs(kinds: list[list[Example]]) -> dict[Pair, list[Pair]]:
     """Return {the pair that names a race: the pairs of examples that may run it, the likeliest first}."""
     races: dict[Pair, list[Pair]] = {}
     for kind in filter(_writes, kinds):
+        # Within a kind, the best pair races, and so does each pair of its distinct examples.
         for pair in (*_best_pairs(kind, kind)[:1], *itertools.combinations(_distinct(kind), 2)):
             races[pair] = [pair]
 
@@ -382,6 +403,8 @@ def _expect_work(example: Example, bench: Bench) -> list[Fact]:
     changed_tables = {change.table for change in run.changes}
     if changed_tables.isdisjoint(fact.table for fact in example.facts or recorded.changes):
         raise LeftOut("it cannot be replayed: it no longer changes the stores")
+
+    # Changes that occur without any request (noise), renewed timestamps and ignored files do not count as missing.
     facts = without(View(example.facts), bench.noise)
     missing_work = [fact for fact in facts if fact.table not in changed_tables and fact.kind != "touch"]
     files = bench.stores.files

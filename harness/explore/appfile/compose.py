@@ -42,11 +42,13 @@ def with_roles(file: AppFile, *, is_dry: bool = False) -> AppFile:
     if stack.refusals:
         raise PlanError(f"{file.path} would be refused; change those settings in a second Compose file")
 
+    # A service that runs only once, such as a migration, or that has no replicas, is no role.
     running = {
         holders.role_of(name): service
         for name, service in stack.services.items()
         if not service.once and service.count
     }
+    # Only a store whose protocol Crosswind knows has a `login`. All other services are programs.
     programs = [name for name, service in running.items() if not service.login]
     expect_roles("restart", file.rules.restart, programs, "a program")
     expect_roles("entry", file.entries, programs, "a program")
@@ -58,7 +60,7 @@ def with_roles(file: AppFile, *, is_dry: bool = False) -> AppFile:
     published_servers = [name for name in servers if set(running[name].published) - non_http_ports]
     entries = dict(file.entries)
     for name in published_servers or servers[:1]:
-        entries.setdefault(name, 0)
+        entries.setdefault(name, 0)  # 0 lets the recorder listen on any port
 
     kept_ports: set[int] = set()
     if file.compose.keep_ports:
@@ -78,6 +80,7 @@ def published(file: AppFile, app: App) -> dict[str, Address]:
     addresses = {}
     for role in file.entries:
         services = {holders.role_of(name): service for name, service in _cluster(app).stack.services.items()}
+        # A node's addresses are keyed by the ports of its container. A role that was not started has no node.
         ports = list(app.node(role).address) if role in app.roles.values() else []
         published_port = services[role].published.get(int(ports[0])) if ports else None
         if published_port:

@@ -68,10 +68,12 @@ class Confinement:
         # The projects are the file's folder, and the folders beside it that its commands name, such as "../api".
         texts = " ".join([*file.scripts().values(), *dict(file.settings()).values()])
         self._projects = [self._here]
+        # The pattern matches one or more "..", and at most one folder name after them.
         for relative_path in re.findall(r"(?<![\w.])\.\.(?:/\.\.)*(?:/[\w.-]+)?(?![\w.])", texts):
             folder = real(self._here / relative_path)
             if folder.is_dir():
                 self._projects.append(folder)
+        # The sandbox also covers the nearest enclosing Git repository, and the folder of a recorded command.
         repositories = [folder for folder in self._here.parents if os.path.lexists(folder / ".git")]
         self._outer_folders = repositories[:1]
         if is_recorded:
@@ -112,7 +114,8 @@ class Confinement:
 
     def sandbox(self, cluster: Path) -> Sandbox:
         """Return the sandbox of the cluster with this directory. Raises PlanError or ClusterError."""
-        if self._pid != os.getpid():  # a forked job must leave its parent's alone
+        # A forked job inherits its parent's sandbox, and must not close it. So it forgets it, and makes its own.
+        if self._pid != os.getpid():
             self._pid = os.getpid()
             self._sandbox = None
         if not self._sandbox or self._cluster != cluster:
@@ -128,6 +131,7 @@ class Confinement:
                 write_log=self._write_log,
             )
             self._cluster = cluster
+            # Connections are confined by seccomp, so they are unprotected if this machine lacks it.
             self._warn(self._sandbox.unprotected(), connects="seccomp" in self._sandbox.lacks)
         return self._sandbox
 
@@ -139,6 +143,7 @@ class Confinement:
     def _warn(self, phrases: list[str], *, connects: bool) -> None:
         """Print, once for all jobs, what is unprotected.
 
+        phrases:  what is unprotected. If connections are, the first phrase says so
         connects: whether connections are unprotected. If so, raise PlanError if a server looks like a store
         """
         address = next(self._stores_at_risk(), None) if connects else None
@@ -147,6 +152,7 @@ class Confinement:
                 f"a server listens at {address}, and on this machine {phrases[0]}; stop that server, or accept"
                 f" that trials may write to it with --may-reach={address}"
             )
+        # Only the first job can create this file. For the others, FileExistsError skips the printing.
         with contextlib.suppress(FileExistsError):
             self._log.with_name("warned").touch(exist_ok=False)
             for phrase in phrases:
@@ -171,6 +177,7 @@ class Confinement:
     def policy(self, program: str, addresses: Mapping[str, Address]) -> Policy:
         """Return what a program may reach.
 
+        program:   the name of a role, SETUP followed by such a name, or the name of a command, such as PREPARE
         addresses: where the roles' usual addresses lead
         """
         file = self._file
@@ -181,6 +188,7 @@ class Confinement:
 
         allowed = self.may_reach(caller)
         if file.compose:
+            # DOCKER_HOST is a URL such as unix:///run/docker.sock. The part after its scheme is the server.
             allowed += [*_DOCKER_SOCKETS, *os.environ.get("DOCKER_HOST", "").split("://")[1:]]
         if is_setup:
             allowed += self._indexes()
@@ -217,7 +225,8 @@ class Confinement:
                     (port, *socket_names, address.port, f".s.PGSQL.{address.port}"), address
                 )
 
-        # A service may have a helper on its own port, and knows the recorder by `front`.
+        # Some ports are not redirected: those that a Compose file publishes, and for a service also its own port, where
+        # it may have a helper, and the recorder's port, which it knows from the key `front`.
         kept_ports = set(file.kept_ports)
         if role in file.services:
             kept_ports |= {file.services[role].port or 0, *file.entries.values()}
@@ -241,6 +250,8 @@ class Confinement:
         sandbox = self._sandbox
         if not sandbox:
             return
+        # `changes` is {a file that has changed in the private view: whether it is new}. Services change files too, so
+        # keep only those that the command has written itself, or that lie in a folder that it has written.
         changes = sandbox.view.changes()
         written_paths = sandbox.written()
         outputs = {
@@ -282,6 +293,7 @@ class Confinement:
         return visible(bytes(name).decode(errors="replace"))
 
     def _refusal(self, program: str, address: str) -> tuple[str, Effect]:
+        """Return the sentence about a refused connection, and its effect on the verdict. address: "" if unknown"""
         address = visible(os.fsencode(address).decode(errors="replace"))
         if self._file.compose:
             stand_in = "a service, or name its host in `stubs`"
@@ -298,7 +310,8 @@ class Confinement:
                 " the same user as Crosswind, without setuid and file capabilities"
             )
         # A preparation, a setup or a start has succeeded despite the refusal, or else there would be no verdict.
-        return sentence, Effect.INCOMPLETE if program.startswith((PREPARE, SETUP, _START)) else Effect.UNKNOWN
+        has_succeeded = program.startswith((PREPARE, SETUP, _START))
+        return sentence, Effect.INCOMPLETE if has_succeeded else Effect.UNKNOWN
 
     @contextlib.contextmanager
     def advising(self) -> Iterator[None]:

@@ -70,7 +70,11 @@ class Keyring:
         self._logins.clear()
 
     def refresh(self, requests: Sequence[Recorded], bench: Bench, start: Snapshot | None) -> Snapshot | None:
-        """Log in again after half of the known lifetime. Return `start` with what that has stored."""
+        """Renew the credentials of these requests if needed, and return the state from which they must then run.
+
+        Nothing is renewed until credentials have expired once. After that, a login is repeated when half of the known
+        lifetime has passed. The result is `start`, together with the session if the login has stored one.
+        """
         if not self._has_expired:
             return start
         credentials = self.supplied(requests)
@@ -99,7 +103,10 @@ class Keyring:
         return credentials
 
     def _find_needs(self, recorded: Recorded) -> set[tuple[Recorded, str]]:
-        """Return the first supplier and the location of each credential that a request sends."""
+        """Return (supplier, location) for each credential that a request sends.
+
+        The supplier is the first request whose reply had the value. The location is its place there, such as a cookie.
+        """
         request = recorded.request
         headers = " ".join(value for name, value in request.headers if not _PLAIN_HEADER.fullmatch(name))
         content = _text(request)
@@ -113,6 +120,7 @@ class Keyring:
                 is_in_content = value in content and (
                     value not in stored_rows or is_secret_field(location, value)
                 )
+                # A reply that only echoes a value of its own request has not supplied it.
                 if (value in headers or is_in_content) and value not in _text(supplier.request):
                     sources.setdefault(value, (supplier, location))
         return set(sources.values())
@@ -128,6 +136,7 @@ class Keyring:
             if not locations:
                 continue
             if self._only_passes_on(recorded, locations):
+                # This request must not be repeated. Its cookies take the values that their own suppliers just gave.
                 tokens = {
                     location: new_by_source[supplier, location]
                     for supplier, location in self._needs(recorded)
@@ -139,6 +148,7 @@ class Keyring:
                 new_by_old[recorded.tokens[location]] = tokens[location]
                 new_by_source[recorded, location] = tokens[location]
 
+        # If the login has changed the stores, wait for its late writes too, and keep the state with the new session.
         quiet_s = bench.pause_s if bench.stores.read() else 0
         has_stored = settled(bench.stores, start or bench.stores.start, quiet_s)
         return _Login(new_by_old, started_s, start, bench.stores.snapshot() if has_stored else None)
@@ -199,6 +209,7 @@ def _with_credentials(values: Mapping[str, str], request: Request) -> Request:
                 text = text.replace(before, after)
         return text
 
+    # Some clients send JSON with the content type of a form. Latin-1 maps each byte to one character, and back.
     is_form = "urlencoded" in request.header("content-type") and not request.body.startswith(b"{")
     return replace(
         request,

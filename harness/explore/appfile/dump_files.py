@@ -67,7 +67,7 @@ class Script:
     notes: set[str] = field(default_factory=set)
 
     def postgres(self, lines: Iterable[bytes]) -> Iterator[bytes]:
-        """Yield the lines for psql."""
+        """Yield the lines of a dump, adapted for psql and this machine's server. Note the owners that it names."""
         for line, is_row in self._lines(lines):
             if is_row:
                 yield line
@@ -80,7 +80,8 @@ class Script:
                 if owner:
                     self.owners.add(_unquoted(owner[1]))
                 elif creation and line.rstrip().endswith(b";"):
-                    # Try again without options, since this machine may lack the locale of the first attempt.
+                    # This machine may lack the dump's locale. So repeat the statement without its options: if the first
+                    # attempt has worked, the second fails harmlessly.
                     yield b"\n" + creation[0] + b";\n"
 
     def mysql(
@@ -105,7 +106,8 @@ class Script:
         dumped_database, our_database = names
         is_in_skipped_statement = False
         for line, _ in self._lines(lines):
-            # The first of these statements only matters to replicas, and the second to MariaDB's client.
+            # GTID_PURGED only matters to replicas, and the comment with version 999999 only to MariaDB's client.
+            # Both are skipped to their end. Empty lines take their place, so that errors keep the dump's line numbers.
             if is_in_skipped_statement or re.match(rb"SET @@GLOBAL.GTID_PURGED|/\*M?!999999", line):
                 is_in_skipped_statement = not line.rstrip().endswith((b";", b"*/"))
                 yield b"\n"
@@ -122,7 +124,10 @@ class Script:
                 yield line
 
     def _lines(self, lines: Iterable[bytes]) -> Iterator[tuple[bytes, bool]]:
-        """Yield each line, and whether it is within a row. Raises BadDump if the dump is cut off."""
+        """Yield each line, and whether it is within a row. Raises BadDump if the dump is cut off.
+
+        Also note the databases that the dump creates, and whether it enters the first of them.
+        """
         open_sections = 0
         is_in_copy = False  # among the rows of a COPY statement
         is_in_string = False  # within a string of an INSERT statement
@@ -131,9 +136,10 @@ class Script:
             line = raw_line.removeprefix(BOM_UTF8) if index == 0 else raw_line
             yield line, is_in_copy or is_in_string
             if is_in_copy:
-                is_in_copy = line.rstrip() != b"\\."
+                is_in_copy = line.rstrip() != b"\\."  # this line ends the rows
                 continue
             if is_in_string or _INSERT.match(line):
+                # An odd number of quotes opens or closes a string. An escaped quote is doubled, so it changes nothing.
                 if line.count(b"'") % 2 == 1:
                     is_in_string = not is_in_string
                 continue

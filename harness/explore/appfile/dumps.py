@@ -69,12 +69,15 @@ class _Postgres(Postgres):
             # A dump that creates its own database is run from "postgres", and its database is renamed afterwards.
             first_database = "postgres" if dumped_database else database
             roles: dict[str, str] = {}
+            # "postgres" exists already, so without a dump there is nothing to create for it.
             if self._role.dump or first_database != "postgres":
                 roles = self._load(address, first_database, script, sql)
 
             if dumped_database and dumped_database != database:
                 old = _quoted(dumped_database)
                 new = _quoted(database)
+                # Our database may be "postgres" itself, so this runs from "template1", and makes sure that "postgres"
+                # exists afterwards. The error that it already exists is harmless.
                 renaming = f"drop database if exists {new}; alter database {old} rename to {new};"
                 self._check(self._psql(address, "template1", f"{renaming} create database postgres"), script)
             if self._role.user:  # the server asks for no password
@@ -123,10 +126,10 @@ class _Postgres(Postgres):
         return database_of(dump)
 
     def _psql(self, address: Address, database: str, sql: str | IO[bytes]) -> list[str]:
-        """Run SQL to its end, and return its errors, each with its statement."""
+        """Run SQL to its end, and return its errors, each with its statement. Harmless errors are left out."""
         command = [
             self._initdb.with_name("psql"),
-            "-Xqb",
+            "-Xqb",  # read no psqlrc, be quiet, and print each statement that fails
             "-f-",
             f"-h{address.host}",
             f"-p{address.port}",
@@ -135,6 +138,7 @@ class _Postgres(Postgres):
             database,
         ]
         output = _run(command, sql, "write it with pg_dump").stderr.decode(errors="replace")
+        # Each error begins with a prefix such as "psql:<stdin>:12: ERROR:". What precedes the first one is no error.
         errors = re.split(r"(?m)^psql:\S+ (?:ERROR|error): +", output)[1:]
         return [error for error in errors if not _HARMLESS.match(error)]
 
@@ -170,6 +174,7 @@ class _MySQL(MySQL):
         client += ["-uroot", "--password=", "--default-character-set=utf8mb4", self.database]
         remedy = "write it with mysqldump, and put a server of its kind and version on PATH"
         if user := self._role.user:
+            # Escape quotes and backslashes for an SQL string.
             password = re.sub(r"['\\]", r"\\\g<0>", self._role.password)
             with _loading(self._name):
                 login = f"create user `{user}` identified by '{password}'; grant all on *.* to `{user}`"
@@ -180,7 +185,9 @@ class _MySQL(MySQL):
             collation_query = "select * from information_schema.collation_character_set_applicability"
             collations = set(_run(client, collation_query, remedy).stdout.split())
             dumped_database = database_of(self._dump)
-            if dumped_database:  # so that the dump's own statement chooses the character set
+            # A dump that creates its database also chooses the character set. So ours is dropped first, and is created
+            # again at the end in case the dump has not done so.
+            if dumped_database:
                 sql.write(f"DROP DATABASE `{self.database}`;".encode())
             sql.writelines(script.mysql(file, collations, (dumped_database, self.database)))
             if dumped_database:
@@ -211,26 +218,31 @@ def _print_once(line: str) -> None:
 def _run(
     command: Sequence[object], source: str | IO[bytes], remedy: str, output: IO[bytes] | None = None
 ) -> subprocess.CompletedProcess[bytes]:
-    """Run a database's client, without the variables that could lead it to another server. Raises BadDump."""
+    """Run a database's client, without the variables that could lead it to another server. Raises BadDump.
+
+    source: the client's input, as a text or a file
+    remedy: the advice at the end of the error message
+    output: a file for the client's standard output, which is otherwise captured
+    """
     if not shutil.which(str(command[0])):
         raise BadDump(f"there is no program {command[0]}; install the database's client")
     if not isinstance(source, str):
         source.flush()
         os.lseek(source.fileno(), 0, os.SEEK_SET)
+    env = {name: value for name, value in os.environ.items() if not name.startswith("PG")}
+    env["LC_ALL"] = "C"  # the errors are parsed, so they must be in English
     process = subprocess.run(
         list(map(str, command)),
         input=source.encode() if isinstance(source, str) else None,
         stdin=None if isinstance(source, str) else source,
         stdout=output or subprocess.PIPE,
         stderr=subprocess.PIPE,
-        env={name: value for name, value in os.environ.items() if not name.startswith("PG")}
-        | {"LC_ALL": "C"},
+        env=env,
         check=False,
     )
     if process.returncode:
-        lines = process.stderr.decode(errors="replace").strip().splitlines() or [
-            f"exit code {process.returncode}"
-        ]
+        error_lines = process.stderr.decode(errors="replace").strip().splitlines()
+        lines = error_lines or [f"exit code {process.returncode}"]
         reason = next((line for line in lines if line.startswith("ERROR")), lines[-1])
         raise BadDump(f"{reason:.300}; {remedy}")
     return process

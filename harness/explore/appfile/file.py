@@ -248,20 +248,25 @@ def _table(path: Path) -> dict[str, Any]:
 
 
 def _app_file(path: Path, table: dict[str, Any]) -> AppFile:
+    """Check the parsed content of the app.toml at `path`, and build an AppFile from it. Raises PlanError."""
     _check("", table, KEYS)
     compose = _composed(path, table)
     if not (compose or table.get("roles")):
-        raise PlanError(f'roles: missing; expected {KEYS["roles"][1]}, or compose = "compose.yml"')
+        _, expected = KEYS["roles"]
+        raise PlanError(f'roles: missing; expected {expected}, or compose = "compose.yml"')
     roles = {name: _role(name, value, path.parent) for name, value in table.get("roles", {}).items()}
+    # Each role's address goes into a variable that is named after it, so those names must differ.
     if len(set(map(variable, roles))) < len(roles):
         raise PlanError("roles: two names differ only in case, or in - and _; rename one")
     _check_commands(table.get("commands", {}))
 
     services = {name: role for name, role in roles.items() if isinstance(role, ServiceRole)}
     servers = [name for name, service in services.items() if service.port]
+    # The roles of a Compose file are not known yet. `compose.with_roles` checks these two keys for them.
     if not compose:
         expect_roles("restart", _as_list(table.get("restart", [])), services, "`run`")
         expect_roles("entry", _as_list(table.get("entry", [])), servers, "`port`")
+    # The entry is the role whose requests are recorded. By default it is "api", or else the last server.
     entry = table.get("entry")
     if not entry and servers:
         entry = "api" if "api" in servers else servers[-1]
@@ -292,6 +297,7 @@ def _check_commands(commands: Mapping[str, object]) -> None:
 
 
 def _rules(path: Path, table: Mapping[str, Any]) -> Rules:
+    """Build the rules for judging from the keys of an app.toml. Raises PlanError for a bad regular expression."""
     options: dict[str, Any] = {
         key: _as_list(table.get(key, [])) for key in ("ignore", "cache", "restart", "known")
     }
@@ -332,7 +338,8 @@ def _composed(path: Path, table: Mapping[str, Any]) -> Composed | None:
     for file in files:
         if not file.is_file():
             raise PlanError(f"there is no file {file}")
-    # `docker compose up` adds this file by itself, and it often has the ports and mounts for development.
+    # `docker compose up` adds an override file by itself, which often has the ports and mounts for development. So do
+    # we, unless the user has given a list of files. Of .yaml and .yml, the latter is taken.
     if isinstance(table["compose"], str) and files[0].stem in ("compose", "docker-compose"):
         files += sorted(files[0].parent.glob(f"{files[0].stem}.override.y*ml"))[-1:]
 
@@ -350,6 +357,7 @@ def _composed(path: Path, table: Mapping[str, Any]) -> Composed | None:
 def _role(name: str, definition: object, folder: Path) -> StoreRole | ServiceRole:
     """Parse one entry of `roles`, which is the name of a kind of store or a table."""
     key = f"roles.{name}"
+    # A key below [roles] belongs to that table. So a key of the whole file that stands there looks like a role.
     if name in KEYS and not _is_table(definition) and definition not in STORES:
         raise PlanError(f"{key}: {_misplaced(name)}")
     if not _NAME.fullmatch(name) or name.lower() in _RESERVED_NAMES:
@@ -372,6 +380,7 @@ def _role(name: str, definition: object, folder: Path) -> StoreRole | ServiceRol
 
 
 def _service(key: str, table: dict[str, Any]) -> ServiceRole:
+    """Check the table of a role that runs a program, and build the role. key: its TOML key, such as `roles.api`"""
     _check(f"{key}.", table, SERVICE_KEYS)
     if "run" not in table:
         raise PlanError(
@@ -379,19 +388,19 @@ def _service(key: str, table: dict[str, Any]) -> ServiceRole:
         )
     env = {}
     for setting, value in table.get("env", {}).items():
-        if (
-            not re.fullmatch(r"[^=\0]+", setting)
-            or not isinstance(value, str | int | float)
-            or "\0" in str(value)
-        ):
+        is_valid_name = re.fullmatch(r"[^=\0]+", setting)
+        is_valid_value = isinstance(value, str | int | float) and "\0" not in str(value)
+        if not (is_valid_name and is_valid_value):
             raise PlanError(
                 f"{key}.env.{setting}: expected a variable name with a quoted string as its value"
             )
+        # A boolean is spelled as in TOML, not as in Python.
         env[setting] = str(value).lower() if isinstance(value, bool) else str(value)
     return ServiceRole(**table | {"env": env})
 
 
 def _store(key: str, table: dict[str, Any], folder: Path) -> StoreRole:
+    """Check the table of a role that is a store, and build the role. folder: where the path of its dump starts"""
     _check(f"{key}.", table, STORE_KEYS)
     if "store" not in table:
         raise PlanError(f"{key}.store: missing; expected {STORE_KEYS['store'][1]}")

@@ -89,13 +89,15 @@ class Front:
         self, app: App, role: str, client: socket.socket, reader: BufferedReader, server: socket.socket
     ) -> None:
         """Read one request from a client, send it to the application, and send the response back."""
-        # A service's own call is a part of the request that it serves, so it must not wait for that request's end.
+        # A service's own call is a part of the request that it serves, so it is not recorded: the recorder would make
+        # it wait for that request's end. After the recording, a caller that has already gone is taken for a service.
         is_from_service = _is_of_service(app, client, if_closed=not self.recorder)
         request = _read_head(role, reader)
         recorder = None if is_from_service else self.recorder
         if not (is_from_service or recorder):
             raise _Refusal(503, "the recording is over")
         address = app.address(role, direct=is_from_service)
+        # {request name: why it was not recorded}. Without a recorder, the notes go into a dict that nobody reads.
         unrecorded_requests = recorder.recording.passed if recorder else {}
         if recorder:
             recorder.recording.seen += 1
@@ -109,6 +111,7 @@ class Front:
             return
 
         def fetch() -> Fetched:
+            """Send the request to the application, and return its response and body. A stream has the body None."""
             try:
                 server.connect((address.host, address.port))
                 response = request.send(server)
@@ -126,6 +129,7 @@ class Front:
             request = replace(request, headers=headers, body=_read_body(request, reader))
             response, body = recorder.record(request, fetch) if recorder else fetch()
         except _Refusal as refusal:
+            # `self.recorder` is None again if the end of the recording has cut this request off. That is not reported.
             if self.recorder:
                 unrecorded_requests.setdefault(request.name(), refusal.reason)
             raise
@@ -173,6 +177,7 @@ def _read_head(role: str, reader: BufferedReader) -> Request:
 
 
 def _read_body(request: Request, reader: BufferedReader) -> bytes:
+    """Read a request's body, which is chunked or has a Content-Length. Raises _Refusal."""
     body = bytearray()
 
     def read_part(length: str, base: int) -> int:
@@ -191,6 +196,8 @@ def _read_body(request: Request, reader: BufferedReader) -> bytes:
         return size
 
     if "chunked" in request.header("transfer-encoding").lower():
+        # Each chunk begins with a line that has its size in hexadecimal, and perhaps extensions after a ";".
+        # A chunk of size 0 ends the body.
         while read_part(_line(reader).partition(";")[0].strip(), 16):
             _line(reader)  # the line break after the chunk
         while _line(reader):  # the trailers
@@ -230,6 +237,7 @@ def _send_response(app: App, request: Request, fetched: Fetched, client: socket.
     ]
     head = with_recorder_url("\r\n".join(lines).encode("latin-1"))
     client.sendall(head + (body or b""))
+    # A stream has no body yet. It is passed on as it arrives.
     if body is None:
         _pump(response.read1, client)
 

@@ -29,7 +29,11 @@ def routes_of(requests: Sequence[Recorded]) -> dict[Recorded, str]:
 
 
 def names_of(routes: dict[Recorded, str]) -> dict[Recorded, str]:
-    """Add to each route the words in which its requests differ, as in "POST /index.php?action=pay"."""
+    """Add to each route the words in which its requests differ, as in "POST /index.php?action=pay".
+
+    routes: {request: its route, such as "POST /index.php"}. The result is {request: its name}
+    """
+    # {route: {a request of this route: {the location of a word: the word}}}
     groups: dict[str, dict[Recorded, dict[int | str, str]]] = defaultdict(dict)
     for request, name in routes.items():
         groups[name][request] = dict(_words(request, name))
@@ -37,6 +41,7 @@ def names_of(routes: dict[Recorded, str]) -> dict[Recorded, str]:
     names = {}
     for name, group in groups.items():
         common_words = set.intersection(*(set(words.items()) for words in group.values()))
+        # A third part of the route, if any, is the operation that the request's headers or body name.
         method, path, *operation = name.split(" ")
         for request, words in group.items():
             # A word's location is an index into the path, or the name of a parameter.
@@ -56,7 +61,8 @@ def _words(recorded: Recorded, name: str) -> Iterator[tuple[int | str, str]]:
     request = recorded.request
     masked_segments = _path_segments(name)
     for index, segment in enumerate(_path_segments(request.name())):
-        # What follows an id is seldom another id, even if some row holds that word.
+        # The route masks each segment that some row holds. But what follows an id is seldom another id, so that
+        # segment is given back.
         if masked_segments[index - 1] == "*":
             yield index, segment
 
@@ -71,6 +77,8 @@ def _words(recorded: Recorded, name: str) -> Iterator[tuple[int | str, str]]:
             key in query and recorded.changes and (not value or value not in stored_values)
         )
         if _OPERATION.fullmatch(key) or is_unstored_parameter:
+            # `route` masks the ids in a path, so the parameter is briefly written as one. The result is "key=value", or
+            # only "key" for an empty value. A word that holds an id or a secret must not become part of a name.
             word = route(f"{key}/{value}").replace("/", "=", 1).removesuffix("=")
             has_id = "*" in word.split("=")
             if not has_id and hide(word) == word:

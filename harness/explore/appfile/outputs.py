@@ -21,19 +21,22 @@ _PACKAGE_FOLDERS = {"node_modules", "site-packages", "vendor"}
 def keep_outputs(view: View, files: Mapping[Path, bool], tops: Collection[Path]) -> list[Path]:
     """Copy those files that are new, and return the others. No file of the user's is ever replaced.
 
+    view:  the private copy of the file system in which the command ran
     files: {a file that the command has written: whether it is new}
-    tops: the folders that get them
+    tops:  the user's folders that may get files. Files outside them are ignored
     """
     files = {
         path: is_new
         for path, is_new in files.items()
         if is_within(path, tops) and {".git", "__pycache__"}.isdisjoint(path.parts)
     }
-    # Half an update breaks what worked: the new version of a package, say, beside the old one that was deleted.
+    # Half an update breaks what worked: the new version of a package, say, beside the old one that was deleted. So
+    # nothing is copied into a folder where the command has deleted a file, nor into one of installed packages.
     updated_folders = {file.parent for file in files if not os.path.lexists(below(view.root, file))}
     for folder in {parent for file in files for parent in file.parents}:
         if folder.name in _PACKAGE_FOLDERS or os.path.lexists(below(view.root, folder / "pyvenv.cfg")):
             updated_folders.add(folder)
+    # The top folders themselves stay open, or else one deleted file would keep out all outputs.
     updated_folders -= {parent for top in tops for parent in (top, *top.parents)}
 
     dropped_files = []

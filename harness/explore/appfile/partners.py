@@ -74,7 +74,10 @@ Pair = tuple[Example, Example]
 
 
 def rank(pair: Pair) -> tuple[int, ...]:
-    """Return a key that is higher if two requests, in their recorded order, are likelier to have a race."""
+    """Return a key that is higher if two requests, in their recorded order, are likelier to have a race.
+
+    The parts of the key are signs of a race, the strongest first.
+    """
     first, second = pair
     second_deletes_parent = first.mentions(second.rows["delete"])
     # An edit cannot run before its row is made, but a parent can be deleted before it has a child.
@@ -82,9 +85,11 @@ def rank(pair: Pair) -> tuple[int, ...]:
     second_needs_first = (
         not second_deletes_parent and second_edits_new_row and second.mentions(first.rows["insert"])
     )
-    # Such a request is refused as soon as another one has changed its row.
+    # A request with If-Match is refused as soon as another one has changed its row, so it seldom has a race.
     second_is_conditional = second.recorded.request.header("if-match")
     rows_updated_by_both = first.rows["update"] & second.rows["update"]
+    # One request uses the other if it reads or writes a table that the other changes. A second request that changed
+    # nothing may have been refused because of the first, so that counts too.
     second_uses_first = bool(first.tables & second.uses)
     first_uses_second = bool(second.tables & first.uses or not second.recorded.changes)
     return (
@@ -140,7 +145,10 @@ class Partners:
         raise LeftOut("the two do no more work from a later state", Effect.NONE)
 
     def at_limit(self, race: Case, bench: Bench) -> Case:
-        """Repeat one request, and start before the run after which either is refused."""
+        """Start the race just before a limit, such as the last free seat.
+
+        One request is repeated until it or the other one is refused. The race starts before the last run that worked.
+        """
         case = self.earliest(race, bench)
         for repeated_action, other_action in (case.actions, case.actions[::-1]):
             start = case.start
@@ -148,6 +156,7 @@ class Partners:
             for _ in range(MOST_RUNS):
                 next_run = probe(bench, repeated_action, run.end)
                 if not (next_run.works and probe(bench, other_action, run.end).works):
+                    # A limit at the very first run would only repeat the race from the earliest state.
                     if start is not case.start:
                         return replace(case, start=start)
                     break
@@ -156,12 +165,15 @@ class Partners:
         raise LeftOut(f"{MOST_RUNS} runs reach no limit", Effect.NONE)
 
     def _working(self, race: Case, bench: Bench) -> Iterator[tuple[int, Case]]:
-        """Yield the race from states in which both requests work, with the number of changes that they lack."""
-        sequential_case = (
-            None  # the fallback: a start from which the second request works only after the first
-        )
+        """Yield (how many recorded changes the requests lack, the race) for each state in which both requests work.
+
+        Only the states of the first pair of examples that has any are yielded.
+        """
+        # The fallback: a start from which the second request works only after the first.
+        sequential_case = None
         has_yielded = False
         for first, second in self.pairs[:MAX_PAIRS]:
+            # The actions keep the order that they have in the race's name.
             actions = first.action, second.action
             if first.action.name != race.actions[0].name:
                 actions = second.action, first.action
@@ -169,7 +181,8 @@ class Partners:
             for start, unproven_examples in _starts(first, second, self.examples):
                 runs = [(example, probe(bench, example.action, start)) for example in unproven_examples]
                 case = replace(race, actions=actions, start=start)
-                # A request whose recording has no shape works if it changes something and gets its recorded status.
+                # A shape is the set of the kinds of change that a request makes. A request whose recording has none
+                # works if it changes something and gets its recorded status.
                 all_work = all(
                     run.works
                     or (run.changes and not example.shape and run.reply.status == example.recorded.status)
@@ -177,9 +190,11 @@ class Partners:
                 )
                 if all_work:
                     has_yielded = True
-                    yield sum(len(example.shape - run.shape) for example, run in runs), case
+                    missing_count = sum(len(example.shape - run.shape) for example, run in runs)
+                    yield missing_count, case
                 elif start is first.recorded.before and second.shape and not sequential_case:
-                    # A request that works only after the other one may still see half of its work.
+                    # A request that works only after the other one may still see half of that one's work. So this start
+                    # is kept as the fallback.
                     after_first = probe(bench, first.action, start).end
                     second_run = probe(bench, second.action, after_first)
                     if second_run.works and second_run.shape & second.shape:
@@ -198,7 +213,10 @@ class Partners:
 def _starts(
     first: Example, second: Example, examples: Sequence[Example]
 ) -> Iterator[tuple[Snapshot, list[Example]]]:
-    """Yield states from which a pair may race, each with the requests that were not recorded in it."""
+    """Yield (a state from which the pair may race, the requests that must still be shown to work in it).
+
+    A request is known to work in the state in which it was recorded, if it wrote there.
+    """
     if first.recorded.changes:
         yield first.recorded.before, [second]
 

@@ -120,12 +120,18 @@ class Recorder:
         timeout_s: float,
         on_write: Callable[[Recorded], object],
     ) -> None:
+        """Begin a recording.
+
+        quiet_s:  how long the stores must stay the same before a request counts as done
+        on_write: is called with each recorded request that has changed the stores
+        """
         self._stores = stores
         self._quiet_s = quiet_s
         self._timeout_s = timeout_s
         self._on_write = on_write
         self.recording = Recording()
         self._last_snapshot = stores.snapshot()
+        # The traffic is never shown, so it needs no hiding of secrets: `str` leaves each text as it is.
         self._traffic = Traffic(app, str, {})
         self._lock = Lock()
         self._is_over = False
@@ -159,6 +165,7 @@ class Recorder:
         with self._lock:
             if self._is_over:
                 raise ConnectionAbortedError
+            # What has changed since the last request ended belongs to no request.
             if late_changes := self._stores.read(since=self._last_snapshot):
                 self.recording.unclaimed |= {fact.table for fact in work(late_changes)}
                 self._last_snapshot = self._stores.snapshot()
@@ -166,17 +173,18 @@ class Recorder:
             self._traffic.begin()
             fetching = _in_thread(fetch)
             is_slow = not wait([fetching], self._max_wait_s(request)).done
-            if is_slow and work(
-                self._stores.read(since=self._last_snapshot)
-            ):  # a request that has written is no long poll
+            # A request that has written is no long poll, so it gets more time to end.
+            if is_slow and work(self._stores.read(since=self._last_snapshot)):
                 wait([fetching], self._timeout_s)
             if fetching.done():
                 self._add_to_recording(request, *fetching.result())
                 return fetching.result()
             self._overtaken.append(request)
 
+        # The lock is free now, so other requests overtake this one.
         fetched = fetching.result()
         # A request that ends during another one was probably woken by it, and their changes cannot be told apart.
+        # It then stays unrecorded. One that ends while no other runs is recorded after all.
         if not self._lock.acquire(blocking=False):
             self._long_poll_paths.add(request.path)
             return fetched
@@ -212,21 +220,25 @@ class Recorder:
         return settled(self._stores, before, _POLL_S)
 
     def _add_to_recording(self, request: Request, response: HTTPResponse, body: bytes | None) -> None:
+        """Add a finished request to the recording, with its changes and statements. body: None for a stream"""
         if body is None:
             self.recording.passed[request.name()] = STREAM
             return
         before = self._last_snapshot
         changes = self._stores.read(since=self._last_snapshot)
+        # A read that has done no work has started no background job, so there is nothing to wait for.
         if request.method not in READS or work(changes):
             changes = self._after_jobs(before)
         if changes:
             self._last_snapshot = self._stores.snapshot()
+            # A table whose rows are named by the value of a new cookie holds sessions, and not the application's work.
             set_cookies = response.headers.get_all("Set-Cookie", [])
             cookie_values = [header.partition(";")[0].partition("=")[2] for header in set_cookies]
             if cookie_values:
                 self.recording.sessions |= self._stores.tables_named_by(cookie_values)
 
         self._traffic.read()
+        # The statements are the requests that the application has sent, without handshakes and other routine.
         statements = frozenset(
             message.statement or message.label
             for message in self._traffic.messages

@@ -56,8 +56,11 @@ class Request:
 
         values: values from database rows. A path segment that equals one of them also counts as an id
         """
+        # The first segment names the resource, so it stays even if some row holds the same word.
         first, *rest = route(self.target).lstrip("/").split("/")
         path = "/".join(["", first, *("*" if segment and segment in values else segment for segment in rest)])
+
+        # One path may serve many operations, as with GraphQL. The headers or a JSON body then name the operation.
         headers = {
             name.lower().encode(errors="replace"): value.encode(errors="surrogateescape")
             for name, value in self.headers
@@ -65,7 +68,7 @@ class Request:
         operation = operations.in_head(self.target, headers)
         if not operation and b"json" in headers.get(b"content-type", b""):
             operation = operations.in_body(self.body)
-        # A + joins the names of a pair.
+        # A "+" joins the names of the two requests of a race, so a single name must not contain one.
         return f"{self.method} {path} {operation}".strip().replace("+", ",")
 
     def head(self, *extra_headers: tuple[str, str]) -> bytes:
@@ -104,7 +107,11 @@ def status_of(response: http.client.HTTPResponse) -> str:
 
 
 def replay(request: Request, recorded_status: str, timeout_s: float, app: App) -> Reply:
-    """Send a request again. It is a success if it gets the recorded redirect, or any 2xx in place of another."""
+    """Send a recorded request again, and return its reply.
+
+    The reply is a success if it has the recorded status, or if both statuses are 2xx. If the request was refused in
+    the recording, any status below 400 is a success. A status is a text, such as "302 to /login".
+    """
     address = app.address(request.role)
     try:
         with (

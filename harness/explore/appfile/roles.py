@@ -42,8 +42,9 @@ def system(file: AppFile, url: str = "", confinement: Confinement | None = None)
     }
     for role in roles.values():
         if confinement and isinstance(role, Postgres | MySQL):
+            # Replace the method `start` of this one object, so that the server runs within the sandbox.
             vars(role)["start"] = partial(_start_confined, role.start, confinement)
-    # The roles know the recorder's address, so the calls that it gets would be taken for theirs.
+    # A call to the recorder would look like a call that goes past the proxies, so its port is declared as harmless.
     harmless = [f"tcp:{url.rpartition(':')[2]}"] if url else []
     return SimpleNamespace(
         roles=roles, start_s=file.start_s, harmless=harmless, private_view=confinement and confinement.files
@@ -96,6 +97,7 @@ def variables(file: AppFile, addresses: Mapping[str, Address], url: str = "") ->
             store_env["AWS_ACCESS_KEY_ID"] = role.user or "minioadmin"
             store_env["AWS_SECRET_ACCESS_KEY"] = role.password or "minioadmin"
         env |= store_env
+    # Inherited variables that hold a store's URL are redirected to the roles. Our own variables win over them.
     return {name: expand(text, env) for name, text in inherited_urls(file).items()} | env
 
 
@@ -112,8 +114,10 @@ class _Service(Program):
     def __init__(
         self, file: AppFile, confinement: Confinement | None, name: str, role: ServiceRole, url: str
     ) -> None:
+        # The user's command is the shell's next argument, which the shell knows as $0.
         shell = ("sh", "-ec", f'cd "$HERE"; {UNSET}; eval "$0"')
-        # With `exec`, signals reach the program. But it takes neither a list of commands nor variables in front.
+        # With `exec`, signals reach the program itself. But `exec` works only for a single command without variable
+        # assignments in front, so any other command is left as it is.
         is_simple = not re.search(r"[;&|\n(]|^\s*\w+=|^\s*exec\b", role.run.strip())
         super().__init__(
             [*shell, f"exec {role.run.strip()}" if is_simple else role.run],
@@ -131,6 +135,7 @@ class _Service(Program):
             _expect_free(f"{file.path}: roles.{name}.port", role.port)
 
     def start(self, node: Node, nodes: Sequence[Node]) -> Start:
+        """Return how to start the service: with the roles' addresses in its variables, and confined if possible."""
         addresses = _addresses(nodes)
         env = variables(self._file, addresses, self._url)
         for address in node.listen.values():
@@ -145,6 +150,7 @@ class _Service(Program):
         inherited = inherited_environment()
         setup = []
         if start.setup:
+            # Only `setup` may download. It gets the user's web proxies from a script in this variable.
             command = ["sh", "-c", 'eval "$CROSSWIND_PROXIES"; exec "$@"', "setup", *start.setup]
             setup = sandbox.command(command, policy_of(SETUP + node.role, addresses))
             env["CROSSWIND_PROXIES"] = _exports_of_proxies(env, addresses)
@@ -169,12 +175,13 @@ class _Service(Program):
         from crosswind.clusters.proxies.socket_watch import bypasses, owners, sockets  # only for Linux
 
         listeners = sockets.tcp(sockets.LISTENING, local_port=node.port)
+        # `local` is (host, port).
         if any(listener.local[0] == node.host for listener in listeners):
             return True
-        # A listener on all addresses may be the same service of another cluster.
-        node_by_pid = dict.fromkeys(
-            process_tree.family([node.pid] if node.pid and listeners else []), node.name
-        )
+        # A listener on all addresses may be the same service of another cluster. So from here on, only the sockets of
+        # this node's processes count.
+        root_pids = [node.pid] if node.pid and listeners else []
+        node_by_pid = dict.fromkeys(process_tree.family(root_pids), node.name)
         own_inodes = owners.Owners(lambda: node_by_pid).find([listener.inode for listener in listeners])
         hosts = {listener.local[0] for listener in listeners if listener.inode in own_inodes}
         if hosts and hosts.isdisjoint(bypasses.WILDCARDS):

@@ -49,12 +49,14 @@ def explore_file(
     names:    the names of the cases to explore, such as "pay" or "pay+refund"; by default all
     recorded: the command whose requests are recorded and explored. If it is empty, the user sends requests by hand.
               If it is None, the file's own commands are explored
+    repeat:   returns the shell command that explores one case again
     options:  keyword arguments for `explore_cases`
     """
     learn_settings(file.scripts())
     options = {"allow_gaps": file.allow_gaps, **options}
     links = parse_links("allow_gaps", links_of(options["allow_gaps"]))
-    # A server with one of these characters is an address or a socket, and not a role.
+    # A link is (caller, server). A server with one of these characters is an address or a socket, and not a role.
+    # The confinement must let such calls through.
     external_links = [(caller, server) for caller, server in links if not set(server).isdisjoint(":/@")]
     with contextlib.ExitStack() as stack:
         if file.compose:
@@ -145,6 +147,12 @@ class _RecordingSession:
         listeners: Mapping[str, socket.socket],
         names: Sequence[str],
     ) -> None:
+        """Prepare a session. Raises PlanError if the command's program does not exist.
+
+        command:   the command to record; empty if the user sends the requests by hand
+        listeners: {role: the recorder's socket for it}. $URL leads to the first
+        names:     the names of the cases to explore; empty for all
+        """
         self._file = file
         self._commands = commands
         self._listeners = listeners
@@ -156,7 +164,7 @@ class _RecordingSession:
         self._command = command
         self.front = Front()
 
-        # A service's `setup` may still create the program, and a variable is expanded only later.
+        # The program cannot be looked up yet if a service's `setup` may still create it, or if its name has a variable.
         has_setup = any(service.setup for service in file.services.values())
         can_be_checked = command and not (self._is_script or has_setup or "$" in command[0])
         if can_be_checked and not shutil.which(command[0]):
@@ -177,10 +185,12 @@ class _RecordingSession:
     def cases(self, app: App, stores: Stores, account: Account) -> list[Case]:
         """Record requests, and return their cases."""
         rules = self._file.rules
+        # A node without an address is a background worker.
         has_workers = any(not app.node(name).address for name in app.names)
         quiet_s = rules.quiet_s or (WORKER_QUIET_S if has_workers else QUIET_S)
 
         def print_write(write: Recorded) -> None:
+            # Only a user who records by hand needs to see each write at once.
             if not self._command:
                 tables = sorted({change.table for change in write.changes})
                 print(f"  recorded {write.request.name()}: {', '.join(tables)}", flush=True)
@@ -201,7 +211,8 @@ class _RecordingSession:
             account.leave_out(RECORDINGS, "the recording", problem)
         cases = Chooser(recording, rules, account).cases(self._names)
         for entry in account:
-            if entry.unit == REQUESTS and not entry.is_gap:  # the summary has the gaps
+            # Print the requests that were left out for harmless reasons. The final summary lists the real gaps.
+            if entry.unit == REQUESTS and not entry.is_gap:
                 times = f" ({entry.size} times)" if entry.size > 1 else ""
                 print(f"  {entry.case}{times}: {entry.reason}")
         return cases
@@ -258,6 +269,7 @@ def _problem_of(recording: Recording, exit_code: int | None) -> str | None:
     else:
         return None
     statuses = {request.status for request in recording.unchanged}
+    # Frameworks answer with these statuses if the host, the origin or a CSRF token is wrong.
     if statuses & {"400", "403", "419", "421", "422"}:
         problem += ". If the application checks the host or the origin, give it $URL as its own address"
     return problem

@@ -46,7 +46,8 @@ def run(
     output: the files for stdout and stderr. By default, the command uses this process's terminal
     """
     stdout, stderr = output or (None, None)
-    read_end, write_end = os.pipe()  # see `_GUARDED`
+    # `_GUARDED` kills the command's process group when this pipe closes, which it does even if Crosswind is killed.
+    read_end, write_end = os.pipe()
     try:
         process = subprocess.Popen(
             ["bash", "-c", _GUARDED, str(read_end), *command],
@@ -63,7 +64,8 @@ def run(
         except subprocess.TimeoutExpired:
             return None
         finally:
-            if process.returncode is None:  # some of its children may have left the group
+            # Kill the descendants first, since some may have left the process group, and then the group.
+            if process.returncode is None:
                 process_tree.send(process_tree.family([process.pid]), signal.SIGKILL)
             with contextlib.suppress(ProcessLookupError, PermissionError):
                 os.killpg(process.pid, signal.SIGKILL)
@@ -102,6 +104,7 @@ class Shell:
         real_folder = self._here
         mirror = self.directory(app)
         mirror.mkdir(parents=True, exist_ok=True)
+        # Mirror the folder of the app.toml, and as many of its parents as the commands reach with "../".
         for _ in range(self._levels_up + 1):
             if self._confinement:
                 view = self._confinement.sandbox(app.directory).view
@@ -113,6 +116,7 @@ class Shell:
 
         if self._file.prepare:
             code, _, errors = self._run(app, PREPARE, self._file.prepare, self._file.start_s)
+            # The code is None after a timeout.
             if code != 0:
                 outcome = (
                     f"exited with {code}" if code else f"did not end within start_s={self._file.start_s:g}"
@@ -136,11 +140,13 @@ class Shell:
         policy = self._confinement.policy(
             RECORDED, _addresses(app) | {role: Address(address) for role, address in fronts.items()}
         )
-        # A shell also runs a script that has no #! line.
+        # The command goes through a shell, since a shell can also run a script that has no #! line.
         command = ["bash", "-c", 'exec "$@"', "bash", *command]
         directory = sandbox.view.path(Path.cwd())
-        sandbox.view.changes()  # this discards the changes of `setup` and `prepare`
-        code = sandbox.run(command, policy, _environment(env), directory, (0, 1, 2))
+        # `changes` returns what has changed since its last call. This discards the changes of `setup` and `prepare`.
+        sandbox.view.changes()
+        terminal_fds = (0, 1, 2)
+        code = sandbox.run(command, policy, _environment(env), directory, terminal_fds)
         self._confinement.end_recording()
         return code
 
@@ -167,17 +173,17 @@ class Shell:
                         f"{name} exits with {code}: {_last_lines(errors) or 'it printed no error'}",
                         flush=True,
                     )
-            if code is None:
+            if code is None:  # the command has timed out
                 return Reply(Answer.NONE)
-            is_page = output.startswith("<")
+            is_html = output.startswith("<")
             if code:
-                return Reply(Answer.ERROR, f"exit {code}", output, is_page)
-            return Reply(Answer.SUCCESS, "", output, is_page)
+                return Reply(Answer.ERROR, f"exit {code}", output, is_html)
+            return Reply(Answer.SUCCESS, "", output, is_html)
 
         return Action(name, perform)
 
     def _run(self, app: App, program: str, script: str, timeout_s: float) -> tuple[int | None, str, str]:
-        """Run a script, and return its exit code, stdout and stderr.
+        """Run a script, and return its exit code (None after a timeout), stdout and stderr.
 
         The output goes to temporary files, since a pipe would stay open as long as any child process lives.
         """

@@ -38,14 +38,15 @@ def _values(response: HTTPResponse, text: str) -> Iterator[tuple[str, str]]:
         else:
             yield name, value.removeprefix("Bearer ")
     if fields := list(leaves(text)):
-        # From another state, a list has other rows in the same places.
+        # The body is JSON. Fields within lists, such as "items.0.id", are skipped: from another state, a list has other
+        # rows in the same places.
         yield from ((path, leaf or "") for path, leaf in fields if not re.search(r"\b\d+\.", path))
         return
+
+    # Any other body may be a token as a whole, or have tokens in its <input> and <meta> tags, scripts and links.
     yield "body", text.strip().strip('"')
     for tag in _TAG.findall(text):
         attributes = dict(_ATTRIBUTE.findall(tag))
-        yield (
-            attributes.get("name", ""),
-            html.unescape(attributes.get("value") or attributes.get("content", "")),
-        )
+        content = attributes.get("value") or attributes.get("content", "")
+        yield attributes.get("name", ""), html.unescape(content)
     yield from _ASSIGNMENT.findall(text)

@@ -33,6 +33,7 @@ def inherited_urls(file: AppFile) -> dict[str, str]:
     for name in _ENV_FILES:
         with contextlib.suppress(OSError):
             text = (file.here / name).read_text("utf-8-sig", "replace")
+            # Each match is (name, value), from a line such as `export NAME="value`. A closing quote may remain.
             settings |= re.findall(r"(?m)^[ \t]*(?:export +)?(\w+) *= *[\"']?(\S*)", text)
 
     replacements = {}
@@ -53,7 +54,10 @@ def inherited_urls(file: AppFile) -> dict[str, str]:
 
 
 def store_url(file: AppFile, name: str, scheme: str = "") -> str:
-    """Return the URL of the data store `name`. The URL contains a $VARIABLE in place of the host and port."""
+    """Return the URL of the data store `name`. The URL contains a $VARIABLE in place of the host and port.
+
+    scheme: the scheme of the user's own URL, such as "postgresql+asyncpg", which may choose a driver
+    """
     role = file.stores[name]
     address = f"${variable(name)}"
     if role.store == "rabbitmq":
@@ -67,6 +71,7 @@ def store_url(file: AppFile, name: str, scheme: str = "") -> str:
         "s3": ("http", "", ""),
         "stub": ("http", "", ""),
     }[role.store]
+    # Our servers have neither TLS nor DNS records, so "mongodb+srv", "smtps" and "rediss" become the plain schemes.
     if not scheme or role.store in ("mongodb", "smtp"):
         scheme = default_scheme
     scheme = scheme.replace("rediss", "redis")

@@ -60,7 +60,8 @@ def command_on(disk: ScratchDisk, program: Program, timeout_s: float) -> Iterato
             path.unlink()
     for name in os.listxattr(disk.path):
         os.removexattr(disk.path, name)
-    control.ask(disk.path, "lacked")  # forget those of earlier runs
+    # The disk forgets its list of unsupported calls when it is asked for it. This discards those of earlier runs.
+    control.ask(disk.path, "lacked")
     try:
         command = Command(program, disk, timeout_s)
     except PlaceholderError as error:
@@ -98,6 +99,7 @@ class Command:
         self._ran_again = False
         if self._start.setup:
             self._run(self._start.setup, "")
+        # What `setup` has printed is no output of the scenario, and what it has written must survive every crash.
         self._output = ""
         disk.sync()
 
@@ -146,12 +148,15 @@ class Command:
         disk = self._disk
         launcher = self._launcher
         arguments = list(map(str, command))
+        # A crash at the end of the scenario has no crash point, so there is nothing to arm for it.
         crash = self._crash if self._recording and self._crash and self._crash.points else None
         env = dict(inherited_environment()) | {name: str(value) for name, value in self._start.env.items()}
         if self._recording:
+            # `record` returns the calls since its last use, and starts a new list. This discards the test's own calls.
             disk.record()
         if crash:
-            # The earlier runs of the program in this scenario may have made the call already.
+            # The earlier runs of the program in this scenario may have made the call already, and those count.
+            # `crash.call` begins with the word "before", which the recorded calls lack.
             call = crash.call.partition(" ")[2]
             disk.arm(crash.points, nth=crash.nth - self._calls.count(call))
 
@@ -160,6 +165,7 @@ class Command:
             if crash and self._reaches_crash_point():
                 self._calls += disk.record()
                 self._strike(crash)
+            # If the crash point did not come, the program has ended or used up its time, so it gets no second timeout.
             has_waited_in_vain = crash and not crash.hit
             if launcher.wait(0 if has_waited_in_vain else self._timeout_s) is None:
                 raise subprocess.TimeoutExpired(arguments, self._timeout_s)

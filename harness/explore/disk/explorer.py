@@ -80,6 +80,7 @@ def subjects(system: Any, seed: int, network: str | None, timeout_s: float) -> I
         make_cluster = maker(system_object, seed, NODES, "local", network=network, disks=True, store=False)
 
         def passing_syncs(directory: Path) -> Any:
+            """Make a cluster whose disks also learn of sync() and syncfs()."""
             cluster = make_cluster(directory)
             assert isinstance(cluster, HasDisks)
             cluster.disks.pass_syncs = True
@@ -113,6 +114,7 @@ class DiskExplorer:
         progress = self.progress
         try:
             progress.doing("running the scenario without faults")
+            # Plan from two runs, since the disk calls may differ from run to run.
             runs = [self._run(None, None) for _ in range(2)]
             result.baseline = runs[-1]
             if len(runs[-1].messages) >= MOST_RECORDED:
@@ -156,13 +158,18 @@ class DiskExplorer:
     def _trial(self, point: Point) -> Trial:
         """Try one fault at one disk call. For a power failure, try each possible disk state until one fails."""
         self._trial_started_s: float = time.monotonic()
-        crash = Crash(point.fault, point.source, self._calls.get(point.label, point.label), point.nth)
+        # A point's label has its secrets hidden, but the disk needs the real call.
+        real_call = self._calls.get(point.label, point.label)
+        crash = Crash(point.fault, point.source, real_call, point.nth)
         states = CrashStates(point, self.crash_states or self._default_states, self.result.seed)
+        # The first attempt at a power failure fills `states.left`, and each attempt removes the states that it has
+        # checked. For other faults, the list stays empty.
         trial, crash = self._attempt(point, crash, states)
         while states.left and not trial.error:
             self.progress.doing(str(point))
             next_trial, crash = self._attempt(point, replace(crash, state=states.left[0]), states)
             if next_trial.outcome is Outcome.NOT_HIT:
+                # The fault did not come this time. Skip this state, or else the loop would never end.
                 states.advance(crash)
             else:
                 trial = next_trial
@@ -206,7 +213,8 @@ class DiskExplorer:
 
         confirmation = confirm(failed, partial(watched, repeat), "on a fresh disk", self.result)
         if confirmation.trial.outcome is Outcome.FAIL:
-            # The result is not needed, because the last trial that fails in a bisection is the shortest.
+            # `overtakers` are the later writes. The last one is left out, since the state with it is known to fail.
+            # The bisection's result is not needed: `fails_up_to` keeps the last failing trial, which is the shortest.
             bisect.bisect_left(crash.overtakers[:-1], True, key=fails_up_to)
         return failed
 
@@ -229,8 +237,10 @@ class DiskExplorer:
                 finally:
                     trial.logs = trial.logs or self._logs(app)
         except FAILURES as error:
+            # A failure to start the system (`app` is None) and a mistake of the user are no outcome of this trial.
             if app is None or isinstance(error, PlanError):
                 raise
+            # After an I/O error, a server may refuse to start again. That is a safe reaction, and no failure.
             may_refuse = isinstance(error, Refused) and crash is not None and crash.fault == "io-error"
             describe(trial, Outcome.REFUSED if may_refuse else Outcome.FAIL, error, self.hide)
 
@@ -255,6 +265,7 @@ class DiskExplorer:
                     if not (crash and crash.hit):
                         raise
         finally:
+            # Only a run without a fault waits for late disk calls, since the plan is made from it.
             trial.messages = self._messages(app.calls(0 if crash else self.watch_s), crash)
             if states and crash and crash.lost_power:
                 states.begin(app.disks[crash.node], crash)
@@ -263,6 +274,8 @@ class DiskExplorer:
                 self.result.account.leave_out(BLIND_SPOTS, self.hide(str(path)).replace(key, "KEY"), _OUTSIDE)
 
         check = partial(self.scenario.check, app, key, finished)
+        # After a power failure, one run of a command can serve many crash states, if its unsynced writes are those from
+        # which the states were listed, and if the check can be repeated. Otherwise each state needs its own run.
         if not (states and crash and crash.lost_power):
             check()
         elif isinstance(app, Command) and states.fits(crash) and not self._checks_once and app.can_return():
@@ -319,10 +332,13 @@ class DiskExplorer:
             labels = {call: self.hide(f"before {call}") for call in set(node_calls)}
             self._calls |= {label: f"before {call}" for call, label in labels.items()}
             steps = [("call", labels[call]) for call in node_calls]
+            # A run that was to crash at one of its calls does not show its end. Any other run gets a last message for
+            # the end, which is also a point for a fault.
             is_cut_short = crash and crash.points
             if node_calls and not is_cut_short:
                 steps.append(("end", THE_END))
             for side, label in steps:
+                # A disk call has no time and no reply. Each one counts as an exchange of its own with the disk.
                 messages.append(Message(0.0, node, DISK, side, label, len(messages) + 1, DISK, False, None))
         if crash and crash.hit and messages:
             messages[-1] = replace(messages[-1], fault=crash.fault)

@@ -25,6 +25,7 @@ class Launcher:
 
     def __init__(self, disk: Path, scratch: Path) -> None:
         self.stdin, self.stdout, self.stderr = (scratch / name for name in parent.STREAMS)
+        # The exit code of the last command, or None while it runs. It starts as 0, since no command runs yet.
         self._code: int | None = 0
         self._process = subprocess.Popen(
             [*syncs.command(disk), sys.executable, "-m", parent.__name__, str(scratch), str(os.getpid())],

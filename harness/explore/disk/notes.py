@@ -75,7 +75,7 @@ def _members(holder: object) -> list[object] | None:
             return None
         return [value for name, value in vars(holder).items() if not name.startswith("__")]
     if isinstance(holder, _CONTAINERS) or not _is_library(type(holder).__module__):
-        # Python makes `__dict__` when it is first asked for, which would later look like a change.
+        # Python makes `__dict__` when it is first asked for, which would later look like a change. So ask for it now.
         getattr(holder, "__dict__", None)
         return gc.get_referents(holder)
     return None

@@ -23,7 +23,9 @@ def written_outside(disks: Collection[Disk], since_s: float) -> Iterator[Path]:
         log = Path(syncs.log_of(str(disk.path)))
         if not log.exists():
             continue
+        # The launcher keeps the program's stdin, stdout and stderr in files beside the disk.
         launcher_files = {disk.path.parent / stream for stream in parent.STREAMS}
+        # The log lists the files that were opened for writing. Each name ends with a zero byte.
         names = log.read_bytes().split(b"\0")[:-1]
         for name in sorted(set(names)):
             with contextlib.suppress(OSError):

@@ -58,13 +58,16 @@ class CrashStates:
             self._tried_count += 1
 
     def enter(self, account: Account, outcome: Outcome) -> None:
-        """Record every state in the coverage account. If one state failed, untried states cannot change the outcome."""
+        """Record in the coverage account how many crash states were tried, and why the others were not.
+
+        outcome: that of the trial. After a confirmed failure, the untried states cannot change it, and are no gap
+        """
         point = self._point
         size = self._listed_count + self._unlisted_count
         if not size:
             return
         if outcome in (Outcome.FAIL, Outcome.FLAKY):
-            tried = self._tried_count + 1
+            tried = self._tried_count + 1  # `advance` has not counted the state that failed
             effect = Effect.NONE if outcome is Outcome.FAIL else Effect.INCOMPLETE
             account.tried(STATES, point, tried)
             if size > tried:

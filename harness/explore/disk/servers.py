@@ -67,6 +67,7 @@ class Servers(App):
             await self._start_again(crash.node)
 
     async def _strike(self, crash: Crash) -> None:
+        """Inject the fault while the disk holds the call. Restart the node, unless the fault is an I/O error."""
         cluster = self._session.cluster
         node = crash.node
         self._until_fault = {node: self.disks[node].record()}
@@ -74,6 +75,8 @@ class Servers(App):
         if crash.fault == "io-error":
             await cluster.disks.release(node, fail=True)
             return
+        # The node runs on for a moment while its disk stands still, so it may acknowledge what it has not written.
+        # A crash at the end of the scenario has no crash point, and needs no such wait.
         await asyncio.sleep(RUNS_ON_S if crash.points else 0)
         if crash.fault == "kill":
             await cluster.kill([node], lose_unsynced=False)

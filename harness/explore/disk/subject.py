@@ -59,14 +59,17 @@ class Crash:
     def enter(self, disk: Disk) -> None:
         """Put a disk into the crash state that this object describes, after a power failure."""
         if self.torn is not None:
+            # `torn` is a seed, from which the state is drawn.
             seed = str(self.torn)
             raw_states, _, _ = control.ask(
                 disk.path, "crash_states", most=_DRAWN_FROM, seed=seed, displace=False
             )
             states = [State(*raw_state) for raw_state in raw_states]
-            # A seed draws the same state in every release.
+            # States with zeroed blocks are left out, and none is displaced above, so that a seed draws the same state
+            # in every release.
             self.state = Random(self.torn).choice([state for state in states if not state.zeros])
         if self.keeps_names:
+            # All changes to the journal, which holds the files' names, have reached the disk.
             self.state = self.state._replace(journal=sys.maxsize)
         control.ask(disk.path, "enter", state=self.state)
         self.words, self.overtakers, self.unsynced = control.ask(disk.path, "describe", state=self.state)

@@ -2,6 +2,9 @@
 
 The initial runs miss these exchanges. They appear later in trials, where they look like part of the recovery from a
 fault. So the scenario is run again without faults, and the exchanges that occur again are added to the plan.
+
+A call is (source, target, label) of a request, such as ("api", "db", "INSERT orders"). A name describes a single
+message more exactly, for example with the outcome of a reply. A run is the list of its messages.
 """
 
 from __future__ import annotations
@@ -57,6 +60,7 @@ class LaterExchanges:
         assumed: list[Repeat],
     ) -> None:
         self._assumed = assumed
+        # {call: how often it was made}, for each known run.
         counts = list(map(_call_counts, known))
         # How often a run has had each name.
         self._name_counts = _name_counts(known[0]) | _name_counts(known[-1])
@@ -70,7 +74,8 @@ class LaterExchanges:
         # A pool may open one more connection at any time, so a handshake is new only when it comes a second time.
         self._handshakes = {name_of(message) for message in first if message.routine} - set(self._name_counts)
 
-        # How often a run may have a call. A number that depends on timing says nothing.
+        # How often a run may have a call before that counts as new. There is no limit for a timer's call, nor for one
+        # whose number differs between the first and the last known run, since those numbers depend on timing.
         self._max_counts: dict[Call, float] = {}
         for run in known:
             for call in calls_in(run):
@@ -79,7 +84,8 @@ class LaterExchanges:
                     math.inf if depends_on_timing else max(count[call] for count in counts)
                 )
 
-        # {(a call, its count, whether in the run after the fault): how many runs it took until a trial had that}
+        # {(a call, its count, whether in the run after the fault): how many runs the cluster had made when a trial
+        # first had that}. `plan` makes up to that many runs without a fault, to see whether the call comes again.
         self._seen_after: dict[tuple[Call, int, bool], int] = {}
         # The new calls that came before a fault or after the recovery from it, each with its first trial.
         self._unexplained: dict[Call, Point] = {}
@@ -91,13 +97,16 @@ class LaterExchanges:
         self._longest_loops = dict[Call, list[Message]]()
 
     def note(self, point: Point, attempt: Attempt) -> None:
-        """Record the exchanges of a trial."""
+        """Note the exchanges of a trial that the plan lacks. `plan` later finds out whether they need a fault."""
+        # A call that is new before the fault, or after the recovery, cannot be explained by the fault.
         fault_index = next((index for index, message in enumerate(attempt.faulted) if message.fault), 0)
         before_fault = attempt.faulted[:fault_index]
         after_recovery = attempt.messages[len(attempt.faulted) :]
         new_calls = calls_in(before_fault + after_recovery) - set(self._max_counts)
+        # A call that is already unexplained keeps its earlier trial.
         self._unexplained = dict.fromkeys(new_calls - self._first_calls, point) | self._unexplained
 
+        # Look for anything unusual in the run with the fault, and in the run after it.
         for run, is_next_run in ((attempt.faulted, False), (attempt.next_run, True)):
             new_exchanges = self._new_exchanges(run)
             renamed_calls = {
@@ -105,18 +114,21 @@ class LaterExchanges:
                 for message in run
                 if message.exchange in new_exchanges
             }
-            for call in (
+            unusual_calls = (
                 new_calls
                 | renamed_calls
                 | self._more_frequent_calls(run)
                 | self._calls_with_new_statements(run)
-            ):
+            )
+            for call in unusual_calls:
                 self._seen_after.setdefault(
                     (call, _call_counts(run)[call], is_next_run), max(attempt.runs, LATER_RUNS)
                 )
 
+        # Keep the exchanges of each loop that was longer in the run after the fault than in any run before.
         lengths = _call_counts(attempt.next_run)
-        for call in sorted(self._loops & set(lengths - self._loop_lengths)):
+        longer_loops = self._loops & set(lengths - self._loop_lengths)
+        for call in sorted(longer_loops):
             exchanges = {message.exchange for message in attempt.next_run if call in calls_in([message])}
             self._longest_loops[call] = [
                 message for message in attempt.next_run if message.exchange in exchanges
@@ -140,6 +152,8 @@ class LaterExchanges:
         Raises FailsWithoutFault.
         """
         points = []
+        # On a fresh cluster, repeat the scenario without faults for as many runs as the trials needed to show something
+        # new. Go on beyond that, within the limit of `later_runs`, while some call is still unexplained.
         if self._seen_after:
             runner.cluster.end()
             runner.ensure_cluster()
@@ -154,7 +168,8 @@ class LaterExchanges:
         # The calls that no run without a fault had may belong to the recovery. Repeat their trials to find out.
         for point in dict.fromkeys(self._unexplained.values()):
             runner.trial(point, run_again=True)
-            for call in calls_in(runner.messages):  # the fault has caused it again, so it is a slow recovery
+            # If the fault causes the call again, it is part of a slow recovery, and so it is explained.
+            for call in calls_in(runner.messages):
                 self._unexplained.pop(call, None)
         for source, target, label in sorted(self._unexplained):
             result.account.leave_out(BLIND_SPOTS, f"{source} -> {target}: {label}", _LOST)
@@ -177,9 +192,9 @@ class LaterExchanges:
         exchanges = set()
         for message in run:
             name = name_of(message)
-            if name in more_frequent_names and (
-                name not in self._name_counts or message.exchange in steady_exchanges
-            ):
+            # A name counts if it is wholly new, or if it came more often and timing cannot explain that.
+            is_new_name = name not in self._name_counts
+            if name in more_frequent_names and (is_new_name or message.exchange in steady_exchanges):
                 exchanges.add(message.exchange)
         return exchanges
 
@@ -196,7 +211,11 @@ class LaterExchanges:
     def join(
         self, run: Sequence[Message], selection: Selection, immortal: Collection[str], account: Account
     ) -> list[Point]:
-        """Add the faults for a run's new exchanges to the coverage account, and return the fault points to try."""
+        """Add the faults for a run's new exchanges to the coverage account, and return the fault points to try.
+
+        immortal: the nodes that cannot be crashed
+        """
+        # A pool may open one more connection at any time, so each handshake is ignored the first time that it comes.
         first_seen_handshakes = self._handshakes & set(map(name_of, run))
         self._handshakes -= first_seen_handshakes
         run = [message for message in run if name_of(message) not in first_seen_handshakes]
@@ -215,6 +234,8 @@ class LaterExchanges:
         for call in sorted(self._calls_with_new_statements(run) - new_calls):
             account.leave_out(BLIND_SPOTS, "{} -> {}: {}".format(*call), _OTHER_TEXT)
         for call in sorted(new_calls):
+            # A known call that now comes more often, in several variants, has shifted the numbers of its exchanges.
+            # So a planned fault may have hit another variant than was meant.
             variants = {message.variant for message in run if calls_in([message]) == {call}}
             if self._max_counts.get(call) and len(variants) > 1:
                 account.leave_out(BLIND_SPOTS, "{} -> {}: {}".format(*call), _SHIFTS)
@@ -227,6 +248,7 @@ class LaterExchanges:
     ) -> list[Point]:
         """Plan the faults at these messages as faults of a later run, apart from those that the account has already."""
         known_cases = {entry.case for entry in account}
+        # Plan into a draft, so that only the entries that are new are copied into the real account.
         draft_account = Account()
         repeats = list[Repeat]()
         points = selection.plan([messages], immortal, draft_account, assumed=repeats)

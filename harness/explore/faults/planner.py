@@ -87,7 +87,9 @@ class ScenarioPlanner:
             fault, name = _fault_and_name(point)
             if name in self._timers:
                 self._result.account.tried(AT_TIMERS, point)
-                if self._timers[name] or (fault, name) in checked:
+                # Such a trial is needless if the timer does no work, or if another trial hit it before the checks.
+                does_no_work = self._timers[name]
+                if does_no_work or (fault, name) in checked:
                     unit = PAIRS if point.then else FAULTS
                     self._result.account.leave_out(unit, point, _AT_A_TIMER, Effect.NONE)
 

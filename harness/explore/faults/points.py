@@ -1,4 +1,9 @@
-"""Decides which fault to try at which exchange, based on runs without faults."""
+"""Decides which fault to try at which exchange, based on runs without faults.
+
+A point is a fault together with the exchange that it is aimed at. A series is all exchanges of one name in a run, and
+`nth` is the position in it. Routine exchanges are handshakes and the like, and all others are work. A fault that is
+assumed to repeat another trial is left to the last round of the search.
+"""
 
 from __future__ import annotations
 
@@ -80,6 +85,13 @@ class Selection:
         on_disk: bool = False,
         in_orders: bool = False,
     ) -> None:
+        """Check the user's selection.
+
+        only, skip: patterns that select trials by their line, as in `explore`
+        repeats:    how many exchanges of one name to try
+        trial:      the line of the single trial to make, or "" for all
+        on_disk:    whether the faults hit disk calls, and not exchanges
+        """
         if in_orders:
             trial = ""
         self._on_disk = on_disk
@@ -153,16 +165,18 @@ class Selection:
         assumed:   gets the faults that are assumed to repeat others
         """
         draft = _Draft(account, immortal, _after_work(runs))
-        # Faults at handshakes alone must not make a pass.
+        # Faults at handshakes alone must not make a pass. So runs without any work get no faults at all.
         has_work = any(not message.routine for run in (first_run, *runs) for message in run)
         if has_work:
             for series in _series(runs, first_run, self._repeats, polls):
                 self._plan_series(series, draft, is_endless=series.name in polls)
         self._keep_repeats(draft.repeats, immortal, assumed)
 
+        # A trial that the user has named is made even if the runs above lack its exchange.
         if self._single and (has_work or not self._on_disk):
             account.add(PAIRS if self._single.then else FAULTS, self._single)
             return [self._single]
+        # A fault that fits no exchange is a gap if the user has named it. Without any work, every fault is.
         for fault in self._faults:
             if fault not in draft.fitting_faults and (fault in self._named_faults or not has_work):
                 account.leave_out(BLIND_SPOTS, fault, self._why_unfit(fault, has_work))
@@ -176,11 +190,14 @@ class Selection:
         source, target, side, label = series.name
         faults = [fault for fault in self._faults if side in self._sides[fault]]
         for nth, fault in itertools.product(_ends_first(series.numbers, self._repeats), faults):
+            # A trial may insist only on the first occurrence, since a run may have fewer than the runs seen here.
             regular = series.regular and nth == 1
+            # `distinct` makes `nth` skip repeated polls, and "changed" makes it count only new answers. The first two
+            # occurrences are always counted plainly, unless they are new answers.
             distinct = series.distinct if nth > 2 or series.distinct == "changed" else False
             for moment in _moments(fault, series.messages[nth - 1]):
                 point = Point(fault, source, target, moment, nth, regular, series.first_run, distinct)
-                if point != self._single:
+                if point != self._single:  # `plan` enters that one itself
                     self._plan_point(point, series, draft)
 
         location = f"{source} -> {target}: {label}"
@@ -191,6 +208,7 @@ class Selection:
                 case = f"{fault} {location}, its repeats"
                 draft.account.leave_out(FAULTS, case, SAME_POLL, Effect.NONE, series.repeats)
                 draft.repeats += series.skipped_by(fault, is_endless=is_endless)
+        # If the occurrences differ and their number varies, a fault may have hit another one than was meant.
         is_tried = any(draft.trial_counts[fault, label, series.name, series.first_run] for fault in faults)
         if series.shifts and is_tried and not series.routine:
             draft.account.leave_out(BLIND_SPOTS, location, _SHIFTS)
@@ -204,12 +222,14 @@ class Selection:
             return
 
         key = fault, point.label, series.name, series.first_run
+        # The statements at which this fault is already planned under this name.
         statements = draft.statements[fault, series.name]
         if series.routine:
-            # The caller may have changed a file since its last exchange, so this crash is like no other.
+            # A fault at a routine exchange is tried once, and its later occurrences are left to the last round. A crash
+            # right after work is an exception, since the caller may have changed a file since its last exchange.
             is_crash_after_work = fault == "crash" and (series.name, point.nth) in draft.replies_after_work
-            is_unique = is_crash_after_work and draft.trial_counts[key] < self._repeats
-            if reason := _why_routine(point, message, is_again=bool(statements) and not is_unique):
+            is_exception = is_crash_after_work and draft.trial_counts[key] < self._repeats
+            if reason := _why_routine(point, message, is_again=bool(statements) and not is_exception):
                 draft.account.leave_out(FAULTS, point, reason, Effect.NONE)
                 has_new_text = statements and message.statement not in statements
                 rank = NEW_TEXT if has_new_text else series.rank(point.nth)
@@ -238,8 +258,9 @@ class Selection:
         recoveries: maps each first fault whose trial passed to the messages seen only during the recovery from it.
             Each message comes with its occurrence number, counted from the fault
         """
-        # A second fault is known by its fault, its link and its moment. Its pairs are counted overall, which gives
-        # their order, and for each first fault, which `repeats` limits.
+        # A second fault is known by its `key`: its fault, link and label. `overall_counts` counts the pairs with
+        # each key, and that count is a pair's rank. `counts_after_first` counts them for one first fault only, which is
+        # what `repeats` limits.
         ranks = {}
         overall_counts = Counter[tuple[str, str, str]]()
         for first, messages in recoveries.items():
@@ -259,6 +280,7 @@ class Selection:
                     account.leave_out(PAIRS, pair, reason, Effect.NONE)
                 elif assumption:
                     account.leave_out(PAIRS, pair, assumption, Effect.NONE)
+                    # In the last round, the last occurrence of a name goes before its earlier ones.
                     rank = ANY if second.nth == last_numbers[name_of(message)] else IRREGULAR
                     self._keep_repeats([(Repeat(pair, assumption, rank), message)], immortal, assumed)
                 elif reason := self._why_skipped(pair, message, counts_after_first[key]):
@@ -325,7 +347,7 @@ class Selection:
     def _wants(self, point: Point) -> bool:
         """Tell whether the filters `only` and `skip` select a point.
 
-        For a pair of faults, the filters are also applied to the second fault alone.
+        The line of a pair is "FIRST then SECOND". The filters are also applied to its second fault alone.
         """
 
         def matches(pattern: re.Pattern[str], candidate: Point) -> bool:
@@ -334,7 +356,8 @@ class Selection:
             return any(pattern.pattern in spelling or pattern.search(spelling) for spelling in spellings)
 
         last_fault = point.faults[-1]
-        # The first fault was selected already, so a match in the pair's line counts only if it is about pairs.
+        # `only` has selected the first fault already, and would match the line of each of its pairs. So it is compared
+        # with the whole line only if the pattern itself has the word "then", and otherwise with the last fault.
         is_about_pairs = re.search(r"\bthen\b", self._only.pattern)
         if not matches(self._only, point if is_about_pairs else last_fault):
             return False
@@ -385,7 +408,10 @@ def _why_routine(point: Point, message: Message, is_again: bool) -> str:
 
 
 def _after_work(runs: Sequence[Sequence[Message]]) -> set[tuple[Name, int]]:
-    """Return the names and numbers of the replies that, in every run, follow an exchange of the caller's work."""
+    """Return (name, nth) of each reply that, in every run, comes right after an exchange in which its caller did work.
+
+    An exchange is work unless it is routine, or repeats a poll. The `source` of a reply is the caller.
+    """
     replies_by_run = []
     for run in runs:
         counts = Counter[Name]()
@@ -462,16 +488,18 @@ class _Series:
         return LAST_OF_SERIES if nth == min_count else ANY
 
     def skipped_by(self, fault: str, *, is_endless: bool) -> Iterator[tuple[Repeat, Message]]:
-        """Yield a fault for each repeated poll that is not among `numbers`.
+        """Yield the fault, for the last round, at each repeated poll that is not among `numbers`.
 
-        If a loop varies in length, a run that reaches its highest number probably ends there.
+        is_endless: whether the poll also goes on while no scenario runs. If not, it is a loop of varying length. A run
+            that reaches the loop's highest number probably ends it there, so that occurrence gets a good rank
         """
         source, target, _, label = self.name
+        # With `distinct`, `numbers` count without the repeated polls, so they cover none of the positions below.
         tried_numbers = set() if self.distinct else set(self.numbers)
         longest_run = max(self.runs, key=len)
         for nth, message in enumerate(longest_run, 1):
             if (message.is_repeat or not self.numbers) and nth not in tried_numbers:
-                point = Point(fault, source, target, label, nth, False, self.first_run)
+                point = Point(fault, source, target, label, nth, regular=False, first_run=self.first_run)
                 rank = self.rank(nth)
                 if not is_endless:
                     rank = LAST_OF_SERIES if nth == len(longest_run) else max(rank, ANY)
@@ -484,19 +512,24 @@ def _series(
     """Yield a `_Series` for each exchange name in the runs.
 
     Last come the exchanges that occurred more often in the cluster's first run than in later runs.
+
+    max_tried: how many exchanges of one name the user wants to try
+    polls:     the names that repeat even when no scenario is running
     """
     runs_by_name = list(map(_by_name, runs))
     first_run_by_name = _by_name(first_run)
     work_names = {name_of(message) for run in (first_run, *runs) for message in run if not message.routine}
+    # For each run, by name: the messages at which a poll got a new answer, and the requests that followed.
     new_answers = [_by_name(list(_at_new_answers(run))) for run in runs]
 
     for name in dict.fromkeys(name for run in runs_by_name for name in run):
         occurrences = [run.get(name, []) for run in runs_by_name]
         is_in_every_run = all(occurrences)
-        # Pools and timers decide when a routine exchange occurs, so no run owes one.
+        # Pools and timers decide when a routine exchange occurs, so it is not regular even if every run had it.
         routine = name not in work_names
         regular = is_in_every_run and not routine
-        # A steady poll often occurs equally often in two runs, since both are watched for the same time.
+        # A poll often occurs equally often in two runs, only because both were watched for the same time. So its
+        # number does not count as fixed.
         has_fixed_count = len(set(map(len, occurrences))) == 1 and name not in polls
         if has_fixed_count:
             at_new_answers = {message for run in new_answers for message in run.get(name, ())}
@@ -514,7 +547,8 @@ def _series(
                 runs=occurrences,
             )
         else:
-            # Their number depends on timing, and not on the first run. So that run counts as one more, if it has any.
+            # The number of these exchanges depends on timing, so a higher one in the first run means nothing. That run
+            # is taken as one more ordinary run, and `pop` keeps the name out of the loop over the first run below.
             in_first_run = first_run_by_name.pop(name, []) if is_in_every_run else []
             yield _varying_series(name, occurrences, in_first_run, routine=routine, regular=regular)
         yield from _new_answers(name, new_answers, routine=routine, of_polls=not has_fixed_count)
@@ -532,7 +566,8 @@ def _varying_series(
 ) -> _Series:
     """Return the series of a name whose count varies. Its exchanges are numbered without the repeated polls.
 
-    occurrences: the messages of this name in each run
+    occurrences:  the messages of this name in each run
+    in_first_run: those in the cluster's first run, which counts too if every other run has the name
     """
     is_in_every_run = all(occurrences)
     compared_runs = [*occurrences, in_first_run] if is_in_every_run else occurrences
@@ -561,7 +596,8 @@ def _first_run_series(name: Name, messages: list[Message], *, routine: bool, rec
     """
     distinct_messages = _without_repeats(messages)
     repeated_variants = {message.variant for message in messages if message.is_repeat}
-    # If the caller only polled for longer, the later runs have the same poll.
+    # If a later run has the name too, and each of these messages is part of a poll, the caller only polled for longer
+    # in the first run. The faults of the later runs cover that poll, so none of these is tried.
     is_only_longer_poll = recurs and all(
         message.variant in repeated_variants for message in distinct_messages
     )
@@ -586,8 +622,15 @@ def _without_repeats(messages: Sequence[Message]) -> list[Message]:
 def _new_answers(
     name: Name, new_answers: Sequence[Mapping[Name, list[Message]]], *, routine: bool, of_polls: bool
 ) -> Iterator[_Series]:
-    """Yield a series for the new answers that each run has, since no fixed number names the end of a wait loop."""
+    """Yield a series whose exchanges are numbered by new answers, if any of them is worth a fault.
+
+    A wait loop ends after a varying number of polls, so only such a numbering can name its end.
+
+    new_answers: for each run, the messages at new answers by name
+    of_polls:    whether the number of this name's exchanges varies. If so, the ordinary series skips its repeats
+    """
     runs = [run.get(name, []) for run in new_answers]
+    # Only the positions that every run has can be aimed at.
     min_count = min(map(len, runs))
     numbers = set()
     for run in runs:
@@ -605,6 +648,7 @@ def _at_new_answers(run: Sequence[Message]) -> Iterator[Message]:
     """Yield the new answers of polls, and the requests that follow them."""
     changes = Changes()
     for message in run:
+        # `Changes` is also used by the proxies, so it takes a message in the form of their log entries.
         entry = {
             "source": message.source,
             "side": message.side,

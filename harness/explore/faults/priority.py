@@ -38,20 +38,24 @@ def likely_first(points: Sequence[Point], seen: Iterable[Message], timers: Colle
     Each distinct request gets one trial before any request gets a second trial.
     Points in a cluster's first run come last, since each of them needs a fresh cluster.
 
-    seen: the messages of runs without faults
+    seen:   the messages of runs without faults
+    timers: the names of the exchanges that belong to no run
     """
     kinds = _kinds(list(seen), timers)
 
     def rank(point: Point) -> tuple[int, ...]:
+        """Return a sort key. Quick faults go first, then writes, replies, likelier faults, and calls between roles."""
         side, _ = point.message
+        if point.fault in _FAULTS_BY_LIKELIHOOD:
+            fault_rank = _FAULTS_BY_LIKELIHOOD.index(point.fault)
+        else:
+            fault_rank = len(_FAULTS_BY_LIKELIHOOD)
         return (
             point.first_run,
             point.fault in _SLOW,
             kinds.get((point.source, point.target, *point.message), _Kind.WRITE),
             side == "request",
-            _FAULTS_BY_LIKELIHOOD.index(point.fault)
-            if point.fault in _FAULTS_BY_LIKELIHOOD
-            else len(_FAULTS_BY_LIKELIHOOD),
+            fault_rank,
             point.source == CLIENT,
         )
 
@@ -59,6 +63,7 @@ def likely_first(points: Sequence[Point], seen: Iterable[Message], timers: Colle
     best_by_request = dict[tuple[str, str], Point]()
     for point in ranked_points:
         best_by_request.setdefault((point.link, point.request), point)
+    # The best point of each request moves to the front. The sort is stable, so the ranking holds within each group.
     leading_points = set(best_by_request.values())
     return sorted(ranked_points, key=lambda point: (point.first_run, point not in leading_points))
 
@@ -82,7 +87,7 @@ def in_rounds(
 ) -> list[tuple[int, Point]]:
     """Return each fault point with its round, in the order in which to try them.
 
-    draws: shuffles the rounds after the first
+    draws: shuffles the rounds after the first. If it is None, each round keeps the order of `likely_first`
     """
     kinds = _kinds(seen, timers)
     rounds = list[tuple[int, Point]]()
@@ -90,6 +95,7 @@ def in_rounds(
     for point in likely_first(points, seen, timers):
         kind = kinds.get((point.source, point.target, *point.message), _Kind.WRITE)
         if point.first_run or point.later:
+            # These are slow, since they need a fresh cluster or many runs.
             round_number = Round.LAST
         elif kind is _Kind.WRITE:
             round_number = Round.FIRST if point in likeliest_points else Round.WRITES
@@ -107,13 +113,18 @@ def in_rounds(
 def with_ranks(
     repeats: Sequence[Repeat], seen: Sequence[Message], timers: Collection[Name]
 ) -> Iterator[Repeat]:
-    """Yield assumed repeats with their final ranks. The likeliest fault at the end of each series gets 0 or less."""
+    """Yield the trials of the last round with their final ranks. Lower ranks go first.
+
+    Slow trials move behind all others. At an exchange that ends a series or has a new statement, the likeliest fault
+    moves ahead, to a rank of 0 or less.
+    """
     by_point = {repeat.point: repeat for repeat in repeats}
     promoted_exchanges = set[object]()
     for point in likely_first(list(by_point), seen, timers):
         repeat = by_point[point]
         exchange = (point.link, point.request, point.nth)
         if point.fault in _SLOW or point.first_run:
+            # IRREGULAR is the highest rank, so adding it puts this trial behind every quick one.
             yield repeat._replace(rank=repeat.rank + IRREGULAR)
         elif repeat.rank <= LAST_OF_SERIES and point.nth > 1 and exchange not in promoted_exchanges:
             promoted_exchanges.add(exchange)
@@ -159,7 +170,9 @@ def _kinds(seen: Sequence[Message], timers: Collection[Name]) -> dict[Name, _Kin
             kind = _Kind.IDLE if name in polls or name in timers else _Kind.READ
         elif message.routine:
             kind = _Kind.IDLE
-        elif name in timers:  # a script that polls looks the same as one that takes a job
+        elif name in timers:
+            # A timer's script may write, since one that only polls looks the same as one that takes a job. So it ranks
+            # between the writes and the idle exchanges.
             kind = _Kind.READ
         kinds[name] = min(kind, kinds.get(name, kind))
     return kinds

@@ -67,6 +67,7 @@ def added_by_recovery(
     A message is marked as a repeat if it equals a message of an earlier, failed attempt.
     """
     usual_counts = [Counter(map(name_of, usual_run)) for usual_run in usual]
+    # {name: how many more messages `run` has than a usual run}
     extra_counts = Counter(map(name_of, run)) - usual_counts[0]
     successful_exchanges = {
         message.exchange
@@ -81,8 +82,11 @@ def added_by_recovery(
         counts_without_fault = {counts[name] for counts in usual_counts}
         is_new = counts_without_fault == {0}
         begins_exchange = message.side == "request" or message.one_way
-        is_retry = begins_exchange and len(counts_without_fault) == 1 and nth <= extra_counts[name]
-        if message.routine or not (is_retry or is_new or message.exchange in added_exchanges):
+        # A surplus shows a retry only if all usual runs agree on the number of messages with this name.
+        has_fixed_count = len(counts_without_fault) == 1
+        is_retry = begins_exchange and has_fixed_count and nth <= extra_counts[name]
+        is_reply_to_added = message.exchange in added_exchanges
+        if message.routine or not (is_retry or is_new or is_reply_to_added):
             continue
         added_exchanges.add(message.exchange)
         is_repeat = message.is_repeat or (name, message.variant) in failed_attempts

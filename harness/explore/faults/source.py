@@ -88,7 +88,8 @@ class FaultSource:
         self._options = options
         self._costs = costs
         self._exchanges: Exchanges | None = None
-        # {(round, fault, link): its points, each with its position in line}. Points of one line cost the same.
+        # The waiting trials stand in lines: {(round, fault, link): (position, point) for each trial}. The trials of one
+        # line cost the same, so a slow line can be postponed as a whole. Positions are counted across all lines.
         self._lines: dict[tuple[int, str, str], deque[tuple[int, Point]]] = defaultdict(deque)
         self._line_positions = itertools.count()
         # The index of each point in the plan. The result keeps this order, whichever trial has ended first.
@@ -102,8 +103,9 @@ class FaultSource:
         self._passed_runs: dict[Point, list[Message]] = {}
         self._pairs_s = 0.0
         self._last_round = LastRound(result, progress, options)
-        # The likeliest fault at each exchange with its round, and how the caller has handled it after other faults.
+        # {the likeliest fault at an exchange: its round}
         self._likeliest: dict[Point, int] = {}
+        # {such a fault: the trial's outcome and the caller's next request, when it was tried after other faults}
         self._reactions: dict[Point, tuple[Outcome, str]] = {}
 
     @property
@@ -135,6 +137,7 @@ class FaultSource:
         return round_number, position
 
     def next(self) -> Plan | None:
+        """Return the next trial. Return None if this call has only planned trials, or has left one out."""
         if self._has_planned_all and not self._lines:
             plan = self._last_round.take()
             if plan:
@@ -149,6 +152,7 @@ class FaultSource:
         _, point = self._lines[line].popleft()
         if not self._lines[line]:
             del self._lines[line]
+        # Time counts for pairs only once they are planned, and from then on the lines hold nothing but pairs.
         if self._pairs_s >= self._options.pairs_s:
             self._result.account.leave_out(PAIRS, point, f"budget_s={self._options.pairs_s:g} was used up")
             return None
@@ -168,6 +172,7 @@ class FaultSource:
             self._add_single_faults(later_points)
             return
 
+        # Planning the pairs counts against their time budget too.
         started_s = time.monotonic()
         pairs = list(self._pairs())
         self._has_planned_all = True
@@ -175,6 +180,7 @@ class FaultSource:
         self._pairs_s = time.monotonic() - started_s
 
     def _add_single_faults(self, points: Sequence[Point]) -> None:
+        """Queue those of the faults that belong to this shard, each in its round."""
         assert self._exchanges
         scenario = self._result.scenario
         timers = self._exchanges.timers
@@ -189,6 +195,8 @@ class FaultSource:
                 self._result.account.leave_out(FAULTS, point, IN_ANOTHER_SHARD, Effect.NONE)
         self._add(list(in_shard), ((number, point) for number, point in rounds if point in in_shard))
 
+        # Remember the likeliest faults, which the last round repeats on fresh programs. Those of the first run have
+        # fresh programs anyway.
         round_by_point = {point: number for number, point in rounds}
         for point in likeliest(points, messages, timers):
             if not point.first_run:
@@ -201,11 +209,13 @@ class FaultSource:
         messages = [message for run in self._exchanges.usual for message in run]
         for point, assumption, rank in with_ranks(self._planner.assumed, messages, self._exchanges.timers):
             if point in self._plan_indices:
-                continue
+                continue  # It is planned as an ordinary trial already.
+            # A pair belongs to the shard of its first fault, which is this one.
             if point.then or options.is_in_shard(f"{self._result.scenario}: {point}"):
                 plan = Plan(
                     replace(point, regular=False),
                     runner=self._runner.number,
+                    # A sample is timed trial by trial, so jobs get these trials only if all of them are made.
                     is_for_jobs=options.assumed == "all",
                     assumption=assumption,
                 )
@@ -266,6 +276,7 @@ class FaultSource:
         return symptoms_of(trial)
 
     def learn(self, plan: Plan, last_attempt: Attempt) -> None:
+        """Record a finished trial, and keep what later trials need: its cost, and its run for second faults."""
         point = plan.point
         trial = last_attempt.trial
         assert point
@@ -282,7 +293,7 @@ class FaultSource:
         self._first_round.discard(point)
         if point.later and trial.outcome is Outcome.NOT_HIT:
             self._absent_exchanges.add(point.exchange)
-        if point.then:
+        if point.then:  # a pair of faults
             self._pairs_s += last_attempt.seconds
         elif trial.outcome is Outcome.OK:
             self._costs.measure(point, trial.seconds)
@@ -304,7 +315,10 @@ class FaultSource:
             self._planner.record(point, last_attempt)
 
     def _plan_checks_of_assumptions(self, plan: Plan, last_attempt: Attempt, next_request: str) -> None:
-        """Repeat a trial in the last round if its runner has shortened it, or if it ran after other faults."""
+        """Plan to repeat a trial in the last round if its runner has shortened it, or if it ran after other faults.
+
+        next_request: the label of the caller's first request after the fault, or RETRY
+        """
         point = plan.point
         outcome = last_attempt.trial.outcome
         assert point
@@ -312,17 +326,18 @@ class FaultSource:
             full_trial = Plan(
                 replace(point, regular=False), runner=plan.runner, assumption=last_attempt.assumption
             )
+            # Lower ranks go first.
             self._last_round.add(full_trial, rank=1 if point.fault == "hang" else 2)
 
-        if (
-            point in self._likeliest
-            and last_attempt.was_hit
-            and outcome in (Outcome.OK, Outcome.CLIENT_ERROR)
-        ):
+        # If earlier faults had hit the cluster, the trial is repeated on fresh programs, which must react alike.
+        ran_after_other_faults = last_attempt.was_hit
+        has_passed = outcome in (Outcome.OK, Outcome.CLIENT_ERROR)
+        if point in self._likeliest and ran_after_other_faults and has_passed:
             self._reactions[point] = outcome, next_request
             fresh_trial = Plan(replace(point, regular=False), runner=plan.runner, assumption=_AS_ON_FRESH)
             rank = 1 + self._likeliest[point]
-            # A caller that did not retry may have had no retries left, so the trials of the others come later.
+            # A caller that did not retry may have used up its retries on earlier faults. That is the more suspicious
+            # case, so a trial in which the caller did retry comes later.
             if next_request == RETRY:
                 rank += 1
             self._last_round.add(fresh_trial, rank)

@@ -55,7 +55,10 @@ class Places:
         )
 
     def with_stacks(self, trial: Trial) -> list[Statement]:
-        """Return the excerpt of a trial whose messages have stacks."""
+        """Return the statements to show for a trial, each with the stack of its message, or the reason why it has none.
+
+        Also note which callers send which statements. `with_place` needs that to recognise general helpers.
+        """
         stacks = {}
         reasons = {}
         for message in trial.messages:
@@ -94,6 +97,7 @@ class Places:
         # The application may be installed like a library. Then its frame is the first above the drivers.
         candidates = (frame for frame in _request_frames(statement.stack) if not _STANDARD.search(frame.file))
         place = next((frame for frame in candidates if not _DRIVERS.search(frame.file)), None)
+        # A framework usually sends the COMMIT by itself, so its frame would not be the application's.
         if place and not statement.name.startswith("COMMIT"):
             return replace(statement, place=place)
         return replace(statement, remark="a library sent it, with no frame of your code on the stack")
@@ -106,7 +110,9 @@ class Places:
 
     def _find_frame(self, file: str, line: int, function: str, code: str) -> Frame:
         """Convert a raw frame. It counts as the user's if exactly one file of the project fits it."""
+        # A confined program sees the user's files below this folder. What follows it is the real path.
         file = file.rpartition("/crosswind-view")[2]
+        # The file of an installed package is named without the folder of packages, as in "django/db/utils.py".
         installed = _INSTALLED.match(file.removeprefix(str(self._folder)))
         name = installed.string[installed.end() :] if installed else file
         if file.startswith(_CROSSWIND) or (not installed and _STANDARD.search(file)):
@@ -114,7 +120,8 @@ class Places:
 
         if not installed and code and _source_line(Path(file), line) == code:
             paths = [Path(file)]
-        else:  # it is in a container, or was compiled or installed from the project
+        else:
+            # The file is in a container, or was compiled or installed from the project. So look for its source by name.
             paths = [
                 path for path in self._files[Path(name).name] if _is_source(path, name, line, function, code)
             ]
@@ -122,6 +129,7 @@ class Places:
             longest_match = max((_common_suffix_length(path, name) for path in paths), default=0)
             required_length = len(Path(name).parts) if installed else longest_match
             paths = [path for path in paths if _common_suffix_length(path, name) == required_length]
+            # Prefer files within the project to those elsewhere in the working directory.
             paths = [path for path in paths if path.is_relative_to(self._folder)] or paths
         if len(paths) != 1:
             return Frame(name, line, function, hide(code))

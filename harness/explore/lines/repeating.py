@@ -40,9 +40,10 @@ def locate(
 ) -> None:
     """Set the `excerpt` of each failed trial. A statement whose line is not found says why, and nothing is raised.
 
-    running: returns the cluster of the runners. It is ended afterwards, since its roles have hooks
-    folder:  the user's project
-    of_test: whether the client is the user's code, in this process
+    running:   returns the cluster of the runners. It is ended afterwards, since its roles have hooks that take stacks
+    runner_of: returns the runner that can repeat a trial
+    folder:    the user's project
+    of_test:   whether the client is the user's code, in this process
     """
     trials = [trial for trial in trials if excerpt_of(trial)]
     if not trials:
@@ -52,6 +53,7 @@ def locate(
     hooks = _Hooks({message.source for trial in trials for message in trial.messages}, of_test=of_test)
 
     def with_stacks(trial: Trial) -> list[Statement]:
+        """Repeat a trial until it takes its original course, and return its statements with their stacks."""
         try:
             # The first run after a restart may have more statements, which shifts the order or the fault.
             for _ in range(_MAX_REPETITIONS):
@@ -65,11 +67,13 @@ def locate(
             return _unknown(trial, "the trial could not be repeated")
         return _unknown(trial, "the trial went another way when it was repeated")
 
-    with suppress(Stopped), Limits(False, within_s, _GRACE_S).interrupting():
+    with suppress(Stopped), Limits(fail_fast=False, time_limit_s=within_s, grace_s=_GRACE_S).interrupting():
         for trial in trials:
             trial.excerpt = with_stacks(trial)
     timeout_reason = f"the trial could not be repeated within {within_s:g} s"
-    for trial in trials:  # only all stacks together show which functions merely pass statements on
+    # The lines are chosen only now, since only all stacks together show which functions merely pass statements on.
+    # A trial that still has no excerpt was not reached in time.
+    for trial in trials:
         trial.excerpt = list(map(places.with_place, trial.excerpt)) or _unknown(trial, timeout_reason)
         with suppress(Exception):
             runner_of(trial).close()
@@ -111,14 +115,16 @@ class _Hooks:
         self._prepared: App | None = None
 
     def prepare(self, app: App) -> None:
+        """Make a cluster take a stack at each request, and restart with a hook the calling roles that need one."""
         cluster = app._session.cluster
         do = app._session.loop.do
         assert isinstance(cluster, SystemCluster)
         assert cluster.traps
-        # A supervisor in a container may be on another machine than the test.
+        # A supervisor in a container may be on another machine than the test, so it gets no stacks of the test.
         of_test = self._of_test and not isinstance(cluster, StackCluster)
         if of_test:
             sitecustomize.listen()
+        # A time limit may have cut a fault short. Finish what it has left undone, so that the cluster works again.
         while app._session.interrupted:
             finish_interrupted_work = app._session.interrupted.pop(0)
             do(finish_interrupted_work())

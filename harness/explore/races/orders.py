@@ -7,6 +7,15 @@ A switch stops an actor that could continue. The first round stops each actor wh
 Switches at other conflicting steps (which use another actor's table or key) follow, and slow replies. An order without
 conflicts is still tried, since views and triggers can hide tables. Faults are tried before the orders with two
 switches, and only in orders that have no mark but `~`. Orders that seem to repeat others wait for the last round.
+
+An actor is a function of the scenario, or a role that sends requests by itself. A `Choice` records one step of a trial.
+A turn is the name of the actor that takes the step, perhaps followed by one of these marks:
+
+- SLOW (`~`): the reply is slow, so it is a later step of its own.
+- TO_ITS_END (`*`): the actor goes on for as long as it polls.
+- AT_ONCE (`&`): the step is released together with the next one.
+- STARTS (`^`): the function only starts. For a role, the order waits for its timer.
+- SLOW_PUSH (`>`), QUEUED (`<`): the message or the job that the step causes is held back.
 """
 
 from __future__ import annotations
@@ -149,6 +158,10 @@ class Orders:
         draws: Random | None = None,
         has_files: bool = False,
     ) -> None:
+        """Begin with the first order, unless the orders are those of the recovery from `fault`.
+
+        most_switches: orders with more switches are dropped
+        """
         self._has_files = has_files
         self.assumed = list[Order]()
         self._by_rounds = by_rounds
@@ -159,7 +172,7 @@ class Orders:
         self._unit = FAULTS if fault else ORDERS
         self._queue: list[_QueueEntry] = []  # a heap
         self._numbers = itertools.count(1)
-        # The fewest switches of an order that was taken, and not tried.
+        # The fewest switches of an order that was taken from the queue, but not checked. It starts above the limit.
         self._min_missed_switches = most_switches + 1
         # The polls that do not end by themselves, and the pairs of steps that have an order with AT_ONCE.
         self._endless_polls: set[tuple[str, ...]] = set()
@@ -210,11 +223,17 @@ class Orders:
         self._account.leave_out(self._unit, self._case(order), reason)
 
     def tried(self, order: Order, choices: Sequence[Choice]) -> None:
-        """Note that an order was followed, and add the orders that branch off it after its prescribed steps."""
-        if not (self.fault or order.assumption):  # the outcome of a fault's trial decides its entry
+        """Note that an order was followed, and add the orders that branch off it after its prescribed steps.
+
+        choices: the steps of its trial; empty if no branches are wanted
+        """
+        # The caller makes the entries for an order with a fault, and for one of the last round.
+        if not (self.fault or order.assumption):
             self._account.tried(ORDERS, order)
         if not choices:
             return
+        # An order gets no branches if it releases two steps at once, since it is then only a sample, or if its last
+        # prescribed step was a polling loop that had to be cut off. Only the last round reports no gap for these.
         if order.assumption:
             if AT_ONCE not in order.beginning and not choices[order.at].is_endless:
                 self._branch(order, choices)
@@ -239,6 +258,7 @@ class Orders:
         """Queue an order, or keep it for the last round. An order with too many switches is dropped."""
         if order.switches > self._max_switches:
             return
+        # An order that waits for a timer is slow. With a second switch or another delay, it goes to the last round.
         turns = {order.actor, *(turn for turn, _ in order.seen[: order.at])} if self._timer_turns else set()
         waits_for_timer = bool(turns & self._timer_turns)
         if waits_for_timer:
@@ -279,14 +299,14 @@ class Orders:
     def _branch(self, order: Order, choices: Sequence[Choice]) -> None:
         """Add the orders that leave the trial of `order` at one of the steps after its prescribed ones."""
         run = _Run(order, choices)
+        # A branch after a worker's round without effect is assumed to repeat a branch of an order without that round.
         idle_from = _after_idle_round(choices)
         plain_branches = []
         for index in range(order.at, len(choices)):
             assumption = order.assumption or (_IDLE_ROUND if index >= idle_from else "")
             self._add_variants(run, index, assumption)
-            if (
-                order.actor and index == order.at
-            ):  # the trial that it branches from has added the other actors
+            # At the step that this order prescribes, the order that it branches from has added the other actors.
+            if order.actor and index == order.at:
                 continue
             self._add_poll_to_its_end(run, index, assumption)
             if not self.fault:
@@ -297,6 +317,7 @@ class Orders:
                 else:
                     plain_branches.append(branch)
 
+        # Only a serial order of the first round passes that round on to its likeliest branches.
         is_likely_and_serial = order.is_likely and not order.switches
         likely_numbers = _likeliest(plain_branches, choices) if is_likely_and_serial else set()
         for branch in plain_branches:
@@ -326,29 +347,30 @@ class Orders:
     def _add_early_workers(self, run: _Run, index: int, assumption: str) -> None:
         """Add the orders in which a periodic worker goes before this step."""
         choice = run.choices[index]
+        # `early` are the workers that could take a step, although nothing has changed for them. `resting` is a worker
+        # that has just ended a round, and could begin another. That second round is left to the last round of trials.
         assumptions_by_worker = dict.fromkeys(choice.early, assumption)
         if choice.resting and not assumption:
             assumptions_by_worker[choice.resting] = _SAME_ROUND
 
         switches = run.switches_before[index]
-        if choice.running:
+        if choice.running:  # the previous actor could go on, so to stop it is a switch
             switches += 1
         for worker, worker_assumption in assumptions_by_worker.items():
             if worker and worker != choice.actor:
-                self._add(
-                    self._new_order(
-                        run, index, worker, switches, run.order.rank + _EARLY_WORKER_RANK, worker_assumption
-                    )
-                )
+                rank = run.order.rank + _EARLY_WORKER_RANK
+                self._add(self._new_order(run, index, worker, switches, rank, worker_assumption))
 
     def _other_actors(self, run: _Run, index: int) -> Iterator[Order]:
         """Yield an order for each other actor that could have taken this step, within the limit of switches."""
         choice = run.choices[index]
+        # `alike` are functions that could start too, but that equal one in `ready`.
         for actor in (*choice.ready, *choice.alike):
             if actor == choice.actor:
                 continue
             switches = run.switches_before[index]
             rank = run.order.rank
+            # `running` is the previous actor if it could go on, and otherwise "".
             stops_running_actor = choice.running not in ("", actor)
             if stops_running_actor:
                 switches += 1
@@ -367,13 +389,21 @@ class Orders:
     def _variants(
         self, choices: Sequence[Choice], index: int, steps: list[tuple[str, str]], *, is_assumed: bool
     ) -> Iterator[Order]:
-        """Yield the variants of a step that have a mark, or fewer polls. Their switches and ranks count from it."""
+        """Yield the orders in which step `index` has a mark, or in which its polling loop is shorter.
+
+        Their switches and ranks count only from this step on. The caller adds those of the earlier steps.
+
+        steps:      (turn, label) of each choice
+        is_assumed: whether these orders go to the last round. If so, none releases two steps at once
+        """
         choice = choices[index]
 
         def variant(mark: str, switches: int, turn: str, *inserted_steps: tuple[str, str]) -> Order:
+            """Return the order that has the steps before `index`, then `inserted_steps`, and then `turn`."""
             prefix = [*steps[:index], *inserted_steps]
             return Order(switches, _RANKS[mark], next(self._numbers), prefix, len(prefix), turn)
 
+        # If this step was a whole polling loop, let the other actors go on after each smaller number of polls.
         poll_counts = range(len(choice.polls) - 1)
         is_long_retry = len(choice.polls) > _FEW_POLLS and not choice.is_varied
         for count in poll_counts:
@@ -382,6 +412,7 @@ class Orders:
             is_mid_retry = is_long_retry and count in poll_counts[:-_LAST_POLLS]
             yield replace(order, assumption=_MID_RETRY) if is_mid_retry else order
 
+        # Only a request without a mark can get one. In the recovery from a fault, only SLOW is tried.
         if choice.mark or not choice.is_request:
             return
         if choice.request and choice.request.may_be_slow:
@@ -400,11 +431,12 @@ class Orders:
             if not may_overlap:
                 yield replace(order, assumption=_NO_TRIGGER)
             elif self._has_files:
+                # No proxy orders the accesses to files, so two first steps at once belong to the first round.
                 yield replace(order, is_likely=index == 0)
             elif any(step.request and step.request.facts["autocommits"] for step in (choice, other)):
                 yield order
             else:
-                # Within transactions, the orders with lock waits show most of what an overlap can.
+                # Within transactions, the orders with lock waits show most of what an overlap can. So this one waits.
                 yield replace(order, rank=_RANKS[SLOW] + 1)
 
     def _new_at_once_partners(self, choices: Sequence[Choice], index: int) -> Iterator[tuple[Choice, bool]]:
@@ -413,7 +445,7 @@ class Orders:
         Each pair of steps is yielded only once in a search.
         """
         choice = choices[index]
-        # The step at which each actor is held, which is its next. It may come much later in this order.
+        # Each actor's next step, at which it is held now. In reverse order, the earliest step is the one that stays.
         next_steps = {step.actor: step for step in reversed(choices[index + 1 :])}
         for other in next_steps.values():
             may_overlap = _may_overlap(choice, other, self._has_files)
@@ -452,9 +484,10 @@ class _Run:
 
 
 def _switch_rank(run: _Run, index: int, actor: str) -> int:
-    """Return from 0 to 3 how unlikely a race is if `actor` goes before this step.
+    """Return from 0 to 3 how unlikely a race is if `actor` goes before step `index`.
 
-    The likeliest race is at a conflicting step that follows another, or a look at the same data.
+    A race is likeliest if `actor` conflicts with this step, and if the stopped actor has something at stake: `actor`
+    conflicts with its earlier steps too, or those steps have used the same data as this one.
     """
     step_accesses = run.accesses[index]
     earlier_accesses = run.accesses_before(index, run.choices[index].actor)
@@ -515,9 +548,13 @@ def _second_locks(choices: Sequence[Choice]) -> list[int]:
 def _writes_after_reads(choices: Sequence[Choice]) -> Iterator[int]:
     """Yield the steps at which an actor writes, and may rely on something that it has read before.
 
-    That is so if it has read the same table since it last wrote it, or since its last write a table that another actor
-    writes. A view can hide both, so its first write after a read counts too. So does a commit, since a write with
-    a condition has read as well. A loop counts once.
+    These are:
+    - a write to a table that the actor has read since it last wrote that table
+    - a write after it has read, since its last write, a table that another actor writes
+    - its first write after any read, since a view can hide the tables of the first two cases
+    - a commit, since a write with a condition has read as well
+
+    Each label is yielded once for each actor, so that a loop counts once.
     """
     for actor in dict.fromkeys(choice.actor for choice in choices):
         other_steps = [choice for choice in choices if choice.actor != actor]
@@ -569,12 +606,14 @@ def _may_overlap(first: Choice, second: Choice, has_files: bool) -> bool:
     are_both_of_client = first_request["source"] == second_request["source"] == CLIENT
     if has_files and (first.label == second.label or are_both_of_client):
         return True
+        # No proxy sees the files, so any two such requests may meet in one.
 
+    # Two plain statements are atomic. So one of them must be compound: it both reads and writes on the same server.
     if first_request["target"] != second_request["target"]:
         return False
     if not (first_request["is_compound"] or second_request["is_compound"]):
         return False
-    # The second may have found nothing to do only because the first had ended.
+    # Only the first step must have had an effect. The second may have found nothing to do just because it came second.
     may_write = first_request["calls_function"] or not first.request.is_fruitless
     return may_write and (
         _may_disturb(first_request, second_request) or _may_disturb(second_request, first_request)
@@ -592,9 +631,10 @@ def _are_plain_writes(first: Choice, second: Choice) -> bool:
 
 
 def only_in_first_run(first: Sequence[Choice], later: Sequence[Choice]) -> Iterator[str]:
-    """Yield the functions' writes that a later run has less often, and that may follow a check.
+    """Yield the labels of the writes that the first run had more often than a later one, and that may follow a check.
 
-    The check is a read of their data, or a look into memory that has kept another function from the same write.
+    Such a write sets something up on first use, and may have a race that no later run can show. The check is a read
+    of the same table, or a look into memory. The sign of the latter is that another function has skipped the write.
     """
     first_steps = _function_requests(first)
     later_counts = Counter(choice.label for choice in _function_requests(later))

@@ -48,6 +48,10 @@ class OrderedScenario(Scenario):
         self.background = set[tuple[str, str]]()
 
     def run(self, app: object, unblock: Callable[[], object] = bool, *, key: str = "") -> None:
+        """Run the scenario in the current `order`, and add its trace to `traces`. Raises PlanError.
+
+        unblock: is called at the time limit. The default, `bool`, does nothing
+        """
         if self.order is None:
             self.traces.append(Trace())
             super().run(app, unblock, key=key)
@@ -67,7 +71,9 @@ class OrderedScenario(Scenario):
             with block:
                 super().run(app, release_all, key=key)
                 has_returned = True
-        except NoEffect:  # the search judges that from all traces
+        except NoEffect:
+            # At its end, the block complains if the order had no effect. That is ignored, since the search judges it
+            # from all traces. But a NoEffect from the scenario itself is passed on.
             if not has_returned:
                 raise
         if not block.trace.calls:
@@ -125,8 +131,10 @@ class OrderRunner:
             survey(self._runner, result, progress, twice=False)
         except FailsWithoutFault as error:
             failed_trial = describe_order(error.trial, traces[-1])
+            # If the actors ran one after the other, and the scheduler made no guess, no race can be the cause.
             if is_serial(failed_trial.steps) and not failed_trial.guesses:
                 raise
+            # None lets the actors run freely, now and in the warm-up of each later cluster.
             self._scenario.order = self._warm_up = None
             try:
                 survey(self._runner, result, progress, twice=False)
@@ -135,8 +143,10 @@ class OrderRunner:
         return describe_order(result.baseline, traces[-1]), traces[-1]
 
     def run(self, plan: Plan) -> Attempt:
+        """Make one trial in the plan's order, with its fault if it has one. Raises FailsWithoutFault."""
         runner = self._runner
         scenario = self._scenario
+        # A fresh cluster begins with a warm-up run, which must not use the plan's order.
         scenario.order = self._warm_up
         try:
             runner.ensure_cluster()
@@ -153,6 +163,7 @@ class OrderRunner:
             else runner.plain_trial(brief=plan.is_brief)
         )
         scenario.order = self._warm_up
+        # The first trace is that of the trial. Further ones belong to the runs that check the recovery.
         return Attempt(trial, trace=scenario.traces[0] if scenario.traces else Trace())
 
     def close(self) -> None:

@@ -1,6 +1,9 @@
 """Finds the timers that use the functions' data, but fire too rarely to have a step ready in each order.
 
 Such a timer gets orders of its own, which begin by waiting for it. The other orders do not wait.
+
+A `Sleeper` is a role that has sent a request by itself, but had none ready when a call of `together` began. Its `facts`
+describe that request.
 """
 
 from __future__ import annotations
@@ -29,9 +32,8 @@ class Sleepers:
         self._conflicts = timers.conflicts
         self._may_see = timers.may_see
         self._is_thorough = is_thorough
-        self._chores: dict[
-            _Kind, Facts
-        ] = {}  # what workers send by themselves, and that conflicts with a function
+        # The requests that workers send by themselves, and that conflict with a function.
+        self._chores: dict[_Kind, Facts] = {}
         self._run_count = 0  # of the orders that did not wait
         self._sleep_counts = Counter[str]()  # in how many of those runs each actor had no step ready
         self._step_counts = Counter[_Kind]()  # in how many of them each background request was a step
@@ -58,6 +60,7 @@ class Sleepers:
     def to_await(self, trace: Trace) -> Iterator[Sleeper]:
         """Record a run, and yield the timers that get orders from now on."""
         if _awaits_timer(trace):
+            # An order that waited only shows which timers have come. It says nothing about how often they sleep.
             self._met_requests |= _background_steps(trace) & self._timer_requests.keys()
             return
         self._run_count += 1
@@ -68,26 +71,31 @@ class Sleepers:
 
         for sleeper in filter(self._is_timer, trace.sleepers):
             self._timer_requests.setdefault(_kind(sleeper.facts), sleeper)
+            # A timer whose last request is older than the longest wait is too slow to be awaited.
             if sleeper.facts["age_s"] < TIMER_S and (sleeper.actor, sleeper.call) not in self._awaited:
                 self._awaited.add((sleeper.actor, sleeper.call))
                 yield sleeper
 
     def _is_timer(self, sleeper: Sleeper) -> bool:
+        """Tell whether a sleeper's request comes from a slow timer that can race with the functions."""
         request = sleeper.facts
         # On a busy machine, a quick timer is late now and then. A slow one sleeps in at least a quarter of the runs.
         if 4 * self._sleep_counts[sleeper.actor] < self._run_count:
             return False
         if not self._conflicts(request):
+            # Views and joins can hide a conflict. So a thorough search also counts a worker's read on a server where a
+            # function writes, unless the worker only waits for jobs with it.
             return (
                 self._is_thorough
                 and sleeper.is_worker
                 and not request["awaits_work"]
                 and self._may_see(request)
             )
+        # `span_s` is the time over which the request has come. A long one shows that it is no single burst.
         recurs = bool(request["span_s"] > PATIENCE_S)
         if sleeper.is_worker:
             return recurs or not request["awaits_work"]
-        # What a service sends in every run is the work after its answer.
+        # What a service sends in every run is the work after its answer, and no timer.
         return self._is_thorough and recurs and self._step_counts[_kind(request)] < self._run_count
 
     def left_out(self) -> Iterator[tuple[str, Effect]]:
@@ -104,13 +112,14 @@ class Sleepers:
     def between_polls(self, cluster: Cluster) -> Iterator[str]:
         """Yield a gap if a worker has a slow timer beside its quick poll.
 
-        A request that no order had may also belong to its start or to a job, so it must come again in an idle cluster.
+        The sign is a worker's request that conflicts with a function, but that was a step of no order. It may also
+        belong to the worker's start or to a job, so it counts only if it comes again while the cluster is idle.
         """
         unmet_chores = self._chores.keys() - {*self._step_counts, *self._met_requests}
         unmet_requests = {(cluster.hide(label), statement) for _, label, statement in unmet_chores}
         if not (unmet_requests and cluster.is_running):
             return
-        cluster.traffic.read()
+        cluster.traffic.read()  # this discards the messages so far
         until_s = time.monotonic() + TIMER_S
         while time.monotonic() < until_s:
             time.sleep(PATIENCE_S)

@@ -96,6 +96,7 @@ class RaceSource:
         self._faults = faults
         self._ends_at_failure = ends_at_failure
         self._single = single_trial(options.trial)
+        # A search that only repeats one trial must not list the other orders, so they go into an account of their own.
         account = Account() if self._single else result.account
         draws = options.draws(result.scenario)
         self._orders = Orders(
@@ -113,7 +114,7 @@ class RaceSource:
         self._sleepers = Sleepers(self._timers, is_thorough=ends_at_failure)
         self._first_run: list[Choice] = []
         self._has_finished = False
-        self.first_round_left = 1
+        self.first_round_left = 1  # at first, only the first order is known
         self._last_round = LastRound(result, progress, options)
         self._assumed_orders: dict[Plan, tuple[Orders, Order]] = {}
         progress.total += 1
@@ -139,16 +140,19 @@ class RaceSource:
         return self._orders.next_round if self._orders else Round.WRITES
 
     def next(self) -> Plan | None:
+        """Return the next trial, or None if there is none left before the last round."""
         if self._single:
             order_text, point = self._single
             return Plan(point, order_text)
         if self._has_finished:
             return self._last_round.take()
+        # The faults are planned, once, when the orders with at most one switch are done or the search must stop.
         if self._faults and (self._orders.next_switches > 1 or not self._orders or self._why_stop()):
             self._plan_faults(self._faults)
         if plan := self._next_fault():
             return plan
 
+        # The orders within the recovery from a fault go before the remaining orders without a fault.
         queues = [queue for queue in (*self._recoveries.values(), self._orders) if queue]
         if not queues or self._why_stop():
             self._finish(queues)
@@ -156,12 +160,14 @@ class RaceSource:
         orders = queues[0]
         order = orders.take()
         self._current_order = orders, order
+        # While the faults are not planned yet, a trial must keep its messages, since the plan is made from them.
         return Plan(orders.fault, order.beginning, is_brief=not self._faults)
 
     def _plan_faults(self, faults: Selection) -> None:
         """Plan each fault at each exchange of the orders that passed."""
         result = self._result
-        self._faults = None
+        self._faults = None  # so that they are planned only once
+        # Faults are tried only in orders that have no mark, or only slow replies.
         excluding_marks = set(MARKS) - {SLOW}
         for trial in result.having(Outcome.OK):
             if excluding_marks & set(trial.order):
@@ -209,12 +215,14 @@ class RaceSource:
         """End the rounds before the last, and record what they have left out."""
         stop_reason = self._why_stop()
         self._has_finished = True
+        # Orders are left only if the search was stopped. A stop at a failure is its normal end, and is not recorded.
         if queues and not self._result.failures:
             self._result.stopped = stop_reason
         for orders in queues:
             while orders:
                 orders.leave_out(orders.take(), stop_reason)
 
+        # Report the timers that no order has met. After a stop, the slow ones may only have lacked time.
         unmet_timers = list(self._timers.left_out())
         if not stop_reason:
             unmet_timers += self._sleepers.left_out()
@@ -224,6 +232,7 @@ class RaceSource:
             for sentence in self._sleepers.between_polls(self._runner.cluster):
                 self._gap(sentence)
 
+        # An actor whose requests never passed a proxy could not be ordered at all.
         steps = [step for trial in self._passed_trials for step in trial.steps if not step.is_push]
         actors_with_requests = {step.actor for step in steps if step.link}
         for actor in sorted({step.actor for step in steps} - actors_with_requests):
@@ -252,7 +261,9 @@ class RaceSource:
     def _follow(self, plan: Plan, is_followed: Callable[[list[Choice]], bool], samples: int) -> Attempt:
         """Run an order, and again if the run passed, but deviated from the order or had steps of a timer.
 
-        samples: how often to run the order if it releases steps at the same time
+        is_followed: tells from the steps of a run whether it followed the order
+        samples:     how often to run the order if it releases steps at the same time. Chance then decides which is
+                     first, so all samples are run unless one fails
         """
         is_sampled = AT_ONCE in plan.order
         for _ in range(samples if is_sampled else ATTEMPTS):
@@ -262,11 +273,13 @@ class RaceSource:
                 break
             is_disturbed = plan.point is None and self._timers.has_disturbed(plan.order, trace)
             is_disturbed |= self._sleepers.have_disturbed(trace)
+            # `trace.left` means that the run has left the prescribed order.
             if not (is_disturbed or trace.left or is_sampled) and is_followed(trace.choices):
                 break
         return last_attempt
 
     def _run(self, plan: Plan) -> Attempt:
+        """Make one attempt, and add to its trial the order that it had and the background requests that it let pass."""
         self._progress.doing(plan.name, is_repetition=bool(plan.repeats))
         new_attempt = attempt(self._runner, plan)
         self._spent_s += new_attempt.seconds
@@ -283,6 +296,7 @@ class RaceSource:
         return new_attempt
 
     def learn(self, plan: Plan, last_attempt: Attempt) -> None:
+        """Record a finished trial, and queue the orders that it reveals."""
         trial = last_attempt.trial
         trace = last_attempt.trace
         if plan.assumption:
@@ -300,9 +314,10 @@ class RaceSource:
         # The trial is the one that the user has named, or else has a fault, whose recovery has orders of its own.
         if self._single:
             self._learn_single(plan, trace)
-        elif trace.is_lifted:
+        elif trace.is_lifted:  # the fault has let the actors run freely
             self._gap(_LIFTED)
         elif trial.point and trial.outcome is Outcome.OK and trace.hit_at is not None:
+            # Orders that are equal until the fault hits have the same recoveries, so these are queued only once.
             key = trial.point, tuple(choice.turn for choice in trace.choices[: trace.hit_at])
             if key not in self._recoveries:
                 self._recoveries[key] = self._orders.recovery(trial.point, trace.choices, trace.hit_at)
@@ -340,7 +355,8 @@ class RaceSource:
         trace = last_attempt.trace
         earlier_order_count = len(orders)
         if trace.missed_timer and trial.outcome is Outcome.OK and not self._sleepers.have_come:
-            # This is no gap here, because `_finish` names it.
+            # The order has waited for a timer in vain, and no timer has ever come. It is no gap here, because `_finish`
+            # reports that timer.
             self._result.account.leave_out(ORDERS, order, "no timer fired", Effect.NONE)
             self._progress.total -= 1
             return
@@ -351,8 +367,11 @@ class RaceSource:
         if why_unchecked:
             trial.outcome = Outcome.NOT_HIT
         else:
+            # The trial's steps give new orders, unless the search ends at this failure, or the trial did not get beyond
+            # its prescribed steps.
             goes_on = trial.outcome is Outcome.OK or not self._ends_at_failure
-            orders.tried(order, trace.choices if goes_on and len(trace.choices) > order.at else ())
+            has_branches = goes_on and len(trace.choices) > order.at
+            orders.tried(order, trace.choices if has_branches else ())
         self._progress.total += len(orders) - earlier_order_count
         self._record(trial)
         if why_unchecked:
@@ -378,8 +397,10 @@ class RaceSource:
                 self._gap(f"the order {plan.order} could not be followed; the steps have changed")
 
     def _record(self, trial: Trial) -> None:
+        """Enter a trial in the result. Only failures, and passes without a fault, keep their steps."""
         result = self._result
         if trial.outcome is Outcome.FAIL:
+            # The report shows the failure beside the passing order that is most like it, the latest among equals.
             trials_with_steps = [other for other in reversed(self._passed_trials) if other.steps]
             result.beside = max(
                 trials_with_steps, key=lambda other: _common_prefix_length(other, trial), default=None
@@ -389,6 +410,7 @@ class RaceSource:
             result.overlapped += overlaps(trial.steps)
         elif trial.outcome is not Outcome.FLAKY:
             trial.steps = []
+        # Each guess of the scheduler may have missed an order, so it is a gap.
         for sentence in trial.guesses:
             self._gap(sentence)
         result.record(trial)

@@ -38,6 +38,7 @@ class Timers:
             if choice.request is None or not choice.is_request:
                 continue
             facts = choice.request.facts
+            # NAMES are the names of the scenario's functions. Any other actor is a role that acts in the background.
             if choice.actor in set(NAMES):
                 for location in _locations(facts):
                     self._touched[location] = self._touched.get(location, False) or facts["writes"]

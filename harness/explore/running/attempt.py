@@ -144,6 +144,7 @@ def _stalls() -> Iterator[list[float]]:
     ended = threading.Event()
 
     def beat() -> None:
+        """Wake up every _BEAT_S. A much longer pause between two beats means that the machine has stalled."""
         has_ended = False
         last_s = time.monotonic()
         while not has_ended:

@@ -40,12 +40,13 @@ class Background:
         self._uneven: dict[object, set[Statement]] = defaultdict(set)
 
     def watch(self, records: Iterable[Seen], roles: Mapping[str, str]) -> None:
+        """Note which statements come while the client has no request in flight. roles: {node: its role}"""
         for record in records:
             role = roles.get(record.source, record.source)
             self.pollers.see(record, role, self._began_s + record.time_s, is_idle=not self._in_flight)
             if record.source == CLIENT and record.side == "request" and not record.one_way:
                 self._in_flight.add(record.number)
-            elif record.source == CLIENT:
+            elif record.source == CLIENT:  # a reply to the client, or a request that gets none
                 self._in_flight.discard(record.number)
                 self._since_reply = {}
                 self._has_replied = True
@@ -53,6 +54,7 @@ class Background:
                 statement = role, record.statement
                 self._unprompted.add(statement)
                 first_s = self._since_reply.setdefault(statement, record.time_s)
+                # Work that follows a reply comes in one burst. A statement that comes again a while later is a timer's.
                 if self._has_replied and record.time_s > first_s + _MIN_RECURRENCE_S:
                     self._recurring.add(statement)
 
@@ -66,10 +68,10 @@ class Background:
         self._in_flight.clear()
 
     def beside(self, actions: Iterable[Sequence[Sequence[Message]]]) -> set[Statement]:
-        """Return the statements that are no part of some actions.
+        """Return the statements that run in the background, beside these actions and not as a part of them.
 
-        Such a statement has come while no request was in flight. But it belongs to an action if each run of that action
-        has it: if it has changed something in each, or if each has it equally often. A timer may send the same text.
+        Such a statement has come while no request was in flight. But an action may send the same text as a timer. So a
+        statement belongs to an action if it has changed something in each of its runs, or if each has it equally often.
 
         actions: the runs of each action, without faults
         """
@@ -82,7 +84,9 @@ class Background:
                 if all(counts[statement] == count for counts in other_counts)
             }
 
-            # Two runs of equal length often have as many ticks, so the runs of earlier cases count too.
+            # Two runs of equal length often have equally many ticks of a timer, by chance. So a recurring statement is
+            # remembered as uneven once any runs of the same action, also of earlier cases, had it unequally often.
+            # An action is recognised by its route and by its statements that do not recur.
             route = next((message.label for message in runs[0] if message.source == CLIENT), "")
             key = route, frozenset(equally_frequent - self._recurring)
             self._uneven[key] |= self._recurring - equally_frequent

@@ -49,13 +49,14 @@ def _is_injected_error(injected: str, error: Exception, messages: Sequence[Messa
         text = f"{type(error).__name__}: {error}"
         return status.lower() in text.lower() or bool(_TRANSIENT_ERROR.search(text))
 
-    # An HTTP client returns its error. The check of the status is then where other clients would have raised.
+    # An HTTP client returns an error status, where other clients raise. So a failed assertion counts too, if the fault
+    # hit the client's last request, and if the assertion only checks the status.
     faulted_message = next((message for message in messages if message.fault == "error-reply"), None)
     client_exchanges = [
         message.exchange for message in messages if message.source == CLIENT and message.side == "request"
     ]
     hit_last_request = faulted_message and client_exchanges[-1:] == [faulted_message.exchange]
     source_line = traceback.extract_tb(error.__traceback__)[-1].line or ""
-    # pytest shows the values that were compared.
+    # pytest shows the values that were compared, as in "assert 503 == 200".
     compares_status = re.search(rf"^assert ({status} (==|<|in) |\d+ == {status}$)", str(error), re.MULTILINE)
     return bool(hit_last_request and (compares_status or _STATUS_CHECK.match(source_line)))

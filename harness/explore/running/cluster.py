@@ -121,8 +121,10 @@ class Cluster:
             self.was_hit |= trial.hit
 
     def _fault(self, point: Point, after: Block | None, wait_s: float) -> Block:
+        """Return the block that arms one fault. after: the first fault of a pair, if this is the second"""
         name, arrow, outcome = point.label.rpartition(" -> ")
-        # The point has the label as it is displayed, but the proxy must match the real one, with its secrets.
+        # The point has the label as it is displayed, but the proxy must match the real one, with its secrets. If this
+        # label was never seen, the request's name in it may have been, so that part alone is translated.
         real_label = self.labels.get(point.label) or self.labels.get(name, name) + arrow + outcome
         return self.app.fault(
             point.fault,

@@ -33,7 +33,8 @@ def log_lines(text: str, hide: Callable[[str], str]) -> list[str]:
 def describe(trial: Trial, outcome: Outcome, error: BaseException, hide: Callable[[str], str]) -> None:
     """Store the outcome and the error message in `trial`, with the line of user code that raised the error."""
     message, *further_lines = hide(_COLOUR.sub("", str(error))).strip().split("\n")
-    if message.endswith(":"):  # it announces the next lines, as gRPC's does with its status
+    # A first line that ends in a colon announces the next ones, as gRPC's does with its status. Add two of those.
+    if message.endswith(":"):
         message = " ".join([message, *map(str.strip, further_lines[:2])])
     trial.outcome = outcome
     trial.error = words.shorten(f"{type(error).__name__}: {message}".removesuffix(": "), 300)

@@ -58,7 +58,9 @@ class Pollers:
         self._unreliable_roles: set[str] = set()
 
     def see(self, record: Seen, role: str, at_s: float, *, is_idle: bool) -> None:
-        """Learn from one message of a role.
+        """Learn from one message of a role, which was sent at the time `at_s`.
+
+        A statement becomes a known poll when it comes unprompted and changes nothing. Its later messages update it.
 
         is_idle: whether no request of the client is in flight
         """
@@ -73,14 +75,16 @@ class Pollers:
         label = record.label.partition(" -> ")[0]
         key = record.statement or label
         is_request = record.side == "request"
+        # A message is unprompted if it cannot be the work of a request or of a restart.
         is_unprompted = is_idle and at_s > self._quiet_from_s and not record.routine
         if poll := self._polls[role].get(key):
             if is_unprompted and is_request and at_s > poll.first_s + 1:
                 poll.has_recurred = True
-            # A poll that comes twice within one quiet period is alive again.
+            # An overdue poll is awaited again once it has come twice, some time apart, since the last request.
             if is_request and self._quiet_from_s < poll.last_s < at_s - _JOB_S:
                 poll.is_overdue = False
-            # A request may send the same text as a role's start has.
+            # A role may send a statement once at its start, and then only for requests. That is no poll, so a prompted
+            # message counts only if the statement is known to recur by itself.
             if is_unprompted or poll.has_recurred:
                 poll.last_s = at_s
             poll.is_pending = is_request
@@ -108,10 +112,11 @@ class Pollers:
             if not polls or has_polled_since:
                 continue
             may_still_poll = any(now_s < poll.last_s + SLOWEST_S for poll in polls)
+            # A role that may still poll keeps the answer true, and gets _JOB_S more to begin the job that it finds.
             if may_still_poll:
                 self._busy_until_s = now_s + _JOB_S
                 continue
-            # The role was awaited in vain.
+            # The role has not polled for SLOWEST_S, so it was awaited in vain. Stop waiting for its silent polls.
             if role not in self._workers:
                 self._unreliable_roles.add(role)
             for poll in self._polls[role].values():

@@ -159,11 +159,11 @@ class Runner:
 
         Wait for them only if an earlier run had messages that arrived after the scenario had returned.
         """
-        self.cluster.traffic.read()
+        self.cluster.traffic.read()  # this discards the messages so far
         messages: list[Message] = []
 
         def is_classified(name: Name) -> bool:
-            """A poll is known as one when it repeats. A name that has come three times without that is no poll."""
+            """Tell whether it is clear if a name is a poll: it has repeated, or has come three times without that."""
             occurrences = [message for message in messages if name_of(message) == name]
             return len(occurrences) >= 3 or any(message.is_repeat for message in occurrences)
 
@@ -172,6 +172,7 @@ class Runner:
             time.sleep(CALM_S)
             messages += self.cluster.traffic.read()
 
+        # Polls come at any time, so they are no late work of a run, and later runs need not wait for them.
         self._idle_polls = {name_of(message) for message in messages if message.is_repeat}
         self._late_names -= self._idle_polls
         if self._all_late_names:
@@ -179,9 +180,13 @@ class Runner:
         return messages
 
     def _watch(self, *, for_late: bool = True) -> Trial:
-        """Run the scenario without a fault. Raises FailsWithoutFault."""
+        """Run the scenario without a fault. Raises FailsWithoutFault.
+
+        for_late: whether to wait for exchanges that come after the scenario has returned, and to learn their names
+        """
         with self._recording(Trial(None)) as trial:
             self._run()
+            # This reads the messages so far, so that the next `read` returns only the late ones.
             self.cluster.traffic.read()
             if for_late:
                 time.sleep(self._watch_s)
@@ -207,14 +212,18 @@ class Runner:
     def run(self, plan: Plan) -> Attempt:
         """Run the trial of a fault. A regular call that stops is no failure if it also stops without faults."""
         assert plan.point
-        if not self.runs:  # in a job, a trial of the first run must know the roles too
+        # A job's runner has no cluster yet. It needs one to check the roles, even for a trial that starts its own.
+        if not self.runs:
             self.ensure_cluster()
+        # A repetition must not depend on earlier faults, so it gets a fresh cluster.
         if plan.repeats and self.cluster.was_hit:
             self.cluster.end()
 
         expected_calls = {call for call in self.regular if self._is_lasting.get(call, True)}
         name = plan.point.source, plan.point.target, *plan.point.message
-        # A poll that comes neither late nor when idle belongs to a loop within the scenario's run.
+        # A poll that comes neither late nor when idle belongs to a loop within the scenario's run. That loop's length
+        # varies, so it may take several runs until it reaches the fault's number. Other trials of the last round, which
+        # have an assumption, get no second try.
         is_in_loop = plan.assumption == SAME_POLL and not (
             plan.point.first_run or name in self._late_names | self._idle_polls
         )
@@ -262,9 +271,11 @@ class Runner:
         """Run the scenario with the fault at `point`. Retry if the fault hits nothing.
 
         run_again: also check the next run, which has no fault
-        expected: the calls that must recur after the fault
-        waits: whether the exchange may come after the scenario has returned. If not, further tries get that time
+        expected:  the calls that must recur after the fault
+        tries:     how often to run the scenario at most, while the fault hits nothing
+        waits:     whether the exchange may come after the scenario has returned. If not, further tries get that time
         """
+        # A `later` point is at an exchange that only some runs have. It gets many short runs, and not a long wait.
         wait_s = self.patience_s if waits and not point.later else 2 * CALM_S
         if not point.first_run:
             self.ensure_cluster()
@@ -279,12 +290,15 @@ class Runner:
             else:
                 self._await_stragglers(point)
             with self._recording(Trial(point)) as trial:
+                # A point that skips repeated polls may be missed if the caller is not polling yet, so a retry waits.
                 self._inject(point, trial, run_again, wait_s, awaits_poll=bool(point.distinct) and is_retry)
                 if expected and trial.hit:
                     calls_since_fault = calls_in(self.messages[len(self.faulted) :])
                     self._expect(trial, set(expected) - calls_since_fault, self.recover_s)
             # Of a pair of faults, the first may hit while the second does not. That gets only one retry.
-            if trial.outcome is not Outcome.NOT_HIT or (trial.hit and is_retry) or time.monotonic() > until_s:
+            has_missed = trial.outcome is Outcome.NOT_HIT
+            has_retried_half_hit = trial.hit and is_retry
+            if not has_missed or has_retried_half_hit or time.monotonic() > until_s:
                 break
         return trial
 
@@ -315,6 +329,9 @@ class Runner:
         """Run the scenario with the point's faults armed, and then wait for the recovery.
 
         An error is raised again unless it only says that a fault had no effect, or that the client saw the fault.
+
+        wait_s:      how long a fault waits for its exchange after the scenario has returned
+        awaits_poll: whether to let the idle caller poll twice before the scenario starts
         """
         faults: list[Block] = []
         has_returned = False
@@ -322,18 +339,20 @@ class Runner:
             with self.cluster.faults(trial, wait_s) as faults:
                 if awaits_poll:
                     self._await_poll(point)
+                # A fault on an idle connection needs two runs, since a pool notices it only in the next one.
                 for _ in range(point.runs):
                     self._run(lambda: _release(faults))
                 has_returned = True
                 self.cluster.traffic.read()
                 hits_so_far = sum(bool(message.fault) for message in self.cluster.traffic.messages)
-            # The end of the block has waited for the faults that had not hit yet.
+            # The end of the block has waited for the faults that had not hit yet. Those came too late for the checks.
             if hits_so_far < len(faults):
                 trial.after_checks = True
                 trial.notes.append("hit after the scenario's checks")
         except Exception as error:
             self.cluster.traffic.read()
             if has_returned and isinstance(error, NoEffect):
+                # WAITED: the fault delayed a reply, but its caller simply waited for it.
                 trial.outcome = Outcome.WAITED if any(fault.waited for fault in faults) else Outcome.NOT_HIT
             elif not has_returned and any(
                 fault.hit and reached_client(fault_point, fault.error, error, self.cluster.traffic.messages)
@@ -446,7 +465,7 @@ class Runner:
 
     @contextlib.contextmanager
     def _recording(self, trial: Trial, *, brief: bool = False) -> Iterator[Trial]:
-        """Record the block as a trial. If it fails, end the cluster.
+        """Record the block as a trial. An error in it becomes the trial's failure, and usually ends the cluster.
 
         brief: keep no evidence of a pass
         """
@@ -464,11 +483,13 @@ class Runner:
             describe(trial, Outcome.FAIL, error, self.cluster.hide)
 
         trial.seconds = time.monotonic() - started_s
+        # `dict.fromkeys` removes duplicate notes.
         trial.notes += dict.fromkeys(
             f"{restart['node']} exited and was restarted" for restart in app.restarts[earlier_restart_count:]
         )
         if trial.broke_next_run:
             trial.notes.append("in the next run after the fault")
+        # Keep the messages and logs of a failure as evidence, and those of a run without a fault to plan from.
         if trial.outcome is Outcome.FAIL or (trial.point is None and not brief):
             self.cluster.traffic.read()
             trial.messages = list(self.cluster.traffic.messages)

@@ -120,6 +120,7 @@ class Scenario:
         try:
             yield
         except Exception:
+            # After the limit, the error is probably caused by `unblock`. Stuck is raised below in its place.
             if not expired.is_set():
                 raise
         finally:
@@ -144,7 +145,11 @@ def expect_function(name: str, function: Callable[..., object], count: str, *arg
 
 
 def is_connection_error(error: BaseException, *, or_timeout: bool, depth: int = 5) -> bool:
-    """Tell whether a client library raised this because its connection broke."""
+    """Tell whether a client library raised this error, or one of its causes, because its connection broke.
+
+    or_timeout: whether a timeout counts too
+    depth:      how many levels of causes to look at
+    """
     if isinstance(error, AssertionError) or not isinstance(error, Exception) or not depth:
         return False
     class_names = " ".join(kind.__name__ for kind in type(error).__mro__)

@@ -55,17 +55,19 @@ def early_roles(given: object, system: object) -> list[str]:
     given: the argument of `start` from which `system` was made
     """
     description = Description.of(system)
-    # A constructor of the user's would run early too, so a class that has one rules out an early start.
+    # A constructor of the user's would run early too, so a class that has one rules out an early start. These are the
+    # roles that were given as classes, and the system itself if `start` has made it from a class.
     classes = [part.kind for part in description.parts.values() if part.source is part.kind]
     if given is not system and description.kind is not SimpleNamespace:
         classes.append(description.kind)
+    # The last base of every class is `object`, whose constructor does not count.
     has_constructor = any("__init__" in vars(base) for kind in classes for base in kind.__mro__[:-1])
     if description.external or has_constructor:
         return []
 
     parts = description.parts
     roles = list(itertools.takewhile(lambda role: _is_plain_server(parts[role]), parts))
-    # One early start is always wasted. Redis alone starts too quickly to be worth that.
+    # The last early start of a search is always wasted. Redis alone starts too quickly to be worth that.
     return roles if any(not isinstance(parts[role].source, Redis) for role in roles) else []
 
 

@@ -60,6 +60,7 @@ class Traffic:
         roles = self._app.roles
         if not records:
             return []
+        # A jump in the indices means that the log has dropped records before they were read.
         self.overflowed |= records[0].index > self._cursor
         self._cursor = records[-1].index + 1
         self.background.watch(records, roles)
@@ -67,23 +68,24 @@ class Traffic:
             self._zero_s = records[0].time_s
         displayed_labels = {label: self._hide(label) for label in {record.label for record in records}}
         self._labels |= {text: label for label, text in displayed_labels.items()}
+        # `variant` and `answer` are small numbers in place of hashes: each new hash gets the next number.
         new_messages = [
             Message(
-                round(record.time_s - self._zero_s, 4),
-                roles.get(record.source) or record.source,
-                roles.get(record.target) or record.target,
-                record.side,
-                displayed_labels[record.label],
-                record.number,
-                record.protocol,
-                record.routine,
-                record.fault,
-                self._polls.is_repeat(asdict(record)),
-                self._variants.setdefault(record.content, len(self._variants)),
-                record.one_way,
-                record.error,
-                record.problem,
-                record.then_idle,
+                time_s=round(record.time_s - self._zero_s, 4),
+                source=roles.get(record.source) or record.source,
+                target=roles.get(record.target) or record.target,
+                side=record.side,
+                label=displayed_labels[record.label],
+                exchange=record.number,
+                protocol=record.protocol,
+                routine=record.routine,
+                fault=record.fault,
+                is_repeat=self._polls.is_repeat(asdict(record)),
+                variant=self._variants.setdefault(record.content, len(self._variants)),
+                one_way=record.one_way,
+                error=record.error,
+                problem=record.problem,
+                then_idle=record.then_idle,
                 note=record.note and self._hide(record.note),
                 harmless=record.harmless,
                 statement=record.statement,

@@ -64,7 +64,7 @@ class LastRound:
         return Round.ASSUMED + 1 if best_rank > 0 else Round.ASSUMED
 
     def take(self) -> Plan | None:
-        """Return the next trial, or None if the time for the rest is used up."""
+        """Return the next trial, or None if the time for the rest is used up. A kind is the text of an assumption."""
         budget = self._budget
         waiting = self._waiting
         budget.end_trial()
@@ -101,6 +101,7 @@ class LastRound:
         expected_endings = exact_endings or set().union(*similar_endings)
         ended_as_assumed = trial.outcome is Outcome.OK or _ending(trial) <= expected_endings
         if trial.outcome in (Outcome.NOT_HIT, Outcome.WAITED):
+            # The fault had no effect, so the trial can neither confirm nor refute its assumption.
             ended_as_assumed = True
             self._result.account.leave_out(ASSUMED, plan.name, WITHOUT_EFFECT, Effect.NONE)
         else:

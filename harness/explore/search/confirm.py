@@ -29,6 +29,8 @@ def confirm(first: Attempt, repeat: Callable[[], Attempt], fresh: str, result: E
     fresh: where the repetition runs, such as "on a fresh cluster"
     """
     trial = first.trial
+    # Repeat until an attempt counts. One that missed a deadline during a stall does not. Nor does one that passed on
+    # another course than planned, since it has not tried the same thing.
     for _ in range(_MAX_REPETITIONS):
         repetition = repeat()
         is_inconclusive = bool(repetition.stall_s) and repetition.is_late
@@ -46,6 +48,7 @@ def confirm(first: Attempt, repeat: Callable[[], Attempt], fresh: str, result: E
     repeated_finding = repetition.trial.finding
     is_weaker = first_finding and repeated_finding and repeated_finding.guess and not first_finding.guess
     if repetition.trial.outcome is Outcome.FAIL and not is_weaker:
+        # If the repetition failed although its fault did not hit, and it had no order, the fault is not the cause.
         if trial.point and not (repetition.trial.hit or trial.order):
             raise FailsWithoutFault(replace(repetition.trial, point=None))
         _note_first_failure(trial, repetition.trial)
@@ -55,9 +58,11 @@ def confirm(first: Attempt, repeat: Callable[[], Attempt], fresh: str, result: E
     if first.host_problem:
         note = f"failed once {first.host_problem}, but not when it was repeated: {trial.error}"
         repetition.trial.notes.append(note)
-        if not (first.stall_s and first.is_late):  # the machine may be to blame, but nothing shows that
+        # A missed deadline during a stall is explained. Otherwise the machine is only a suspect, which leaves a gap.
+        if not (first.stall_s and first.is_late):
             result.account.leave_out(BLIND_SPOTS, trial.name, note)
         return repetition
+    # A regular exchange had stopped, but this fault alone does not stop it. That is a gap, and no flaky trial.
     for source, target, label in trial.vanished:
         result.note_gap(source, target, f"{source} -> {target}: {label}: {_NO_CULPRIT}")
     if trial.vanished:

@@ -32,9 +32,11 @@ def search_within(
         with limits.interrupting():
             search()
     except KeyboardInterrupt as stop:
+        # A limit raises Stopped, which is a kind of KeyboardInterrupt.
         is_at_limit = isinstance(stop, Stopped)
         result.finished = is_at_limit
-        # The last round is a sample in any case, so a time limit within it leaves no gap.
+        # The last round is a sample in any case, so a time limit within it leaves no gap. A search that has failed
+        # always says why it stopped.
         is_in_last_round = is_at_limit and limits.last_round.taken
         if not is_in_last_round or result.failed:
             note_stop(result, str(stop) if is_at_limit else AT_CTRL_C)
@@ -56,12 +58,14 @@ def reporting(result: Exploration, summary: Callable[[], str]) -> Iterator[None]
         with answering_sigquit(), kept_in(Path(log_directory.name)), timed("the rest", result.seconds_of):
             yield
     except NotDecrypted as error:
+        # This error is about the user's setup, so it is shown without Crosswind's traceback.
         raise error.with_traceback(None) from None
     except Exception:
         has_failed = True
         raise
     finally:
         result.seconds = time.monotonic() - started_s
+        # A search that ended before it had any result gets no report.
         if result.finished or result.stopped or result.trials or result.baseline.error:
             try:
                 result.report = write_report(result, reports_folder)
@@ -75,5 +79,6 @@ def reporting(result: Exploration, summary: Callable[[], str]) -> Iterator[None]
         if result.stopped == AT_CTRL_C:
             summary_text = summary()
             print(summary_text, flush=True)
+            # pytest does not show the output of an interrupted test, so the plugin gets the summary too.
             if "test" in SESSION:
                 SESSION["interrupted"] = summary_text

@@ -75,6 +75,7 @@ class Jobs:
         parent = os.getpid()
         for _ in range(count):
             parent_end, job_end = Pipe()
+            # Flush first, or else the job would inherit the buffered output and print it again.
             sys.stdout.flush()
             sys.stderr.flush()
             try:
@@ -113,6 +114,7 @@ class Jobs:
         results = list[tuple[Plan, Attempt | None]]()
         for pipe in [pipe for pipe in self._busy if pipe in ready_pipes]:
             try:
+                # A job answers with its attempt and the calls to unknown servers that it has seen, or with an error.
                 reply: tuple[Attempt, dict[Pair, None]] | str = pipe.recv()
             except (EOFError, OSError):
                 reply = "its process has died"
@@ -122,7 +124,9 @@ class Jobs:
                 continue
             job_attempt, strangers = reply
             job_attempt.is_crowded = True
+            # The jobs run side by side, so each attempt costs the search only a share of its duration.
             job_attempt.seconds = job_attempt.seconds / len(self._pids)
+            # All runners share one cluster object, so the first stands for all.
             self._runners[0].cluster.strangers |= strangers
             self._idle.append(pipe)
             results.append((self._busy.pop(pipe), job_attempt))
@@ -149,12 +153,13 @@ class Jobs:
         for pid in self._pids.values():
             os.kill(pid, signal.SIGINT)
         for pipe, pid in self._pids.items():
-            # The pipe ends with the process.
+            # The pipe closes when the process ends. Read and discard until then, or until the time is up.
             with pipe, contextlib.suppress(EOFError, OSError):
                 while pipe.poll(max(0, until_s - time.monotonic())):
                     pipe.recv_bytes()
             os.kill(pid, signal.SIGKILL)
             os.waitpid(pid, 0)
+        # A job that had to be killed has left its scratch directories behind.
         if self._pids:
             scratch.clear()
         self._pids = {}
@@ -165,9 +170,11 @@ def _serve(runners: Sequence[TrialRunner], pipe: Connection, parent: int) -> NoR
     is_ending = False
     try:
         os.setsid()  # Ctrl-C is for the search, which passes it on once
+        # Do not report this process's signals to an event loop that was inherited from the parent.
         signal.set_wakeup_fd(-1)
         signal.signal(signal.SIGINT, signal.default_int_handler)
         threading.Thread(target=_end_with, args=(parent,), daemon=True).start()
+        # All runners share one cluster, so closing the first one ends it. The task None means that the search is over.
         with contextlib.closing(runners[0]):
             while task := pipe.recv():
                 knowledge, plan = task
@@ -177,7 +184,8 @@ def _serve(runners: Sequence[TrialRunner], pipe: Connection, parent: int) -> NoR
             is_ending = True
         pipe.send(runners[0].cluster.strangers)
     except BaseException as error:
-        # No trial is left that the search could repeat, so a late crash must fail it as it does with one job.
+        # Usually only the error's first line is sent, and the search repeats the trial itself. But if a role crashes
+        # as the cluster ends, no trial is left to repeat. That error is sent whole, and fails the search.
         is_late_crash = is_ending and isinstance(error, Crashed)
         if is_late_crash:
             pipe.send(error)

@@ -42,11 +42,13 @@ class TrialSearch:
             raise
 
     def _step(self, before: float) -> bool:
-        """Do the next piece of work. Return False if none is left."""
+        """Do the next piece of work, for a round earlier than `before`. Return False if none is left."""
         jobs = self._jobs
         # A trial that a job is running may reveal trials of earlier rounds, so the last round must wait for it.
         if any(not plan.assumption for plan in self._plans_at_jobs):
             before = min(before, Round.ASSUMED)
+        # A new trial begins only if none waits for this process, and if a job is idle or no job is at work. A waiting
+        # trial is settled only once all jobs are idle, so that it has the machine to itself.
         has_room = not self._unsettled and (jobs.has_room or not jobs.are_busy)
         source = self._queue.take(before) if has_room else None
         if source:
@@ -55,6 +57,7 @@ class TrialSearch:
             self._progress.doing("trying faults side by side")
             self._collect(jobs.collect())
         elif self._unsettled:
+            # The trial stays in the queue until it is settled, so that an interrupt can still record it.
             self._settle(*self._unsettled[0])
             self._unsettled.popleft()
         else:
@@ -88,6 +91,7 @@ class TrialSearch:
         """Finish a trial: make its attempt unless a job has, confirm a new failure, and record it."""
         with source.working():
             attempt = source.attempt(plan, self._attempts.get(plan))
+            # If the search is interrupted during the confirmation, `_keep_unconfirmed` finds the attempt here.
             self._attempts[plan] = attempt
             if self._is_repeat(source, attempt):
                 attempt.trial.is_repeat = True

@@ -46,9 +46,8 @@ class Progress:
         # While pytest captures the output, the status goes straight to the terminal.
         if "test" in SESSION and not sys.stdout.isatty() and os.environ.get("TERM", "dumb") != "dumb":
             with contextlib.suppress(OSError):
-                self._terminal = os.fdopen(
-                    os.open("/dev/tty", os.O_WRONLY | os.O_NOCTTY), "w", encoding="utf-8"
-                )
+                terminal_fd = os.open("/dev/tty", os.O_WRONLY | os.O_NOCTTY)
+                self._terminal = os.fdopen(terminal_fd, "w", encoding="utf-8")
                 self._status = StatusLine(self._terminal, is_on=True, after_cursor=True)
         self.say(f"exploring {result.scenario} on {result.system}, seed {result.seed}")
         if not sys.stdout.isatty():

@@ -77,6 +77,7 @@ class SampleBudget:
         remaining_s = 0.0
         slowest_s = 0.0
         for kind, durations_s in self._durations_s.items():
+            # One duration is too little to estimate from, so such a kind counts as taking no time.
             if len(durations_s) > 1:
                 remaining_s += self.waiting[kind] * min(durations_s)
             if self.waiting[kind]:
@@ -85,6 +86,7 @@ class SampleBudget:
         now_s = time.monotonic()
         spent_s = now_s - self._started_s - self._earlier_rounds_s
         is_short = spent_s + remaining_s < WHOLE_ROUND_S
+        # There must also be time for one more of the slowest trial, which the time limit would otherwise cut off.
         return is_short and now_s + max(remaining_s, slowest_s) < self._until_s
 
 
@@ -125,6 +127,7 @@ class Limits:
         is_running = True
 
         def interrupt(*_: object) -> None:
+            # `lift` sets the limit to -inf once the search is over.
             if is_running and self._until_s > -math.inf:
                 raise self._time_is_up()
 

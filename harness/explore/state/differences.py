@@ -124,8 +124,10 @@ def differences(got: View, wanted: View) -> list[Difference]:
     """Return the differences between `got` and `wanted`. Pair each unexpected row with the most similar missing row."""
     if got is wanted:
         return []
+    # A view counts how often it has each row change. Subtracting one keeps only what the other has less often.
     missing = wanted - got
     surplus = got - wanted
+    # Only changes with the same table and key can be paired. All new rows of a table have the key "".
     missing_by_row: dict[tuple[str, str], deque[Fact]] = defaultdict(deque)
     for fact in sorted(missing, key=_sort_key):
         missing_by_row[fact.table, fact.key].append(fact)
@@ -133,7 +135,7 @@ def differences(got: View, wanted: View) -> list[Difference]:
     def distance_to_nearest(fact: Fact) -> tuple[int, ...]:
         return min((_distance(fact, other) for other in missing_by_row[fact.table, fact.key]), default=())
 
-    # The most similar rows are paired first. Very many are paired in their sorted order.
+    # The most similar rows are paired first. If there are too many to compare, they are paired in their sorted order.
     surplus_facts = sorted(surplus, key=_sort_key)
     pairs_by_similarity = len(surplus_facts) * len(missing) <= _MAX_COMPARED_PAIRS
     if pairs_by_similarity:
@@ -158,6 +160,7 @@ def differences(got: View, wanted: View) -> list[Difference]:
             missing[partner] -= pair_count
             if not missing[partner]:
                 candidates.remove(partner)
+        # A surplus row without a partner is doubled if it was expected, but less often, and otherwise extra.
         if unpaired_count and fact in wanted:
             result.append(Difference(fact.table, "doubled", fact, fact, unpaired_count))
         elif unpaired_count:
@@ -180,6 +183,7 @@ def show(fact: Fact, first: Collection[str] = (), beside: Fact | None = None) ->
     if old:
         new = dict(leaves(change.new))
     else:
+        # For a new row, `written` leaves out the columns that are not judged, such as the headers of a stub's call.
         _, new = written(change)
     is_update = bool(old and new)
     row = old | new
@@ -188,13 +192,15 @@ def show(fact: Fact, first: Collection[str] = (), beside: Fact | None = None) ->
         """Guess whether a column is in the primary key: it is the first that holds one of the key's values."""
         return leaf in fact.key.split(",") and path == next(other for other in row if row[other] == leaf)
 
-    # An update shows its key, the values that have changed, and the values that the caller asks for.
+    # An update shows its key, the values that have changed, and the values that the caller asks for. An insert or a
+    # delete shows all values. Paths in `first` are sorted to the front.
     texts = []
     for path in sorted(row, key=lambda path: without_tokens(path) not in first):
         new_leaf = new.get(path) if new else old[path]
         old_leaf = old.get(path)
         new_text = _redacted(fact.table, path, new_leaf)
         old_text = _redacted(fact.table, path, old_leaf)
+        # A long value is cut around its first difference from the row `beside`, or else from its own old value.
         other_text = _redacted(fact.table, path, other_row.get(path, old_leaf))
         text = f"{shorten(without_tokens(path, HIDDEN))}={_excerpt(new_text, other_text)}"
         if is_update and old_leaf != new_leaf:
@@ -222,11 +228,14 @@ def _redacted(table: str, path: str, leaf: Leaf) -> str:
     """Return a value as it may be shown, without secrets and random tokens."""
     if leaf is None:
         return "NULL"
-    # This is a key of Redis. The table's name is that key without its secret parts.
+    # The table of a Redis key is named "server:key", where the key has lost its ids and tokens. The column "key" holds
+    # the real key, which may be a secret.
     if path == "key" and ":" in table:
         return HIDDEN if is_secret_table(table) else shorten(without_tokens(leaf, HIDDEN))
+    # A time is never a secret.
     if not TIME.fullmatch(leaf):
-        # In Redis, a path begins with the key's type, and the name of a string says what the name of a column does.
+        # Secrets are recognised by the name of their column. In Redis, a path begins with the key's type. There, the
+        # name of the key stands in for the column of a string, and the name of the field for that of a hash.
         if ":" in table:
             path = table.partition(":")[2] if path == "string" else path.removeprefix("hash.")
         if is_secret_field(path, leaf, table):

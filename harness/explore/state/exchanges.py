@@ -35,6 +35,7 @@ class Exchanges:
         self._has_smtp = False
 
     def delta(self) -> Delta:
+        """Read the new exchanges, and return all mails so far. Record a gap for each call to an unread store."""
         for exchange in self._app.exchanges(self._cursor):
             source = self._app.roles.get(exchange.source, exchange.source)
             target = self._app.roles.get(exchange.target, exchange.target)
@@ -48,6 +49,7 @@ class Exchanges:
 
             if exchange.mail:
                 self._add_mail(f"{target}:mails", exchange.mail)
+            # The calls that an unread store makes by itself are no use of it by the application.
             elif exchange.side == "request" and not exchange.routine and source not in self._unread:
                 if source == CLIENT:
                     self._last_client_request = exchange.label

@@ -99,7 +99,11 @@ class InContainers:
         return self._cluster.side_command(_KEEPER)
 
     def openings(self) -> Iterator[list[object]]:
-        # The stores come first, so that their volumes are left alone wherever else they are mounted.
+        """Yield the keeper's requests to open the files of each container that has started since the last call.
+
+        A tree is a file system that the keeper tracks: "node:" for a container's own, and "node:/path" for a volume.
+        """
+        # The stores come first. Their volumes are then already known, and so are not opened for any other container.
         for node in sorted(self._cluster.nodes, key=self._cluster.is_store, reverse=True):
             start_count = self._cluster.starts.get(node, 0)
             if self._starts.get(node) == start_count:

@@ -44,9 +44,12 @@ def table_of(name: str, old_folder: str, *, is_old: bool) -> tuple[str, str]:
 
 
 def of_file(table: str, name: str, old: Row | None, new: Row | None) -> Iterator[Change]:
-    """Yield the change of a file, whose content is a "text", or else "bytes" and a digest as "content".
+    """Yield the changes between two contents of a file. A content has "text" (None if binary), "bytes" and "content".
 
-    Lines that were only added or only removed are rows of their own, so that a doubled one shows under any mask.
+    "content" is a digest. `old` or `new` is None if the file does not exist. Usually the whole file is one row. But
+    lines that were only added or only removed are rows of their own, so that a doubled one shows under any mask.
+
+    name: the file's name within its table; "" if the table has only this file
     """
     name_column = {"name": name} if name else {}
     old_text = old.get("text") if old else ""
@@ -178,6 +181,8 @@ class Tables:
     ) -> Iterator[Change]:
         """Yield a table's changes.
 
+        key:      the columns of the primary key
+        rows:     (a row, how many copies of it were gained, or lost if negative)
         next_key: the lowest and the highest key that SQLite may have generated for the first new row
         """
         has_key = all(column in row for row, _ in rows for column in key)
@@ -188,12 +193,14 @@ class Tables:
             lowest, highest = next_key
             new_keys = [change.new[key[0]] for change in changes if change.new and not change.old]
             if new_keys:
+                # The first inserts decide, for good, whether SQLite generates this table's keys.
                 self._has_generated_keys.setdefault(table, lowest <= min(new_keys) <= highest)
                 if self._has_generated_keys[table]:
                     generated_keys = {new_key for new_key in new_keys if new_key >= lowest}
 
         for change in changes:
             row = change.new
+            # A generated key is replaced by "#", unless it is the row's only column.
             if generated_keys and row and len(row) > 1 and row[key[0]] in generated_keys:
                 yield replace(change, new={**row, key[0]: "#"})
             else:

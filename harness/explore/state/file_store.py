@@ -41,7 +41,9 @@ class Files:
         self._remarks = remarks
         self._restart = restart
         self._ignore = ignore
+        # {a file that has changed: its version at the start, or None if it did not exist}
         self._originals: dict[_File, Version | None] = {}
+        # What is muted is not judged: whole files by their rows, whole tables, and parts of files.
         self._muted: set[tuple[str, str]] = set()
         self._muted_tables: set[str] = set()
         self._muted_parts: dict[tuple[str, str], set[file_rows.Part]] = {}
@@ -86,7 +88,10 @@ class Files:
                 )
 
     def _changed_files(self, *, thoroughly: bool = False) -> dict[_File, Version | None]:
-        """Return the current version of each changed file that is not muted, or None if it was deleted."""
+        """Return {each changed file that is not muted: its current version, or None if it was deleted}.
+
+        thoroughly: whether to search all files, and not only those that the kernel has reported
+        """
         self._open_new_trees()
         changed_files, gaps, new_folders = self._call_keeper("look", thoroughly)
         for tree, path, mode in new_folders:
@@ -147,6 +152,7 @@ class Files:
         """Restore the files. If a program holds on to one, restart the programs and try once more."""
         targets = {(tree, path): version for (tree, (path, version)), count in target.items() if count > 0}
         for is_last_attempt in (False, True):
+            # Each changed file gets its original version back, unless the target has another version of it.
             versions = {file: self._originals[file] for file in self._changed_files()} | targets
             versions_by_tree: dict[str, dict[str, Version | None]] = {}
             for (tree, path), version in versions.items():
@@ -167,7 +173,9 @@ class Files:
             self._restart()
 
     def changes(self, delta: Delta) -> Iterator[Change]:
-        if len(delta) == 1:  # one version says nothing without the other
+        """Yield the changes of rows in a delta, without those of files that are not judged."""
+        # A changed file has two entries, its old and its new version. A single one cannot be compared with anything.
+        if len(delta) == 1:
             return
         old_versions: dict[_File, Version | None] = {}
         new_versions: dict[_File, Version | None] = {}
@@ -188,6 +196,7 @@ class Files:
                 ancestor in command_paths for ancestor in (Path(path), *Path(path).parents)
             )
             is_database = any(version and version.kind == "sqlite" for version in (old, new))
+            # A file of the test's own commands, such as a cookie jar, is not the application's work. A database is.
             if is_written_by_commands and not is_database:
                 table, _ = self._row_of(file)
                 self._remarks.note(f"what the commands write to `{table}` is reset, but not judged")
@@ -270,16 +279,17 @@ class Files:
         after = file_rows.without(self._content(new), muted_parts)
         changes = list(file_rows.of_file(*self._row_of(file), before, after))
         changes = file_rows.with_mode(changes, old, new)
-        # A timer that replaces its file may give it a new mode too.
+        # A change of only the mode or owner needs a row of its own. But a timer that rewrites the muted parts of its
+        # file may replace the file, and so give it a new mode. That is noise too.
         is_rewritten_noise = muted_parts and (old and old.digest) != (new and new.digest)
         if not (is_rewritten_noise or any(change.new for change in changes)):
             changes += file_rows.of_access(*self._row_of(file), old, new)
 
+        # A file that `ignore` names is muted when it first changes, so that it is not reset either.
         if self._is_ignored(*file):
             self._muted.add(self._row_of(file))
-            self._remarks.note(
-                f"what `ignore` names of `{self._row_of(file)[0]}` is neither judged nor reset"
-            )
+            ignored_table, _ = self._row_of(file)
+            self._remarks.note(f"what `ignore` names of `{ignored_table}` is neither judged nor reset")
             return []
         return changes
 

@@ -59,7 +59,7 @@ class Folder:
         needed = minus(target, self.delta())
         # The versions to remove have a negative count, so they come before those that replace them.
         for (name, (content, mode)), count in sorted(needed.items(), key=lambda entry: entry[1]):
-            # A command may have put a link in the file's place, and that leads to a file of the user's.
+            # A command may have replaced a subfolder by a link. To write through it could change a file of the user's.
             if any(parent.is_symlink() for parent in Path(name).parents if self._path in parent.parents):
                 raise StoreError(
                     f"cannot reset {name}: a command has replaced its folder by a symbolic link;"

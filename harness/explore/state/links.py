@@ -80,7 +80,11 @@ class Links:
         self._copies: dict[tuple[_Column, _Column], bool] = {}
 
     def learn(self, states: Sequence[State]) -> None:
-        """Narrow down the links and the copies to those that hold in all of these fault-free states."""
+        """Narrow down the links and the copies to those that hold in all of these fault-free states.
+
+        A copy is a pair of columns that share a random token. A family is a row together with those that refer to it.
+        """
+        # Equal states have no varying ids to learn from.
         if all(state == states[0] for state in states):
             return
         graphs = [_Graph(state, self._masks) for state in states]
@@ -115,6 +119,7 @@ class Links:
 
         skipped: the tables whose rows differ anyway, and so cannot stand for their ids
         """
+        # A link can be checked only if neither its own table nor any table that it may refer to is skipped.
         links = {
             column: tables
             for column, tables in self._targets.items()
@@ -136,15 +141,17 @@ class Links:
                 (actual.families(column, table), expected.families(column, table))
                 for table in sorted(tables, key=lambda table: (table == column.table, table))
             ]
+            # A link is wrong if some family is unexpected and another is missing, so that a row has changed its family.
             is_wrong_for_all = all(got - usual and usual - got for got, usual in families_by_table)
             if is_wrong_for_all:
                 got, usual = families_by_table[0]
                 yield _difference(column.path, got - usual, usual - got)
 
         for one, other in copies:
-            if actual.rows_by_value[one] and actual.shared_value_count(
+            shares_fewer_values = actual.shared_value_count(one, other) < expected.shared_value_count(
                 one, other
-            ) < expected.shared_value_count(one, other):
+            )
+            if actual.rows_by_value[one] and shares_fewer_values:
                 row = actual.first_row(one)
                 expected_row = expected.first_row(one)
                 location = f"`{other.table}.{other.path}`"

@@ -98,7 +98,10 @@ class Masks:
             self._learn_levels(states)
 
     def _learn_levels(self, states: Sequence[State]) -> None:
-        """Raise the level of each value that varies, one step at a time, until the runs look the same."""
+        """Mask more of each value that varies, until the runs look the same.
+
+        The levels mask its times, then also its numbers, then also its long words, and at last all of it.
+        """
         self._learn_numbered_tables(states)
         self._learn_names(states)
         for level in (_TIMES, _NUMBERS, _TOKENS):
@@ -137,7 +140,10 @@ class Masks:
                     self._views.clear()
 
     def _learn_names(self, states: Sequence[State]) -> None:
-        """Learn the JSON objects in which each run has equally many names that no other run has, such as short ids."""
+        """Learn the JSON objects whose member names are random, such as short ids.
+
+        The sign is that all runs have equally many names there, and that each name is in all runs or in only one.
+        """
         # {(table, the path of an object): for each run, the names in that object}
         objects: dict[tuple[str, str], list[set[str]]] = defaultdict(lambda: [set() for _ in states])
         for run, view in enumerate(map(self.view, states)):
@@ -164,7 +170,10 @@ class Masks:
         return masked_path
 
     def _learn_times(self, states: Sequence[State]) -> None:
-        """Learn which times are compared exactly, and which are renewed only now and then."""
+        """Learn which times are compared exactly, which are computed, and which are renewed only now and then.
+
+        A time is computed if an update derives it from a stored time, as in "one month later", and not from the clock.
+        """
         exact_times_by_run, updates_by_run = zip(*map(self._times, states), strict=True)
         self._exact_times |= set.intersection(*exact_times_by_run)
 
@@ -175,14 +184,16 @@ class Masks:
             table, _, path = location
             column = table, path
             is_updated_by_run = [location in updates for updates in updates_by_run]
+            # Each update is (the old time, the new time), as matches of TIME. Index 0 of a match is its text.
             new_times = [updates[location][1] for updates in updates_by_run if location in updates]
-            # Runs within one second may read the same time from the clock. A later control then corrects this.
+            # A time that is the same in all runs is computed, unless it is about now: runs within one second may read
+            # the same time from the clock. Later runs without faults can still withdraw the conclusion.
             is_same = all(is_updated_by_run) and all(other[0] == new_time[0] for other in new_times)
             is_now = -_DAY_S < (_seconds(new_time) or 0) - time.time() < _CLOCK_SLACK_S
             is_computed = is_same and not is_now
             self._is_computed[column] = is_computed and self._is_computed.get(column, True)
             # Early runs lack a renewal while the old time is still the current second.
-            # So a column is unsteady only if a run without the renewal follows a run with it.
+            # So a column is unsteady only if a run without the renewal follows a run with it: a False after a True.
             if is_updated_by_run != sorted(is_updated_by_run):
                 self._unsteady.add(column)
 
@@ -221,9 +232,11 @@ class Masks:
             return Fact(table, "delete", change.key, (), change)
         old, new = written(change)
         if change.old is None:
+            # A new row's key is left out, since it may be an id that differs in each run.
             return Fact(table, "insert", "", self._masked(table, "", new), change)
 
-        # An update's renewed times are kept apart from its other values.
+        # An update's renewed times are kept apart from its other values. A computed one keeps its text, and one from
+        # the clock becomes "<time>". One that only some runs renew is left out.
         changed_values = {
             path: leaf for path, leaf in new.items() if not self._is_renewed(old.get(path), leaf)
         }
@@ -302,10 +315,12 @@ class Masks:
                     # A whole minute that is not near now was chosen by someone, and not read from the clock.
                     is_whole_minute = ":" in text and epoch_s % 60 == 0
                     is_chosen = is_whole_minute and not -_DAY_S < epoch_s - self._now < 3600
-                    # No two runs read the same fraction of a second from the clock.
+                    # No two runs read the same fraction of a second from the clock. So if all runs have such a time, it
+                    # is fixed data. That holds only for a value that was not there before, and that is not about now.
                     is_exact = _FRACTION.search(text) and not -_DAY_S < epoch_s - time.time() < _CLOCK_SLACK_S
                     if is_chosen or (is_exact and not old.get(path)) or self._is_ancient(epoch_s):
                         exact_times.add(text)
+                    # An update counts only if both the old and the new value are a time as a whole.
                     if text == leaf:
                         old_time = TIME.fullmatch(old.get(path) or "")
                         if old_time:

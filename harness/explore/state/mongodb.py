@@ -73,6 +73,7 @@ class Documents:
         self._deltas: dict[str, dict[bytes, int]] = {}
         self._write_counts: dict[str, object] = {}  # what `top` reported at the last read
         # If the epoch changes, all collections are read again. If the count of commits does, the written ones are.
+        # Both begin as objects that equal nothing, so that the first read takes all.
         self._epoch = object()
         self._commits = object()
         self._written: set[str] = set()  # since the last reset, perhaps by a transaction that is still open
@@ -92,6 +93,7 @@ class Documents:
         except BaseException:
             self.close()
             raise
+        # The first read has counted all documents as new. They are the start, so the delta begins empty.
         self._initial_documents = dict(self._documents)
         self._deltas = {}
         self._written = set()
@@ -109,10 +111,12 @@ class Documents:
             for name, usage in self._command("top")["totals"].items()
             if "." in name and not _SERVER_COLLECTION.fullmatch(name)
         }
-        # A restart clears the counts, and neither an expiry nor a commit is counted as a write.
+        # `top` misses three things. A restart clears its counts, and an expiry is no write: both change the epoch, and
+        # all collections are read. A commit is no write either: after one, the written collections are read again.
         epoch = status["pid"], status["metrics"]["ttl"]["deletedDocuments"]
         commits = status.get("transactions", {}).get("totalCommitted")
 
+        # A collection is stale if its count of writes differs from the last one, or if that count cannot be trusted.
         stale = {name for name, _ in writes.items() ^ self._write_counts.items()} | self._uncounted
         self._written |= stale
         if commits != self._commits:
@@ -130,6 +134,7 @@ class Documents:
         return stale
 
     def _catalog(self) -> dict[str, Any]:
+        """Return {"database.collection": its listing} for the application's collections, and remember the views."""
         collections = {}
         self._views = {}
         for database in self._client.list_database_names():
@@ -160,7 +165,8 @@ class Documents:
             listing, indexes = self._definitions.get(name, ({}, []))
             if name in self._present:
                 current_listing = self._present[name]
-                # A reset gives a dropped collection its options and its indexes back, so their loss is no gap.
+                # "info" holds the collection's UUID, so it differs if the collection was made again. A reset
+                # gives such a collection its options and its indexes back, so they are listed as if they were there.
                 is_replaced = listing.get("info") != current_listing["info"]
                 if is_replaced or name in changed:
                     lost_indexes = indexes if is_replaced else []
@@ -204,13 +210,14 @@ class Documents:
         return sorted(map(self._label, names))
 
     def restore(self, target: Delta) -> None:
+        """Reset the documents to `target`, after making again each collection that was dropped."""
         with self._as_store_errors():
             self._end_transactions()
             needed = by_table(minus(target, self.delta()))
             deltas = by_table(target)
             self._schema.update(self._read_schema(self._written))
             for name, (listing, indexes) in self._definitions.items():
-                # A collection that was dropped has lost its options and its indexes too.
+                # A collection that was dropped has lost its options and its indexes too. "info" holds its UUID.
                 was_dropped = self._present.get(name, {}).get("info") != listing["info"]
                 if was_dropped:
                     collection = self._collection(name)
@@ -222,16 +229,22 @@ class Documents:
                 self._write(name, needed[name], deltas[name])
             self._written |= self._refresh()
             self._remember_definitions()
-            # A worker may have begun a transaction meanwhile.
+            # A worker may have begun a transaction meanwhile. Its commit would not show which collections it wrote, so
+            # these are forgotten only if no transaction is open.
             if not list(self._client.admin.aggregate(_OPEN_TRANSACTIONS)):
                 self._written = set()
 
     def _write(self, name: str, needed: dict[bytes, int], delta: dict[bytes, int]) -> None:
-        """Remove and add the needed documents. If that would lose their order, write the collection anew."""
+        """Remove and add the needed documents. If that would lose their order, write the collection anew.
+
+        needed: {a document: 1 to add it, or -1 to remove it}
+        delta:  the same for the difference between the collection's initial documents and the target
+        """
         driver = self._driver
         raw = library("bson").raw_bson.RawBSONDocument
         lost = {self._id_filter(row): row for row, count in needed.items() if count == -1}
         gained = {self._id_filter(row): row for row, count in needed.items() if count == 1}
+        # A document that comes back is stored at the end, while a replaced one keeps its position.
         if gained.keys() - lost.keys():
             self._unsorted.add(name)
 
@@ -244,6 +257,7 @@ class Documents:
             if self._bulk_write(name, steps):
                 return
 
+        # Write the whole collection, since its order must be restored, or since a unique index has refused the patch.
         # An updated document replaces its initial version in this dict, and so keeps its position.
         rows = {self._id_filter(row): row for row in self._initial_documents.get(name, ())}
         rows |= {self._id_filter(row): row for row, count in delta.items() if count > 0}

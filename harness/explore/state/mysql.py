@@ -194,7 +194,8 @@ class MysqlServer:
         self._prefix = prefix
         self._remarks = remarks
         self._connection: Any = None
-        self._snapshot = sqlite3.connect("", check_same_thread=False)  # a file that is already unlinked
+        # With an empty name, SQLite uses a temporary file that is already unlinked.
+        self._snapshot = sqlite3.connect("", check_same_thread=False)
         self._seen_tables: dict[str, _Table] = {}  # all tables that were ever seen
         self._tables: dict[str, _Table] = {}  # those that can be read now
         self._required: set[str] = set()  # those that existed at a reset, unlike an action's scratch table
@@ -203,12 +204,10 @@ class MysqlServer:
         self._unsorted: set[str] = set()  # those whose rows may be out of their original order
         self._children: dict[str, set[str]] = {}  # {table: the tables to which its changes cascade}
         self._triggers: list[list[str]] = []  # the schema, the name and the table
-        self._counters: set[tuple[str, ...]] = (
-            set()
-        )  # (a statement of `_COUNTED`, its count at the last read)
-        self._dropped_triggers: list[
-            list[str]
-        ] = []  # the statements that create the application's triggers again
+        # (a statement of `_COUNTED`, its count at the last read)
+        self._counters: set[tuple[str, ...]] = set()
+        # For each of the application's triggers that a reset has dropped, the statements that create it again.
+        self._dropped_triggers: list[list[str]] = []
         self._schema_version: object = None  # what `_read_schema_version` returned at the last check
         try:
             self._retrying(self._install)
@@ -230,10 +229,12 @@ class MysqlServer:
                     self._sql(f"drop trigger {_quoted(schema, trigger)}")
             self._sql("drop database if exists crosswind; create database crosswind; use crosswind")
             for name, table in self._tables.items():
-                if table.is_innodb and table.schema != "mysql":  # the server allows no triggers there
+                # A log is rolled back with its table only in InnoDB, and the schema `mysql` allows no triggers.
+                if table.is_innodb and table.schema != "mysql":
                     self._sql(_tracking_sql(table, name))
                     table.log = f"crosswind.log{table.number}"
         except self._driver.MySQLError as error:
+            # Without the right to create triggers, the tables have no logs, and checksums find their changes.
             if error.args[0] not in _PERMISSION_ERRORS:
                 raise
             self._remarks.note(
@@ -244,12 +245,14 @@ class MysqlServer:
         """Copy all rows into the snapshot, and compute the checksums of their buckets."""
 
         def entries(name: str, table: _Table) -> Iterator[tuple[int, int, _Row, _Row]]:
+            # Without an index, the rows come in the order in which they are stored.
             for row in self._rows(name, "use index ()"):
                 locator = table.locator(row)
                 bucket = table.bucket(locator)
                 table.checksums[bucket] += _checksum(row)
                 yield table.number, bucket, locator, row
 
+        # The columns are the table's number, and the row's bucket, locator ("place") and values ("spelled").
         self._snapshot.executescript(
             "drop table if exists copy; create table copy (number, bucket, place, spelled)"
         )
@@ -315,6 +318,7 @@ class MysqlServer:
                 self._seen_tables[name] = _Table(
                     number, schema, table, label, current_columns, engine == "InnoDB"
                 )
+            # A table whose columns have once changed no longer fits the snapshot, and is not tracked again.
             if self._seen_tables[name].columns != current_columns:
                 self._altered.add(name)
             elif name not in self._altered:
@@ -326,6 +330,7 @@ class MysqlServer:
         self._read_foreign_keys()
 
     def _read_foreign_keys(self) -> None:
+        """Read the foreign keys that cascade. A change of their parent table changes the child without a trigger."""
         self._children = defaultdict(set)
         for schema, table, parent_schema, parent_table, column in self._texts(
             """select k.table_schema, k.table_name, k.referenced_table_schema, k.referenced_table_name,
@@ -340,7 +345,8 @@ class MysqlServer:
             parent = self._tables.get(parent_name)
             if parent and column not in parent.referenced:
                 parent.referenced = [*parent.referenced, column]
-                parent.log = ""  # triggers that exist already do not watch this column
+                # Triggers that exist already do not watch this column, so the table's log can no longer be trusted.
+                parent.log = ""
 
     def _read_triggers(self) -> None:
         self._triggers = self._texts(
@@ -394,6 +400,7 @@ class MysqlServer:
         """
         unlogged_tables = [name for name, table in self._tables.items() if not table.log]
         suspects = suspects | set(unlogged_tables)
+        # A table without a log may have had any change, including one that cascades.
         cascading_tables = list(unlogged_tables)
 
         log_queries = {
@@ -406,7 +413,8 @@ class MysqlServer:
             if cascade_count != table.cascades_read:
                 cascading_tables.append(name)
             if entry_count != table.entries_read:
-                if entry_count > _BATCH_ROWS and table.is_heap:  # each batch would scan the table
+                # Without a usable key, each batch of logged rows would scan the table. One comparison is cheaper.
+                if entry_count > _BATCH_ROWS and table.is_heap:
                     suspects.add(name)
                 else:
                     self._load_logged_rows(name)
@@ -430,6 +438,8 @@ class MysqlServer:
     def _compare(self, names: Collection[str]) -> list[str]:
         """Read the buckets of these tables whose checksums differ from ours, and return the tables that had any."""
         tables = {name: self._tables[name] for name in names}
+        # The server computes each bucket's checksum as `_checksum` does. `_select` puts a number before these columns,
+        # so "group by 2" groups by the bucket.
         queries = {
             name: f"{table.bucket_sql}, sum(ifnull(crc32(crc32({table.row_sql})), 1)) from {name} group by 2"
             for name, table in tables.items()
@@ -461,8 +471,10 @@ class MysqlServer:
         locators: that part of the delta, which is replaced
         """
         table = self._tables[name]
+        # The rows on the server, minus those of the snapshot, are the new delta of this part.
         rows = Counter(self._rows(name, f"where {where}"))
         rows.subtract(old_rows)
+        # Take the old delta out of the checksums, and put the new one in.
         for locator in locators:
             for row, count in table.delta.pop(locator, {}).items():
                 table.checksums[table.bucket(locator)] -= count * _checksum(row)
@@ -526,13 +538,15 @@ class MysqlServer:
         return sorted(self._seen_tables[name].label for name in names)
 
     def restore(self, target: Delta) -> None:
+        """Reset the rows to `target`, in several attempts if needed. Raises StoreError."""
         for attempt in range(_MAX_RESET_ATTEMPTS):
             self._retrying(lambda: self._restore(target))
             unrestored = by_table(minus(target, self._delta()))
             if not unrestored:
                 self._required |= self._tables.keys()
                 return
-            # At first, a late write may have reached a table whose triggers were still there.
+            # The first attempt may fail only because a late write has reached a table whose triggers were still there.
+            # After a second failure, the table is rewritten whole from the snapshot.
             if attempt > 0:
                 for name in unrestored:
                     self._rewritten.add(name)
@@ -546,7 +560,8 @@ class MysqlServer:
         # If an earlier attempt has left the application's triggers dropped, the schema only looks changed.
         if not self._dropped_triggers:
             self._check_schema()
-        # Without counters the connection is new, and the list of triggers may be out of date.
+        # The application's triggers must not fire for our writes, so they are dropped on the tables to be written.
+        # Without counters the connection is new, and the list of triggers may be out of date, so assume there are some.
         may_have_triggers = not self._counters or any(
             not trigger.startswith("crosswind_") for _, trigger, _ in self._triggers
         )
@@ -581,6 +596,8 @@ class MysqlServer:
         poll_until_s = time.monotonic() + LOCK_TIMEOUT_S / 4
 
         def try_to_lock(sources: Iterable[str]) -> bool:
+            """Lock the rows of these sources. If they are taken, release all locks, begin again and return False."""
+            # MySQL reads the first of these comments, and MariaDB the second.
             nowait = "/*!80001 nowait */ /*M!100300 nowait */" if time.monotonic() < poll_until_s else ""
             try:
                 # MySQL may answer count(*) without locking the rows.
@@ -594,7 +611,8 @@ class MysqlServer:
                 return False
             return True
 
-        # A writer locks its rows before the log, and so does each attempt but the first.
+        # A writer locks its rows before the log, and we avoid deadlocks by doing the same. But only the logs tell which
+        # rows to reset, so the first attempt locks the logs first. A table without a log is locked whole.
         row_selections: list[str] = []
         while True:
             logs = [table.log or name for name, table in self._tables.items()]
@@ -617,13 +635,17 @@ class MysqlServer:
         return {name: {} for name in self._unsorted & self._rewritten} | by_table(minus(target, delta))
 
     def _write(self, name: str, needed: dict[_Row, int], delta: dict[_Row, int]) -> bool:
-        """Make a table differ from the snapshot by `delta`. Return whether all of it was written."""
+        """Make a table differ from the snapshot by `delta`. Return whether all of it was written.
+
+        needed: {a row: how many copies to add, or to remove if negative}. All rows with their locators are written anew
+        """
         table = self._tables[name]
         locators = set(map(table.locator, needed))
         rows = _applied(
             self._snapshot_rows_at(table, locators),
             {row: count for row, count in delta.items() if table.locator(row) in locators},
         )
+        # A heap stores reinserted rows at its end, which loses their order. Only a whole rewrite restores it.
         if table.is_heap and rows:
             self._unsorted.add(name)
 
@@ -679,13 +701,11 @@ class MysqlServer:
             except self._driver.MySQLError as error:
                 self._disconnect()
                 waited_s = time.monotonic() - started_s
-                if waited_s > 5 * LOCK_TIMEOUT_S or error.args[0] not in (
-                    *_LOCK_ERRORS,
-                    *_CONNECTION_ERRORS,
-                    *_STALE_SCHEMA_ERRORS,
-                ):
+                code = error.args[0]
+                is_transient = code in (*_LOCK_ERRORS, *_CONNECTION_ERRORS, *_STALE_SCHEMA_ERRORS)
+                if waited_s > 5 * LOCK_TIMEOUT_S or not is_transient:
                     raise StoreError(error.args[-1]) from None
-                if error.args[0] in _LOCK_ERRORS and may_end and waited_s > LOCK_TIMEOUT_S:
+                if code in _LOCK_ERRORS and may_end and waited_s > LOCK_TIMEOUT_S:
                     self._end_transactions()
 
     def _end_transactions(self) -> None:
@@ -724,6 +744,7 @@ class MysqlServer:
                     self._connection = self._connect()
                 finally:
                     helper_connection.query("set global max_allowed_packet = @@session.max_allowed_packet")
+            # A user who may not raise the limit connects with the usual one.
             self._connection = self._connection or self._connect()
             self._sql("set session transaction isolation level repeatable read")
         with self._connection.cursor() as cursor:
@@ -748,7 +769,11 @@ class MysqlServer:
 
 
 def _tracking_sql(table: _Table, name: str) -> str:
-    """Return the SQL that creates a table's log and its triggers. An entry has a locator, and may cascade."""
+    """Return the SQL that creates a table's log and its triggers.
+
+    An entry of the log is (the row's locator, whether the change may cascade to other tables). An insert never
+    cascades, a delete always may, and an update may if it changes a column that a foreign key refers to.
+    """
     old = _row_expression(table.key, "old.")
     new = _row_expression(table.key, "new.")
     log = f"crosswind.log{table.number}"

@@ -57,8 +57,10 @@ def patterns_of(difference: Difference, steady: Iterable[Fact] = ()) -> list[Pat
     if difference.columns:
         return [Pattern(fact.table, "column", fact.key, path) for path in difference.columns]
     _, new_values = written(fact.change)
+    # The difference is a new row. Its pattern has only the values that no mask has changed.
     unmasked_values = frozenset(new_values.items() & set(fact.values))
-    # One row does not show which of its values vary, but ids, times and tokens have digits.
+    # One row does not show which of its values vary. But ids, times and tokens have digits, so the pattern leaves such
+    # values out, unless it would then hide a steady row too.
     values_without_digits = frozenset(
         (path, leaf) for path, leaf in unmasked_values if not re.search(r"\d", leaf or "")
     )

@@ -273,8 +273,9 @@ class Database:
         self._ordered: set[str] = set()  # those whose order is restored at any cost
         self._sort_waits = Counter[str]()  # how often in a row the sorting of each table has waited in vain
         self._is_contended = False  # whether a reset has ever run into a deadlock
+        # The query returns one value: a search path with all schemas. Closing makes the next connection use it.
         self._settings["search_path"] = self._sql(_SEARCH_PATH)[0][0]
-        self.close()  # the next connection gets the new setting
+        self.close()
         self._retrying(self._install)
         self._schema = Schema(store.name, self._retrying(self._definitions), remarks)
 
@@ -292,6 +293,7 @@ class Database:
         ):
             self._sizes[name] = int(size)
             self._checksums[name] = int(checksum)
+        # The catalog is read again, since it now includes our triggers.
         self.tables = self._catalog()
         self._required = set(self.tables)
         self._sql(
@@ -311,7 +313,9 @@ class Database:
 
     def _read(self) -> Delta:
         """Return the delta, with the rows of the log in the order in which they were written."""
-        # A table whose log is not trusted is compared with the snapshot, and its entries in the log are cancelled.
+        # An entry is (table, row, copies, time). A table whose log is not trusted is compared with the snapshot: its
+        # current rows count once, and its rows in the snapshot and in the log are subtracted. On a new connection the
+        # catalog is not known yet, so this waits for the second read below.
         has_read_catalog = self._ddl_count is not None
         compared_tables = self._present.keys() - self._logged - self._altered if has_read_catalog else ()
         parts = [f"select * from {_LOG}"] + [
@@ -324,13 +328,15 @@ class Database:
             group by 1, 2 having sum(copies) <> 0 order by max(at), 2""")
         rows = {(name, row): int(count) for name, row, count in entries}
 
-        # Entries without a name count the changes of the schema. After a new one, the query above was out of date.
+        # Entries without a name count the changes of the schema. After a new one, the query above was out of date, so
+        # the catalog is checked and the query is repeated.
         ddl_count = rows.pop(("", ""), 0)
         if ddl_count != self._ddl_count:
             self._check_tables()
             self._ddl_count = ddl_count
             return self._read()
 
+        # A reset empties the log, so the log adds to the delta at that time. Compared tables need no such offset.
         delta = {(name, row): count for (name, row), count in self._offset.items() if name in self._logged}
         return add(
             delta, (((name, row), count) for (name, row), count in rows.items() if name not in self._altered)
@@ -372,8 +378,8 @@ class Database:
             if name in hypertables:
                 label = self._label(hypertables[name])
                 self._remarks.gap(f"{store}: the hypertable `{label}` is neither read nor reset")
-            elif kind == "r":
-                is_durable = persistence == "p"
+            elif kind == "r":  # an ordinary table
+                is_durable = persistence == "p"  # permanent, as opposed to unlogged
                 tables[name] = _Table(
                     json.loads(columns or "[]"), json.loads(key or "[]"), root, is_durable, triggers
                 )
@@ -383,7 +389,8 @@ class Database:
                     f"{store}: the {description} `{self._label(name)}` is neither read nor reset"
                 )
 
-        # The second statement returns a NULL if there is a large object.
+        # New databases and large objects are not tracked either. The first statement returns the names of the
+        # databases, and the second a NULL if there is a large object.
         for (name,) in self._sql(f"{_DATABASES}; select null from pg_largeobject_metadata limit 1"):
             if name not in self._known_databases:
                 description = f"the new database {name} is" if name else "large objects are"
@@ -391,8 +398,11 @@ class Database:
         return tables
 
     def verify(self) -> list[str]:
+        """Return the tables that have changed without an entry in the log, and stop trusting their logs."""
+
         def compare() -> set[str]:
             """Return the tables whose rows, with the delta undone, do not have the checksum of the snapshot."""
+            # Forget what is cached, so that the catalog and the delta are read anew.
             self._ddl_count = self._commits = None
             self._sql("begin isolation level repeatable read")
             delta = self._read()
@@ -409,7 +419,7 @@ class Database:
                 if int(checksum) != self._checksums.get(name, 0)
             }
 
-        # A concurrent TRUNCATE can spoil one comparison.
+        # A concurrent TRUNCATE can spoil one comparison. So if the first finds tables, a second one decides.
         wrong_tables = self._retrying(compare, may_end=False) and self._retrying(compare, may_end=False)
         self._logged -= wrong_tables
         return sorted(set(map(self._label, wrong_tables)))
@@ -429,6 +439,7 @@ class Database:
 
     def _restore(self, target: Delta) -> str | None:
         """Restore the rows and commit, or return a table that does not get its rows back."""
+        # On a new connection, a read first learns which tables exist.
         if self._ddl_count is None:
             self._read()
 
@@ -454,7 +465,8 @@ class Database:
         if refusing_table:
             return refusing_table
 
-        # A row that was inserted or updated, by the application or by us, may be stored at another position.
+        # A row that was inserted or updated, by the application or by us, may be stored at another position. So these
+        # tables are sorted: those where we have added rows, and those where the application has removed or updated any.
         written_tables = {
             name for name, rows in needed.items() if max(rows.values()) > 0 or name in self._forced
         }
@@ -466,6 +478,7 @@ class Database:
             if not self._sort(name, deltas[name]):
                 still_unsorted.add(name)
 
+        # Empty the log and commit. From now on, the log counts from the target.
         is_bloated = int(self._sql(f"select pg_relation_size('{_LOG}')")[0][0]) > _MAX_LOG_BYTES
         self._sql(f"{'truncate' if is_bloated else 'delete from'} {_LOG}; commit")
         self._offset = target
@@ -520,10 +533,14 @@ class Database:
             from (select spelled::{name} r, copies from {rows} offset 0) typed, generate_series(1, copies)"""
 
     def _sort(self, name: str, delta: dict[str, int]) -> bool:
-        """Store a table's rows in the order of their positions. Return False if that would cost too much."""
+        """Store a table's rows in their original order. Return False if that would cost too much, or has failed.
+
+        delta: {a row: how many more copies the table has than the snapshot}
+        """
         size = self._sizes[name] + sum(delta.values())
         if name not in self._ordered and (size > SMALL_TABLE or self._sort_waits[name] >= _MAX_SORT_WAITS):
             return False
+        # These are pieces of SQL. `position` is the place of row `v` in the snapshot, and `ctid` is where it is stored.
         record = self.tables[name].record
         in_snapshot = f"from {_SNAPSHOT} s where name = {_text(name)}"
         is_same_row = "hashtextextended(s.spelled, 0) = hashtextextended(v.spelled, 0)"
@@ -546,6 +563,7 @@ class Database:
                         ({_POSITION}({_text(name)}, {self.tables[name].record_of(name)}));
                     cluster {name} using crosswind_order; drop index {_SCHEMA.findall(name)[0]}.crosswind_order""")
             except Refused as error:
+                # The caller retries after a lock error. Any other error only matters if the order must be kept.
                 if error.code in _LOCK_ERRORS or name in self._ordered:
                     raise
                 self._sql("rollback to sorting")
@@ -579,6 +597,7 @@ class Database:
                 self.close()
                 waited_s = time.monotonic() - started_s
                 code = error.code if isinstance(error, Refused) else ""
+                # Another attempt can help if a table has just been dropped, or if an old connection has broken.
                 is_stale = code in _MISSING_OBJECT_ERRORS or (was_connected and isinstance(error, OSError))
                 if waited_s > 5 * LOCK_TIMEOUT_S or not (code in _LOCK_ERRORS or is_stale):
                     raise

@@ -52,6 +52,7 @@ class Connection:
         self._socket.close()
 
     def _log_in(self, user: str, password: bytes, settings: Mapping[str, str]) -> None:
+        """Send the startup message, answer the server's requests for a password, and wait until it is ready."""
         parameters = "".join(f"{name}\0{value}\0" for name, value in {"user": user, **settings}.items())
         self._send(b"", _PROTOCOL_3_0 + parameters.encode() + b"\0")
         nonce = secrets.token_bytes(18)
@@ -63,12 +64,12 @@ class Connection:
                 raise Refused(body)
             if answer := postgres_answer(body, user.encode(), password, nonce):
                 self._send(b"p", answer)
-            elif int.from_bytes(body[:4]) != _SASL_FINAL:
+            elif int.from_bytes(body[:4]) != _SASL_FINAL:  # only the last message of SCRAM needs no answer
                 raise StoreError(
                     "the server asks for a login method other than a password;"
                     " configure it to allow scram-sha-256"
                 )
-        self._rows()
+        self._rows()  # this skips the server's remaining messages, up to "ready for query"
 
     def _rows(self) -> list[list[Any]]:
         """Read messages until the server is ready for the next query, and return the rows among them."""

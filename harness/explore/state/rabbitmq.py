@@ -95,8 +95,11 @@ class Queues:
 
         contents: Delta = {}
         for table, queue in self._queues().items():
+            # `ready` messages wait in the queue, and `held` ones are with a consumer, which has not acknowledged them.
+            # Held messages are only counted, without those that are left over from before the last reset.
             self._leftover_counts[table] = min(self._leftover_counts[table], queue.ready + queue.held)
             unread_count = queue.held - self._leftover_counts[table]
+            # Ready messages are only counted too if we cannot take them, or if leftovers have returned among them.
             if queue.consumers or queue.is_exclusive or unread_count < 0:
                 unread_count += queue.ready
             else:
@@ -111,13 +114,15 @@ class Queues:
         """Take all messages from a queue, put them back, and return them."""
         messages = []
         with self._channel(queue) as channel:
+            # `basic_get` returns three Nones once the queue is empty.
             for method, properties, body in iter(lambda: channel.basic_get(queue.name), (None, None, None)):
                 (properties.headers or {}).pop("x-delivery-count", None)
                 properties.user_id = None  # only that user could publish it again
                 columns = {name: value for name, value in vars(properties).items() if value}
                 text = json.dumps(columns, sort_keys=True, default=str)
                 messages.append(_Message(method.routing_key, body, text, properties, next(self._ages)))
-            if queue.type == _QUORUM:  # it drops a message that comes back too often
+            # A quorum queue drops a message that comes back too often, so there they are published anew.
+            if queue.type == _QUORUM:
                 channel.basic_ack(multiple=True)
                 _publish(channel, queue, messages)
             else:
@@ -126,11 +131,13 @@ class Queues:
         return messages
 
     def restore(self, target: Delta) -> None:
+        """Purge each queue that differs from the target, and publish the target's messages in their order."""
         changed_tables = by_table(minus(target, self.delta()))
         targets = by_table(add(dict(self._start), target.items()))
         queues = self._queues() if changed_tables else {}
         for table in changed_tables:
             rows = Counter(targets[table])
+            # None stands for the messages that were only counted. Their content is unknown, so they are not published.
             unread_count = rows.pop(None, 0)
             queue = queues.get(table)
             if not queue:
@@ -143,6 +150,7 @@ class Queues:
                     _publish(channel, queue, sorted(rows.elements(), key=lambda message: message.age))
             self._cached_messages.pop(table, None)
 
+            # What a purge cannot remove, beyond what the target has, is left over. Later reads do not count it.
             unpurged_count = queue.held + queue.ready if queue.is_exclusive else queue.held
             self._leftover_counts[table] = unpurged_count - unread_count
             if self._leftover_counts[table]:
@@ -154,6 +162,7 @@ class Queues:
         """Yield the changes. Equal messages with one `message_id` count once, since a consumer can drop the repeat."""
         seen = set()
         for (table, message), copies in delta.items():
+            # A message that was only counted is None, and gets this placeholder as its row.
             row: dict[str, object] = {"message": "not yet acknowledged"}
             row_count = abs(copies)
             if message:

@@ -91,7 +91,8 @@ class _Key:
             plain_value = _plain(kind, value)
             counters = ""
         row: dict[str, Any] = {kind: plain_value}
-        # As with other times, the boundary between two days lies 17 hours from now, since few things last that long.
+        # The time to live is compared in whole days. Adding 0.3 puts the boundary between two days 17 hours from now,
+        # since few things last that long. A negative time to live means that there is none.
         days = int(ttl_ms / _DAY_MS + 0.3)
         if days:
             row["days_to_live"] = days
@@ -145,9 +146,9 @@ class RedisKeys:
         self._has_field_expiry = False
         self._deadlines: dict[_Location, float] = {}  # when each key that expires is to be renewed
         self._touched: set[_Location] = set()  # since the last reset
-        self._first_seen: dict[
-            _Key, _Key
-        ] = {}  # with the time to live that a value had when it was first seen
+        # {a key: the equal key that was seen first, which has the original time to live}
+        self._first_seen: dict[_Key, _Key] = {}
+        # The first read counts all keys as new. They are the start, so the delta is emptied after it.
         self.delta()
         self._delta = {}
         self._touched = set()
@@ -163,6 +164,7 @@ class RedisKeys:
         missed_keys: set[_Location] = set()
 
         def compare() -> None:
+            """Read each batch of keys whose checksum differs from ours, and add what changed to `missed_keys`."""
             self._refresh()
             before = dict(self._keys)
             for database in self._databases:
@@ -174,6 +176,7 @@ class RedisKeys:
                     if self._execute(("EVAL", _CHECKSUM, len(batch), *batch)) != [checksum]:
                         self._load(database, batch)
             changed_keys = {location for location, _ in before.items() ^ self._keys.items()}
+            # These keys are read each time anyway, so their changes are not missed.
             changed_keys -= self._streams | self._unreported
 
             # A key that has changed during the comparison is reported now, and was not missed.
@@ -194,15 +197,15 @@ class RedisKeys:
             self._refresh()
         definitions = []
         with suppress(library("redis").ResponseError):
-            for reply in self._execute(("FUNCTION", "LIST", "WITHCODE"))[0]:
+            [libraries] = self._execute(("FUNCTION", "LIST", "WITHCODE"))
+            for reply in libraries:
                 functions = _plain("hash", reply)
                 definitions.append(
                     Definition(f"library {functions['library_name']}", functions["library_code"])
                 )
         with suppress(library("redis").ResponseError):
-            definitions += [
-                Definition(f"index {name}") for name in _plain("", self._execute(("FT._LIST",))[0])
-            ]
+            [index_names] = self._execute(("FT._LIST",))
+            definitions += [Definition(f"index {name}") for name in _plain("", index_names)]
         return definitions
 
     def _refresh(self) -> set[bytes] | None:
@@ -210,11 +213,13 @@ class RedisKeys:
         names = self._changed_names()
         keyspace, statistics = self._execute(("INFO", "keyspace"), ("INFO", "commandstats"))
         self._databases |= {int(number) for number in re.findall(rb"db(\d+):", keyspace)}
+        # SWAPDB exchanges two databases without reporting any key. So after one, all keys are read.
         previous_swaps = self._swaps
         self._swaps = b"".join(re.findall(rb"cmdstat_swapdb:calls=\d+", statistics))
         if self._swaps != previous_swaps:
             names = None
 
+        # A reported name does not say in which database it changed, so it is read in each.
         always_read = self._streams | self._unreported
         for database in self._databases:
             if names is None:
@@ -245,6 +250,7 @@ class RedisKeys:
         # The server sends names at the end of a turn of its loop, which is after the first pong. So we ping twice.
         for _ in range(2):
             listener.send_command("PING")
+            # Each report is ("message", channel, names). Any other reply is the pong.
             while (message := listener.read_response())[0] == b"message":
                 _, _, names = message
                 batches.append(names)
@@ -302,12 +308,14 @@ class RedisKeys:
     def _replace(self, location: _Location, new: _Key | None) -> None:
         """Record the current version of a key, which is None if the key does not exist."""
         old = self._keys.pop(location, None)
+        # A reset writes each touched key again. An equal key that expires counts too, since its time may have changed.
         is_unchanged = old and new and old.dump == new.dump and new.life_s == math.inf
         if not is_unchanged:
             self._touched.add(location)
         self._deadlines.pop(location, None)
         self._streams.discard(location)
         if old:
+            # In Redis's delta, the table is always "". `changes` works out the tables from the keys.
             add(self._delta, [(("", old), -1)])
         if not new:
             return
@@ -316,6 +324,7 @@ class RedisKeys:
         if remaining_s < math.inf:
             # An equal key that was seen earlier has the original time to live, which a reset should restore.
             new = self._first_seen.setdefault(new, new)
+            # A reset renews the key once less than _RENEW_S is left, but not before a tenth of its life is over.
             self._deadlines[location] = time.monotonic() + remaining_s - min(_RENEW_S, 0.9 * new.life_s)
         self._keys[location] = new
         add(self._delta, [(("", new), 1)])
@@ -326,6 +335,7 @@ class RedisKeys:
         self._retrying(lambda: self._restore(target))
 
     def _restore(self, target: Delta) -> None:
+        """Write each key that differs from the target, that was touched since the last reset, or that expires soon."""
         self._refresh()
         now = time.monotonic()
         needed = minus(target, self._delta)
@@ -343,8 +353,10 @@ class RedisKeys:
             if key:
                 commands[database] += key.commands()
 
-        for database, writes in commands.items():  # Dragonfly refuses SELECT within MULTI
-            for reply in self._execute(("SELECT", database), ("MULTI",), *writes, ("EXEC",))[-1]:
+        # Each database gets its own transaction, since Dragonfly refuses SELECT within MULTI.
+        for database, writes in commands.items():
+            *_, exec_replies = self._execute(("SELECT", database), ("MULTI",), *writes, ("EXEC",))
+            for reply in exec_replies:
                 if isinstance(reply, Exception):
                     raise reply
         if commands:

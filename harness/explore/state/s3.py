@@ -83,7 +83,7 @@ class Objects:
         except BaseException:
             self.close()
             raise
-        self._required = self._buckets
+        self._required = self._buckets  # the buckets that a reset creates again if they are gone
 
     def delta(self) -> Delta:
         objects = self._objects()
@@ -104,9 +104,9 @@ class Objects:
             missed_buckets = set()
             for (bucket, *_), stored_object in self._objects_by_version.items():
                 with suppress(self._client.exceptions.NoSuchKey):  # it has just been deleted
-                    if self._tags(bucket, stored_object.key) != json.loads(stored_object.headers).get(
-                        "Tagging", ""
-                    ):
+                    current_tags = self._tags(bucket, stored_object.key)
+                    known_tags = json.loads(stored_object.headers).get("Tagging", "")
+                    if current_tags != known_tags:
                         missed_buckets.add(bucket)
         self._unlisted_tags |= missed_buckets
         return sorted(f"{self._name}:{bucket}" for bucket in missed_buckets)
@@ -125,9 +125,8 @@ class Objects:
                             if bucket in self._unlisted_tags:
                                 tags = self._tags(bucket, entry["Key"])
                             version = bucket, entry["Key"], entry["ETag"], entry["LastModified"], tags
-                            objects[version] = self._objects_by_version.get(version) or self._download(
-                                bucket, entry["Key"]
-                            )
+                            known_object = self._objects_by_version.get(version)
+                            objects[version] = known_object or self._download(bucket, entry["Key"])
         self._objects_by_version = objects
         return {(bucket, stored_object): 1 for (bucket, *_), stored_object in objects.items()}
 
@@ -152,6 +151,7 @@ class Objects:
         return os.pread(self._file.fileno(), *self._contents[digest])
 
     def restore(self, target: Delta) -> None:
+        """Create the missing buckets, and delete and upload objects until they match the target."""
         needed = minus(target, self.delta())
         with self._as_store_errors():
             self._gaps.check_leftovers(self._buckets)

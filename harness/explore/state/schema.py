@@ -48,6 +48,7 @@ class Schema:
 
         named_tables = set()
         for created in (definition for definition in self._known if definition.name not in old_names):
+            # The parts of a new table, such as its primary key, are not named. Only the table is, once.
             if created.table is None or created.table in old_tables:
                 self._gap(f"an action has created the {created.name}")
             elif created.table not in named_tables:

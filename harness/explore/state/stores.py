@@ -87,6 +87,7 @@ def expect_drivers(system: object) -> None:
     for kind, (role, driver, remedy) in _DRIVERS.items():
         if not lacks(driver):
             continue
+        # Look for a store of this kind among the services of a Compose file that run, or else among the roles.
         services = holders.stack_of(description).services.values() if description.way == "compose" else ()
         names = [
             service.name
@@ -103,7 +104,10 @@ def stores_of(app: App, skip: Collection[str] = ()) -> list[Store]:
     """Return the data stores among the roles of a running system.
 
     Raises StoreError if a role is an external server, since a reset would delete its data.
+
+    skip: the names of the roles to leave out
     """
+    # `unread` is {a role whose data cannot be read: a sentence that says why}.
     stores, unread = _of_compose(app, skip)
     for name, role in _roles(app, skip):
         if isinstance(role, External):
@@ -132,8 +136,8 @@ def stores_of(app: App, skip: Collection[str] = ()) -> list[Store]:
                 f"{store.name}: to read and reset its data, pip install {driver}"
             )
 
-    # The exchanges show mails, and calls to stores that cannot be read.
-    # Any server beside the application's own may accept mail.
+    # One more tracker watches the exchanges, which show mails, and calls to stores that cannot be read. Any server
+    # beside the application's own may accept mail, so a second server that is no store is reason enough for it.
     other_roles = {store.name for store in stores if store.kind != "smtp"} | set(app.external)
     servers = [node for node, role in app.roles.items() if role not in other_roles and app.node(node).address]
     may_receive_mail = len(servers) > 1 or any(store.kind == "smtp" for store in stores)
@@ -165,12 +169,14 @@ def _of_compose(app: App, skip: Collection[str]) -> tuple[list[Store], dict[str,
     for name, service in stack.services.items():
         if service.gap and name not in skip:
             unread[holders.role_of(name)] = service.gap
+        # Only a store whose protocol Crosswind knows has a login. `count` is the service's number of containers.
         login = service.login
         if service.kind == "stub":
             stores.append(Store(name, "stub", file=app.node(name).directory / Stub.CALLS))
         elif login and service.count and name not in skip:
             address = app.address(name, str(login.port), direct=True)
             endpoint = address.host, address.port
+            # RabbitMQ's queues are listed by a helper within the broker, the census, which has a port of its own.
             census_port = str(rabbitmq_census.PORT)
             if login.protocol != "rabbitmq":
                 stores.append(

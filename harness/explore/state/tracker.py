@@ -163,6 +163,7 @@ def paired(table: str, key: Sequence[str], rows: Iterable[tuple[Row, int]], stor
     """
     rows_by_key: dict[str, tuple[list[Row], list[Row]]] = defaultdict(lambda: ([], []))
     for row, count in rows:
+        # Without a primary key, all of the row's columns serve as its key.
         key_text = ",".join(str(row[column]) for column in key or row)
         lost, gained = rows_by_key[key_text]
         if count > 0:
