@@ -74,6 +74,8 @@ class Bench:
         self.app, self.rules, self.traffic = app, rules, traffic
         found, files = stores_of(app), folder(app)
         self.kinds = {app.roles.get(it.name, it.name): it.kind for it in found}
+        # The outside services, whose work no transaction takes back.
+        self.providers = {role for role, kind in self.kinds.items() if kind in ("stub", "smtp")}
         self.programs = [it for it, role in app.roles.items() if role not in {*self.kinds, *app.external}]
         self._workers = workers_of(app) - self.kinds.keys()
         self.case, self.noise = Case(()), Noise()

@@ -31,6 +31,10 @@ _FEW_FAILURES, _MOST_FAILURES = 3, 20
 # A time that lies further ahead is rather an expiry, or the present in another time zone, than that of a retry.
 _LATEST_RETRY_S = 3000
 _AS_TWO_RUNS = "the retry repeats work that the failed request has left, but two whole runs end the same way"
+_REPEAT_NOT_JUDGED = (
+    "a request can fail with all its work done; whether a retry repeats that work"
+    " is judged only if the fault hit a stub or a mail server"
+)
 
 
 class UnderFault:
@@ -44,6 +48,11 @@ class UnderFault:
         self.excused: list[str] = []
         # When a wait saw each number of repeats of a background write.
         self._repeats: dict[int, float] = {}
+
+    @property
+    def hits_provider(self) -> bool:
+        """Tell whether a fault is aimed at a call to a stub or a mail server."""
+        return any(it.target in self._bench.providers for it in self._point.faults)
 
     def judge(self, reply: Reply, *, may_repeat: bool) -> Finding | None:
         """Judge the reply and the stores' state. may_repeat: whether the fault hit a background write"""
@@ -64,7 +73,19 @@ class UnderFault:
         is_refused = reply.answer is Answer.REFUSAL and is_done and not is_taken_back
         if is_refused and (finding := self._refused(reply, state, done)):
             return finding
-        return self._atomic(reply, state, done) if done.differences else self._expected.refusal_with_work()
+        if done.differences:
+            return self._atomic(reply, state, done)
+        return self._failed_with_all_work(reply, state, done)
+
+    def _failed_with_all_work(self, reply: Reply, state: State, done: Match) -> Finding | None:
+        """Judge a request that has not succeeded, although the state is that of a whole run."""
+        if self._once.replies[0].answer is not Answer.SUCCESS:
+            return self._expected.refusal_with_work()
+        if self.hits_provider:
+            return self._atomic(reply, state, done)
+        # Any request without a key repeats its work after the lost reply of a COMMIT, so nearly all would show.
+        self.excused.append(_REPEAT_NOT_JUDGED)
+        return None
 
     def judge_after_watch(self, reply: Reply, seconds: float, routine: Routine) -> Finding | None:
         """Leave the application alone after a success, and judge the state that its late work has left."""
@@ -159,8 +180,14 @@ class UnderFault:
         # Two runs may double the work, so the nearer of the two ends shows what has gone wrong.
         matches = sorted((self._match(retried, it) for it in ends), key=lambda it: it.distance)
         found = matches[0]
-        if not found.suspects and not all(it.is_renewal for it in done.differences):
+        was_complete = all(it.is_renewal for it in done.differences)
+        judges_repeats = self.hits_provider or not was_complete
+        if judges_repeats and not found.suspects:
             found = self._with_repeated_work(found, state, retried)
+        if was_complete and not found.differences:
+            harmless = f"{name} can fail with all its work done; a retry does not repeat it"
+            self.excused.append(harmless if judges_repeats else _REPEAT_NOT_JUDGED)
+            return None
         if not found.differences:
             tables = ", ".join(sorted({f"`{it.table}`" for it in left}))
             self.excused.append(f"{name} can fail with only {tables} changed; a retry completes the work")
@@ -191,7 +218,7 @@ class UnderFault:
         return finding
 
     def _with_repeated_work(self, nearest: Match, failed: State, retried: State) -> Match:
-        """Add the work that a half-done request has left, and that its retry has done again.
+        """Add the work that a failed request has left, and that its retry has done again.
 
         The result can equal that of two runs, but the user has seen only one success.
         """

@@ -83,6 +83,16 @@ def notifies():
     db.set("notified", 1)
 
 
+def charges_last():
+    db.set("order", 1)
+    call("/charges")
+
+
+def charges_last_by_key():
+    db.set("order", 1)
+    call("/charges", **{"Idempotency-Key": "order1"})
+
+
 def charges():
     if db.get("paid"):
         return

@@ -97,6 +97,15 @@ def test_work_that_a_failed_request_leaves_and_a_retry_repeats_is_to_review(tmp_
     assert completed == ["reserves_once"]
 
 
+@pytest.mark.long
+def test_a_last_call_that_a_retry_repeats_is_to_review_and_a_last_write_is_said_to_be_left_out():
+    result = judged("charges_last charges_last_by_key reserves_atomically", "lose-reply")
+    assert [it.name for it in result.to_review] == ["atomic:charges_last:bank:calls"]
+    assert not result.findings
+    assert "charges_last_by_key can fail with all its work done; a retry does not repeat it" in result.notes
+    assert any("is judged only if the fault hit a stub or a mail server" in it for it in result.notes)
+
+
 def test_work_that_is_repeated_after_the_reply_is_found_and_can_be_known():
     name = "acknowledged:later:db:mails:doubled"
     result = judged("later", "lose-request,lose-reply", Rules(known=[name], within_s=1))

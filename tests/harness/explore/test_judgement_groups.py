@@ -264,6 +264,7 @@ def bench_of(once, twice, replies, end):
         noise=Noise(),
         recovery=Recovery(list),
         probes={},
+        providers={"bank"},
         sequences=set(),
         awaited=set(),
         gap_s=0,
