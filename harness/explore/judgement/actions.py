@@ -123,7 +123,7 @@ class Rules:
     quiet_s:   how long the stores must stay unchanged until the work counts as ended. None: it is learned,
                and with a worker at least 1.3
     within_s:  how long work may be late after a fault. None: 5, if work goes on after the reply
-    late_watch_s: how long to watch for late work after requests that answered success despite a fault.
+    late_watch_s: how long to watch for late work after a request that met a fault.
                None: CROSSWIND_LATE_WATCH_S, or else 20. 0: no watch
     timeout_s: how long an action may wait for its reply
     known:     the names of the findings that do not fail the exploration

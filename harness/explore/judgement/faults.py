@@ -48,6 +48,9 @@ class UnderFault:
         self.excused: list[str] = []
         # When a wait saw each number of repeats of a background write.
         self._repeats: dict[int, float] = {}
+        # After a watch: the changes that it has seen, and the late work that needs no fault.
+        self.late_changes: list[Difference] = []
+        self._routine = Routine()
 
     @property
     def hits_provider(self) -> bool:
@@ -88,19 +91,29 @@ class UnderFault:
         return None
 
     def judge_after_watch(self, reply: Reply, seconds: float, routine: Routine) -> Finding | None:
-        """Leave the application alone after a success, and judge the state that its late work has left."""
-        late_tables = {it.table for it in watch(self._bench, seconds).changes}
-        state = self._bench.read()
-        done = self._match(state, self._once.state)
-        done.differences = {
-            it: guess for it, guess in done.differences.items() if not routine.changes.hides(it)
-        }
-        if not done.differences:
-            return None
-        finding = self._acknowledged(reply, state, done)
-        if any(it.table in late_tables for it in done.differences):
+        """Leave the application alone after its reply, and judge the state that its late work has left.
+
+        A failed request is retried only after the watch, because a retry may cancel its timer.
+        """
+        self.late_changes = watch(self._bench, seconds).changes
+        self._routine = routine
+        if reply.answer is Answer.SUCCESS:
+            state = self._bench.read()
+            done = self._match(state, self._once.state)
+            finding = self._acknowledged(reply, state, done) if done.differences else None
+        else:
+            finding = self.judge(reply, may_repeat=False)
+        if finding and any(it.table in finding.tables for it in self.late_changes):
             finding.hint = f"This came late, within {seconds:g} s after the reply. Look for a timer."
         return finding
+
+    def unusual_reply(self, reply: Reply) -> str | None:
+        """Describe a reply that runs without faults do not give. Its text counts only if theirs never varies."""
+        usual_texts = {run.replies[0].text for run in self._expected.runs_of([self._action])}
+        has_other_text = len(usual_texts) == 1 and reply.text not in usual_texts
+        if has_other_text or answered(reply) != answered(self._once.replies[0]):
+            return answered(reply)
+        return None
 
     def is_still_owed(self, reply: Reply, finding: Finding | None) -> bool:
         """Tell whether a reply has only promised the work, which is not done yet, and no time was set for that."""
@@ -146,7 +159,7 @@ class UnderFault:
     def _refused(self, reply: Reply, state: State, done: Match) -> Finding | None:
         if self._once.replies[0].answer is Answer.REFUSAL:
             return None
-        work = self._comparison.match(state, ())
+        work = self._match(state, ())
         if not work.unexplained:
             return None
         # What is missing from the work looks harmless. If the fault hit just that, it may explain the refusal.
@@ -377,6 +390,9 @@ class UnderFault:
     def _match(self, state: State, wanted: State) -> Match:
         """Compare two states. A refund or the like does not look harmless if the work stays, and was done only once."""
         match = self._comparison.match(state, wanted)
+        match.differences = {
+            it: guess for it, guess in match.differences.items() if not self._routine.changes.hides(it)
+        }
         if wanted and not any(it.kind in ("doubled", "offset") for it in match.differences):
             # A call that was lost on its way to a stub may be cancelled to be safe, and then be made again.
             hit = f"{self._point.target}:"

@@ -1,7 +1,8 @@
-"""The end of a search: watches for late work after the requests that answered success despite a fault.
+"""The end of a search: watches for late work after the requests that met a fault.
 
 Such a request may have started a timer, for example to send a call again. Its trial has ended long before that fires.
-So these trials are replayed one after another, and share one watch. If the application stays quiet, that is all.
+A later request may cancel that timer, so the trials that most likely have one are watched alone.
+The others are replayed one after another, and share one watch. If the application stays quiet, that is all.
 Otherwise a control shows what it also does without faults, and the suspects are watched alone and judged as usual.
 """
 
@@ -17,7 +18,7 @@ from crosswind.harness.explore.judgement.actions import LeftOut, NotJudged
 from crosswind.harness.explore.judgement.comparison import Comparison
 from crosswind.harness.explore.judgement.late_work import Call, LateWork, calls_of, watch
 from crosswind.harness.explore.judgement.recovery import Step
-from crosswind.harness.explore.judgement.source import CaseSource, Shared, SucceededTrial
+from crosswind.harness.explore.judgement.source import CaseSource, Shared, WatchedTrial
 from crosswind.harness.explore.judgement.successes import Success
 from crosswind.harness.explore.running.attempt import Attempt, attempt
 from crosswind.harness.explore.running.runner import FailsWithoutFault
@@ -29,7 +30,7 @@ from crosswind.reports.exploration.result import BLIND_SPOTS
 
 # An earlier replay may have left a dead connection in a pool, on which the next request fails.
 _REPLAY_TRIES = 3
-_NOT_REPLAYED = "its request did not answer success again, so it was not watched for late work"
+_NOT_REPLAYED = "its request did not end in the same way again, so it was not watched for late work"
 _LIKE_A_FINDING = "it was not watched for late work, since another fault at its exchange has a late finding"
 
 
@@ -41,8 +42,9 @@ class LateWatch:
         self._rig = shared.rig
         self._sources = sources
         self._watch_s = shared.rig.late_watch_s
-        self._done: set[SucceededTrial] = set()
-        self._watched_count = 0
+        self._done: set[WatchedTrial] = set()
+        self._alone_count = 0
+        self._shared_count = 0
         self._has_control = False
         # When the current watch began, and whether a watch has seen work that no control explains.
         self._began_s: float | None = None
@@ -51,8 +53,8 @@ class LateWatch:
         self._problem = ""
 
     @property
-    def _trials(self) -> list[SucceededTrial]:
-        return [it for source in self._sources for it in source.successes.values()]
+    def _trials(self) -> list[WatchedTrial]:
+        return [it for source in self._sources for it in source.watched_trials.values()]
 
     def run(self) -> None:
         """Watch all trials that need it, and record their findings. Raises Stopped at a limit."""
@@ -71,16 +73,21 @@ class LateWatch:
         """Say how long the search has watched, and enter a gap if that was not enough."""
         result = self._shared.result
         setting = f"late_watch_s={self._watch_s:g}"
-        if self._watched_count:
-            trials = _described(self._watched_count)
-            result.note(f"watched for late work for {self._watch_s:g} s (late_watch_s) after {trials}")
+        watched = f"watched for late work for {self._watch_s:g} s (late_watch_s)"
+        if self._alone_count:
+            result.note(f"{watched} after {count(self._alone_count, 'trial')}, each alone")
+        if self._shared_count:
+            result.note(
+                f"{watched} after {count(self._shared_count, 'trial')} in a shared watch,"
+                " which misses a timer that a later request or a crash ends"
+            )
         for source in self._sources:
             source.close_dismissed()
 
         unwatched = [it for it in self._trials if it not in self._done]
         if not unwatched:
             return
-        subject = f"late work after {_described(len(unwatched))}"
+        subject = f"late work after {count(len(unwatched), 'trial')}"
         if not self._watch_s:
             result.note(f"{subject} was not watched for, since {setting}")
             return
@@ -103,17 +110,33 @@ class LateWatch:
             for it in trials
             if it.leftovers and not any(it.made.trial is each for each in failed)
         }
-        last = next((it for it in keepers.values() if not it.kills), None)
+        likely = self._likely_to_have_timers(trials)
+        last = next((it for it in keepers.values() if not (it.kills or it in likely)), None)
         # A crash ends the timers of earlier replays. Slow replays come early, so that few timers fire during one.
         shared = sorted(
-            (it for it in trials if it not in keepers.values()),
+            (it for it in trials if it not in keepers.values() and it not in likely),
             key=lambda it: (not it.kills, -it.made.trial.seconds),
         )
+        for trial in likely:
+            self._watch_alone(trial)
         self._watch_together([*shared, last] if last else shared)
         for trial in keepers.values():
             self._watch_alone(trial)
 
-    def _watch_together(self, trials: Sequence[SucceededTrial]) -> None:
+    def _likely_to_have_timers(self, trials: Sequence[WatchedTrial]) -> list[WatchedTrial]:
+        """Return the trials with an unusual reply or a fault at a provider. Of equal ones, return the first."""
+        firsts: dict[object, WatchedTrial] = {}
+        for trial in trials:
+            reply = trial.made.unusual_reply
+            if reply or any(it.target in self._rig.bench.providers for it in trial.point.faults):
+                # An application cannot tell a lost request from a lost reply, but the same timer harms only after one.
+                course = tuple(
+                    (it.target, it.label, bool(it.fault)) for it in trial.made.faulted if not it.routine
+                )
+                firsts.setdefault((trial.source, reply, trial.kills, course), trial)
+        return list(firsts.values())
+
+    def _watch_together(self, trials: Sequence[WatchedTrial]) -> None:
         trials = [it for it in trials if it not in self._done]
         if len(trials) < 2:
             for trial in trials:
@@ -132,6 +155,7 @@ class LateWatch:
             self._find_cause(trials, work)
         elif replayed:
             self._finish(replayed)
+            self._shared_count += len(replayed)
             self._is_explaining = False
             self._watch_together(trials)
         else:
@@ -139,9 +163,9 @@ class LateWatch:
                 self._watch_alone(trial)
         self._is_explaining = False
 
-    def _replay(self, trials: Sequence[SucceededTrial]) -> tuple[list[SucceededTrial], LateWork]:
+    def _replay(self, trials: Sequence[WatchedTrial]) -> tuple[list[WatchedTrial], LateWork]:
         """Replay trials without restarts. Return those whose timers still live, and the late work that came between."""
-        replayed: list[SucceededTrial] = []
+        replayed: list[WatchedTrial] = []
         work = LateWork()
         known_calls = self._known_calls()
         for trial in trials:
@@ -212,14 +236,14 @@ class LateWatch:
                 f"late changes of `{table}` that also come without faults are not judged"
             )
 
-    def _find_cause(self, trials: Sequence[SucceededTrial], work: LateWork) -> None:
+    def _find_cause(self, trials: Sequence[WatchedTrial], work: LateWork) -> None:
         """Watch the trials alone whose fault hit a server that got late work. Without any, halve the trials."""
         servers = {server for _, server, _ in work.calls} | {
             it.table.partition(":")[0] for it in work.changes
         }
         suspects = [it for it in trials if it.point.target in servers]
         # Most faults hit a database, so that one of its calls must fit too.
-        providers = {role for role, kind in self._rig.bench.kinds.items() if kind in ("stub", "smtp")}
+        providers = self._rig.bench.providers
         suspects = [it for it in suspects if it.point.target in providers or it.hit_calls & work.calls]
         if not suspects:
             self._watch_together(trials[: len(trials) // 2])
@@ -229,7 +253,7 @@ class LateWatch:
         self._is_explaining = not suspects
         self._watch_together(trials)
 
-    def _watch_alone(self, trial: SucceededTrial) -> None:
+    def _watch_alone(self, trial: WatchedTrial) -> None:
         """Repeat a trial with a watch of its own, and record a new difference if another such repeat confirms it."""
         if trial in self._done:
             return
@@ -252,13 +276,17 @@ class LateWatch:
         if self._is_new(trial, made):
             self._saw_late_work = True
             source.replace_trial(made)
+        # Late work that is harmless in its own trial still explains a failure of another one.
+        late_work = self._rig.routine.subtract_from(LateWork(changes=source.runner.late_changes))
+        self._saw_late_work |= not all(map(self._is_ignored, late_work.changes))
         self._finish([trial])
+        self._alone_count += 1
         self._is_explaining = was_explaining
         if any(made.trial is it for it in self._shared.result.failures):
             self._is_explaining = False
             self._leave_out_alike(trial)
 
-    def _attempt(self, trial: SucceededTrial) -> Attempt:
+    def _attempt(self, trial: WatchedTrial) -> Attempt:
         self._shared.progress.doing(f"watching for {self._watch_s:g} s after {trial.name}")
         self._restart(trial.source)
         return attempt(trial.source.runner, replace(trial.plan, assumption="", repeats=None))
@@ -269,28 +297,27 @@ class LateWatch:
         self._rig.bench.recovery.take(expected.case, Step.RESTART)
         expected.controls.good_run(expected.case.actions)
 
-    def _is_new(self, trial: SucceededTrial, made: Attempt) -> bool:
-        """Tell whether an attempt has a difference that the trial lacked during the search."""
+    def _is_new(self, trial: WatchedTrial, made: Attempt) -> bool:
+        """Tell whether an attempt has a difference that the trial lacked during the search, or had only to review."""
+        earlier = trial.made.trial.finding
+        finding = made.trial.finding
+        if earlier and finding and earlier.guess and not finding.guess:
+            return True
         return not trial.source.symptoms(made.trial) <= trial.source.symptoms(trial.made.trial)
 
-    def _finish(self, trials: Sequence[SucceededTrial]) -> None:
+    def _finish(self, trials: Sequence[WatchedTrial]) -> None:
         self._done.update(trials)
-        self._watched_count += len(trials)
         self._began_s = None
 
-    def _leave_out_alike(self, failed: SucceededTrial) -> None:
-        for trial in failed.source.successes.values():
+    def _leave_out_alike(self, failed: WatchedTrial) -> None:
+        for trial in failed.source.watched_trials.values():
             if trial not in self._done and trial.hit_calls == failed.hit_calls:
                 self._leave_out(trial, _LIKE_A_FINDING)
 
-    def _leave_out(self, trial: SucceededTrial, reason: str) -> None:
+    def _leave_out(self, trial: WatchedTrial, reason: str) -> None:
         self._done.add(trial)
         self._shared.result.account.leave_out(BLIND_SPOTS, trial.name, reason)
 
 
 def _is_safe_repeat(change: Change, successes: Sequence[Success]) -> bool:
     return any(it.is_repeated_safely_by(change) for it in successes)
-
-
-def _described(number: int) -> str:
-    return f"{count(number, 'trial')} whose request answered success despite a fault"

@@ -22,6 +22,7 @@ from crosswind.harness.explore.judgement.successes import Success
 from crosswind.harness.explore.races.scenario import OrderedScenario
 from crosswind.harness.explore.running.attempt import Attempt, Plan
 from crosswind.harness.explore.running.scenario import Stuck
+from crosswind.harness.explore.state import Difference
 from crosswind.harness.scripted import App, Crashed, NoEffect
 from crosswind.harness.scripted.blocks import Block
 from crosswind.harness.scripted.schedule import Trace
@@ -41,6 +42,10 @@ _NO_TIMEOUT = (
     "another request has kept waiting on this link, so this one is assumed to have no timeout either"
 )
 _TIMERS_PENDING = "may get late work of an earlier trial"
+_FAILURE_NOT_WATCHED = (
+    "a failed request is watched for late work only if its fault hit a stub or a mail server"
+)
+_WAITING_NOT_WATCHED = "a request that kept waiting on a silent connection is not watched for late work"
 UNSTEADY = "each run without faults differs in a new way; name what timers write in `ignore`"
 
 
@@ -61,7 +66,10 @@ class CaseRunner:
         self._replies: dict[int, Reply] = {}
         # The faults whose trials wait for late work.
         self.watched_alone: set[Point] = set()
+        # What has changed during the last such wait.
+        self.late_changes: list[Difference] = []
         self._leftovers: frozenset[str] | None = None
+        self._unusual_reply: str | None = None
         self._may_be_disturbed = False
 
     @property
@@ -109,6 +117,7 @@ class CaseRunner:
             self._faulted,
             assumption=_NO_TIMEOUT if self._may_assume else "",
             leftovers=self._leftovers,
+            unusual_reply=self._unusual_reply,
             may_be_disturbed=self._may_be_disturbed,
         )
 
@@ -191,6 +200,7 @@ class CaseRunner:
         expected.suspected, expected.was_hurried = [], False
         self.bench.late_kinds, self.bench.waited_s = set(), 0.0
         self._leftovers = None
+        self._unusual_reply = None
         recent = self.bench.recovery.successes.current()
         self._may_be_disturbed = any(it.trial != f"{self.case.title}: {point}" for it in recent)
         try:
@@ -244,16 +254,22 @@ class CaseRunner:
                     self._recover_after_miss(judge, reply)
                 return None
         trial.excused = judge.excused
-        if not is_waiting:
+        has_failed = reply.answer in (Answer.ERROR, Answer.REFUSAL)
+        is_watchable = reply.answer is Answer.SUCCESS or (has_failed and judge.hits_provider)
+        # The judgement of a failure includes a retry, which must wait until the watch has ended.
+        is_judged_later = has_failed and is_watchable and point in self.watched_alone and not is_replay
+        if not (is_waiting or is_judged_later):
             finding = judge.judge(reply, may_repeat=self._is_unawaited(point))
         self.cluster.traffic.read()
         self._faulted = self._faulted or [*self.messages]
         for fault in faults:
             fault.release()
-        if reply.answer is Answer.SUCCESS and is_waiting:
-            self._note_success(point)  # it is not judged, but its timers can disturb other trials
-        elif reply.answer is Answer.SUCCESS:
-            finding = self._after_success(point, judge, reply, finding, may_watch=not is_replay)
+        if is_watchable and is_waiting:
+            self._note_timers(point)  # it is not judged, but its timers can disturb other trials
+        elif is_watchable:
+            finding = self._after_reply(point, judge, reply, finding, may_watch=not is_replay)
+        if self.rig.late_watch_s and (is_waiting or not is_watchable):
+            judge.excused.append(_WAITING_NOT_WATCHED if is_waiting else _FAILURE_NOT_WATCHED)
         if is_replay or (finding and finding.rule is Rule.ALIVE):
             return finding
         return self._with_check_of_life(point, judge, finding)
@@ -294,7 +310,7 @@ class CaseRunner:
                 bench.restart(bench.programs)
             expected.controls.good_run(expected.case.actions)
 
-    def _after_success(
+    def _after_reply(
         self, point: Point, judge: UnderFault, reply: Reply, finding: Finding | None, *, may_watch: bool
     ) -> Finding | None:
         """Wait for the request's late work if this trial needs that, or else note that some may still come."""
@@ -307,6 +323,8 @@ class CaseRunner:
             if successes.current():
                 raise Spoiled(_TIMERS_PENDING)
             finding = judge.judge_after_watch(reply, watch_s, self.rig.routine)
+            self.late_changes = judge.late_changes
+            self.cluster.traffic.read()
             self._faulted = [*self.messages]
             self._leftovers = frozenset() if is_alone else None
             if not is_alone:
@@ -315,10 +333,11 @@ class CaseRunner:
                 )
             return finding
         self._leftovers = judge.leftovers(state)
-        self._note_success(point)
+        self._unusual_reply = judge.unusual_reply(reply)
+        self._note_timers(point)
         return finding
 
-    def _note_success(self, point: Point) -> None:
+    def _note_timers(self, point: Point) -> None:
         name = f"{self.case.title}: {point}"
         until_s = time.monotonic() + self.rig.late_watch_s
         self.bench.recovery.successes.add(Success(name, self.bench.read(), self.expected.comparison, until_s))

@@ -73,8 +73,8 @@ class Shared:
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class SucceededTrial:
-    """A trial whose request answered success despite its fault, and which is therefore watched for late work."""
+class WatchedTrial:
+    """A trial that is watched for late work: its request answered success, or its fault hit a provider."""
 
     source: CaseSource
     point: Point
@@ -112,7 +112,7 @@ class CaseSource:
         self.entry = CaseResult(case.title, [it.name for it in case.actions])
         self._source: FaultSource | RaceSource | None = None
         self.is_closed = self._has_finding = False
-        self.successes: dict[Point, SucceededTrial] = {}
+        self.watched_trials: dict[Point, WatchedTrial] = {}
         # The failures that did not come back once the timers of other trials were ended.
         self._dismissed: list[tuple[Plan, Attempt]] = []
 
@@ -239,7 +239,7 @@ class CaseSource:
         assert self._source
         self._source.learn(plan, made)
         if plan.point and made.leftovers is not None:
-            self.successes[plan.point] = SucceededTrial(self, plan.point, plan, made)
+            self.watched_trials[plan.point] = WatchedTrial(self, plan.point, plan, made)
         if made.trial.outcome is not Outcome.WAITED and not made.trial.is_assumed:
             self._record(made.trial)
 

@@ -1,4 +1,7 @@
-"""The requests that have answered success despite a fault. Each may have started a timer that does more work later."""
+"""The requests that may have started a timer which does more work later.
+
+These have answered success despite a fault. One that has failed after a fault at a provider is kept among them.
+"""
 
 from __future__ import annotations
 
@@ -12,7 +15,7 @@ from crosswind.harness.explore.judgement.comparison import Comparison
 from crosswind.harness.explore.state import Change, State
 
 LATE_WATCH_VARIABLE = "CROSSWIND_LATE_WATCH_S"
-# Covers a retry after 15 s with a margin. A search pays this time about once, and a late finding about four times.
+# Covers a retry after 15 s with a margin. A search pays this time for each watch, and a late finding about four times.
 _LATE_WATCH_S = 20.0
 
 

@@ -58,7 +58,8 @@ class Attempt:
     seconds: its share of the search's time
     stall_s: the longest stall of the machine during the attempt, or 0
     assumption: why the runner has skipped or shortened the trial, which then comes again in the last round
-    leftovers: if an action answered success despite the fault, the kinds of changes that runs without faults lack
+    leftovers: if the trial is to be watched for late work, the kinds of changes that runs without faults lack
+    unusual_reply: how such a trial's action answered, if runs without faults answer otherwise
     may_be_disturbed: whether late work of another trial may have landed in this one
     """
 
@@ -76,6 +77,7 @@ class Attempt:
     assumption: str = ""
     leftovers: frozenset[str] | None = None
     may_be_disturbed: bool = False
+    unusual_reply: str | None = None
 
     @property
     def needs_another(self) -> bool:

@@ -1,5 +1,6 @@
 """A service on Redis and a stub. If a call to the bank fails, it answers 202 and leaves the rest to a timer."""
 
+import contextlib
 import itertools
 import os
 import smtplib
@@ -14,6 +15,7 @@ import redis
 DELAY_S = float(os.environ["DELAY_S"])
 db = redis.from_url(f"redis://{os.environ['DB']}", protocol=2, driver_info=None)
 order_numbers = itertools.count()
+pending_timers = []
 
 
 def charge(**headers):
@@ -42,6 +44,44 @@ def resends_with_key():
 def resends_with_new_key():
     first, second = ({"Idempotency-Key": uuid.uuid4().hex} for _ in range(2))
     return charge_or_later(lambda: charge(**second), **first)
+
+
+def resends_until_next_request():
+    while pending_timers:
+        pending_timers.pop().cancel()
+    try:
+        charge()
+    except OSError:
+        time.sleep(0.3)  # a shared watch would replay the slowest trial first
+        pending_timers.append(threading.Timer(DELAY_S, charge))
+        pending_timers[-1].start()
+        return 202
+    with contextlib.suppress(redis.RedisError):
+        db.get("news")
+    return 200
+
+
+def fails_and_resends():
+    return 503 if resends() == 202 else 200
+
+
+def fails_and_resends_with_key():
+    key = {"Idempotency-Key": "order1"}
+    return 503 if charge_or_later(lambda: charge(**key), **key) == 202 else 200
+
+
+def fails_and_always_writes_late():
+    threading.Timer(DELAY_S, lambda: db.rpush("welcome", "hello")).start()
+    charge(**{"Idempotency-Key": "order1"})
+    return 200
+
+
+def shrugs():
+    db.set("shrugged", 1)
+    for key in ("news", "weather"):
+        with contextlib.suppress(redis.RedisError):
+            db.get(key)
+    return 200
 
 
 def send_receipt():

@@ -53,7 +53,42 @@ def test_a_call_that_is_sent_again_after_15_s_is_found_by_default(monkeypatch):
 
 
 @pytest.mark.long
-def test_the_twins_share_one_watch_and_the_pass_says_how_long_it_was(monkeypatch, capsys):
+def test_a_timer_that_the_next_request_cancels_is_found():
+    name = "resends_until_next_request"
+    assert names_of(explored(name, only="")) == [DOUBLE_CHARGE.format(name)]
+
+
+@pytest.mark.long
+def test_a_call_that_a_timer_sends_after_a_failure_is_found():
+    result = explored("fails_and_resends", "lose-request,lose-reply")
+    assert names_of(result) == ["atomic:fails_and_resends:bank:calls"]
+    assert "Look for a timer" in result.findings[0].hint
+
+
+@pytest.mark.long
+def test_late_work_after_a_failure_passes_if_it_has_a_key_or_needs_no_fault():
+    result = explored("fails_and_resends_with_key fails_and_always_writes_late")
+    assert result.exit_code == 0
+    assert not result.to_review
+    assert "watched for late work for 3.5 s (late_watch_s) after 2 trials, each alone" in result.notes
+
+
+@pytest.mark.long
+def test_a_failure_that_is_not_watched_is_named():
+    result = explored("plain", "error-reply", only="db")
+    assert any(it.startswith("a failed request is watched for late work only if") for it in result.notes)
+
+
+@pytest.mark.long
+def test_the_twins_are_watched_alone_and_the_pass_says_how_long():
+    result = explored("resends_with_key gives_up")
+    assert result.exit_code == 0
+    assert not result.to_review
+    assert "watched for late work for 3.5 s (late_watch_s) after 2 trials, each alone" in result.notes
+
+
+@pytest.mark.long
+def test_usual_replies_share_one_watch_and_the_pass_says_so(monkeypatch, capsys):
     watches = []
     watch = late_watch.watch
 
@@ -62,11 +97,14 @@ def test_the_twins_share_one_watch_and_the_pass_says_how_long_it_was(monkeypatch
         return watch(bench, seconds)
 
     monkeypatch.setattr(late_watch, "watch", counted)
-    result = explored("resends_with_key gives_up")
+    result = explored("shrugs", only="GET")
     assert result.exit_code == 0
     assert not result.to_review
     assert watches == [3.5]
-    assert "watched for late work for 3.5 s (late_watch_s) after 2 trials" in capsys.readouterr().out
+    assert (
+        "watched for late work for 3.5 s (late_watch_s) after 2 trials in a shared watch"
+        in capsys.readouterr().out
+    )
 
 
 @pytest.mark.long
