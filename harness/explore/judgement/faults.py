@@ -15,6 +15,7 @@ from crosswind.harness.explore.judgement.comparison import Match, call_of
 from crosswind.harness.explore.judgement.findings import aliases, clause, finding_of, leading, rows_of
 from crosswind.harness.explore.judgement.late_work import Routine, watch
 from crosswind.harness.explore.judgement.learning import Expected
+from crosswind.harness.explore.judgement.rate_limits import is_raised_counter
 from crosswind.harness.explore.judgement.recovery import Spoiled, Step
 from crosswind.harness.explore.judgement.replies import answered
 from crosswind.harness.explore.state import Change, Difference, State, differences
@@ -191,7 +192,7 @@ class UnderFault:
             again = self._retry()
         retried = self._settle(ends, 0.0, may_be_undone=False)
         # Two runs may double the work, so the nearer of the two ends shows what has gone wrong.
-        matches = sorted((self._match(retried, it) for it in ends), key=lambda it: it.distance)
+        matches = sorted((self._match_retried(retried, it) for it in ends), key=lambda it: it.distance)
         found = matches[0]
         was_complete = all(it.is_renewal for it in done.differences)
         judges_repeats = self.hits_provider or not was_complete
@@ -230,12 +231,24 @@ class UnderFault:
         )
         return finding
 
+    def _match_retried(self, retried: State, wanted: State) -> Match:
+        """Compare the state after a retry with another one. A rate limit may have counted both attempts."""
+        match = self._match(retried, wanted)
+        for difference in list(match.differences):
+            if is_raised_counter(difference) and self._expected.holds_rate_limit(difference.table):
+                del match.differences[difference]
+                self.excused.append(
+                    f"`{difference.table}` may count a retry, since it is a rate limit:"
+                    " with a high count the request answers 429, and is counted too"
+                )
+        return match
+
     def _with_repeated_work(self, nearest: Match, failed: State, retried: State) -> Match:
         """Add the work that a failed request has left, and that its retry has done again.
 
         The result can equal that of two runs, but the user has seen only one success.
         """
-        beyond_one_run = self._match(retried, self._once.state).guessing(_AS_TWO_RUNS)
+        beyond_one_run = self._match_retried(retried, self._once.state).guessing(_AS_TWO_RUNS)
         skipped_tables = {it.table for it in nearest.differences if not it.is_renewal}
         skipped_tables |= self._tables_of_finished_requests(failed)
         repeated = {

@@ -14,6 +14,7 @@ from crosswind.harness.explore.judgement.comparison import Match
 from crosswind.harness.explore.judgement.controls import Controls, Outdated, Runs
 from crosswind.harness.explore.judgement.file_noise import of_files
 from crosswind.harness.explore.judgement.findings import clause, finding_of, leading
+from crosswind.harness.explore.judgement.rate_limits import is_rate_limit
 from crosswind.harness.explore.judgement.recovery import Step
 from crosswind.harness.explore.judgement.replies import answered, as_state, http_calls, only_reads
 from crosswind.harness.explore.running.background import statement_of
@@ -56,6 +57,8 @@ class Expected:
         self.was_hurried = False
         self.endurance: dict[str, int] = {}
         self.controlled: set[str] = set()
+        # Whether each table holds a rate limit. None: a trial has asked, and `learn_again` will find out.
+        self._rate_limits: dict[str, bool | None] = {}
         first, last = case.actions[0], case.actions[-1]
         self._sequences = [[first, last], [last, first]]
         self._begin()
@@ -130,6 +133,17 @@ class Expected:
         self._was_lacking |= self._between is None and len(self.alone[0].calls) > 1
         return self._between or []
 
+    def holds_rate_limit(self, table: str) -> bool:
+        """Tell whether a table is known to hold a rate limit. The answer may lack until `learn_again`."""
+        return bool(self._rate_limits.setdefault(table, None))
+
+    def _learn_rate_limits(self) -> bool:
+        """Examine the tables that trials have asked about. Return whether one holds a rate limit."""
+        tables = [table for table, answer in self._rate_limits.items() if answer is None]
+        for table in tables:
+            self._rate_limits[table] = is_rate_limit(self._bench, self.controls, self.case.actions[0], table)
+        return any(self._rate_limits[table] for table in tables)
+
     def refusal_with_work(self) -> Finding | None:
         """Return a finding to review if the first action changes the stores although it is always refused."""
         action, run = self.case.actions[0], self.alone[0]
@@ -197,9 +211,12 @@ class Expected:
             bench.file_noise.at_rest() | bench.file_noise.at_start(lambda: bench.restart(bench.programs))
         ):
             return True
+        has_new_limit = self._learn_rate_limits()
         if self._was_lacking:
             self._learn_serial()
             self._between, self._was_lacking = [*self._between_calls()], False
+            return True
+        if has_new_limit:
             return True
         before = self.comparison.extent()
         main = [

@@ -17,6 +17,7 @@ from collections import defaultdict
 from collections.abc import Callable, Collection, Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Any, TypeVar
 
 from crosswind.harness.explore.state.masks import without_tokens
@@ -60,6 +61,7 @@ local sum = ''
 for _, key in ipairs(KEYS) do sum = redis.sha1hex(sum .. (redis.call('DUMP', key) or '')) end
 return sum"""
 _BATCH = 1000
+_COUNT = re.compile(r"[1-9][0-9]{0,14}")
 # So that no key expires within a trial, a reset renews one with less than this left, once a tenth of its time is over.
 _RENEW_S = 600
 _DAY_MS = 86_400_000
@@ -362,6 +364,17 @@ class RedisKeys:
         if commands:
             self._refresh()
         self._touched = set()
+
+    def raise_counters(self, table: str, amount: int, since: Delta) -> list[str]:
+        """Add to each number in `table` that expires and has changed after `since`. Return the names of these keys."""
+        names = []
+        for (_, key), count in minus(self.delta(), since).items():
+            is_counter = key.kind == "string" and _COUNT.fullmatch(json.loads(key.value)["string"])
+            if count > 0 and is_counter and key.expires and self._table(key.location) == table:
+                database, name = key.location
+                self._retrying(partial(self._execute, ("SELECT", database), ("INCRBY", name, amount)))
+                names.append(_plain("", name))
+        return names
 
     def changes(self, delta: Delta) -> Iterator[Change]:
         old_keys: dict[_Location, _Key] = {}

@@ -350,6 +350,15 @@ class Stores:
             self._remarks.slower(table, "must keep the order of its rows")
         return bool(reordered_tables)
 
+    def raise_counters(self, table: str, amount: int) -> list[str]:
+        """Add to the table's numbers that expire and have changed since the last reset. Return their keys."""
+        keys = []
+        for (name, tracker), delta_at_reset in zip(self._trackers, self._origin.deltas, strict=True):
+            if isinstance(tracker, redis.RedisKeys):
+                with _using_store(name):
+                    keys += tracker.raise_counters(table, amount, delta_at_reset)
+        return keys
+
     def expire(self, tables: Collection[str]) -> None:
         """Simulate expiry in `tables`: delete the keys that have a time to live and were added since the last reset."""
         for (name, tracker), delta, delta_at_reset in zip(

@@ -78,6 +78,38 @@ def reserves_once():
     db.set("basket", 1)
 
 
+def counted(key):
+    return db.pipeline().incr(key).expire(key, 600).execute()[0]
+
+
+def throttles():
+    if counted("visits") > 1000:
+        return 429, {}
+    db.set("basket", 1)
+    return None
+
+
+def throttles_and_reserves():
+    if counted("visits") > 1000:
+        return 429, {}
+    return reserves()
+
+
+def holds_seats():
+    if counted("rate") > 1000:
+        return 409, {}
+    db.set("basket", 1)
+    return None
+
+
+def spends_quota():
+    if int(db.get("quota") or 0) > 1000:
+        return 429, {}
+    counted("quota")
+    db.set("basket", 1)
+    return None
+
+
 def notifies():
     call("/messages")
     db.set("notified", 1)

@@ -106,6 +106,19 @@ def test_a_last_call_that_a_retry_repeats_is_to_review_and_a_last_write_is_said_
     assert any("is judged only if the fault hit a stub or a mail server" in it for it in result.notes)
 
 
+@pytest.mark.long
+def test_a_rate_limit_may_count_a_retry_but_other_counters_that_expire_may_not():
+    result = judged("throttles throttles_and_reserves holds_seats spends_quota", "lose-request", only="SET")
+    assert not result.findings
+    reviewed = {(trial.partition(":")[0], *it.tables) for it in result.to_review for trial in it.trials}
+    assert reviewed == {
+        ("throttles_and_reserves", "db:stock"),
+        ("holds_seats", "db:rate"),
+        ("spends_quota", "db:quota"),
+    }
+    assert any(it.startswith("`db:visits` may count a retry") for it in result.notes)
+
+
 def test_work_that_is_repeated_after_the_reply_is_found_and_can_be_known():
     name = "acknowledged:later:db:mails:doubled"
     result = judged("later", "lose-request,lose-reply", Rules(known=[name], within_s=1))
