@@ -34,6 +34,8 @@ def lag_within(lag: Sequence[tuple[int, int]], start_ns: int, end_ns: int) -> in
     return waited_ns
 
 
+# Begins each reason for an unknown verdict that blames the host. A verdict stores its reasons as plain texts, so
+# their writers and `only_too_slow` share this constant.
 TOO_SLOW = "host too slow"
 
 

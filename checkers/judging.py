@@ -66,7 +66,7 @@ from crosswind.checkers.prepare.returns import Returns, answer, micro_operations
 from crosswind.checkers.prepare.unrecorded import has_values, unused_fields
 from crosswind.checkers.runs.under_faults import under_faults
 from crosswind.checkers.transactions import KINDS, transactions
-from crosswind.checkers.verdict import ANOMALIES_NAMED, Validity, Verdict, worst
+from crosswind.checkers.verdict import ANOMALIES_NAMED, INITIAL_FLAG, Validity, Verdict, worst
 from crosswind.checkers.words import count, listed, shown
 
 
@@ -365,7 +365,7 @@ def _input_mistake_hints(
             )
             return
 
-    suggests_initial_already = any("--initial" in anomaly.message for anomaly in verdict.anomalies)
+    suggests_initial_already = any(INITIAL_FLAG in anomaly.message for anomaly in verdict.anomalies)
     if not suggests_initial_already and "initial" in model_judge.options and "initial" not in request.options:
         yield from _initial_state_hint(model_judge, history, request, verdict)
 

@@ -43,6 +43,11 @@ class Dependency:
     why: str = ""
 
 
+# The flag that an anomaly's message may suggest. Anomalies are stored, and their format has no field for a
+# suggestion, so the writers and the reader of such a message share this constant.
+INITIAL_FLAG = "--initial"
+
+
 @dataclass(frozen=True, slots=True)
 class Anomaly:
     """One violation of a guarantee, with the operations that show it. A verdict that fails has at least one.

@@ -12,6 +12,25 @@ class ClusterError(Exception):
             pass
     """
 
+    # The node whose exit the message reports, if it reports one.
+    ended_node: str | None = None
+    # The message without the name of the remote machine in front, if it is about such a machine.
+    machine_problem: str | None = None
+
+
+def node_ended(node: str, message: str) -> ClusterError:
+    """Return an error whose message reports the exit of `node`."""
+    error = ClusterError(message)
+    error.ended_node = node
+    return error
+
+
+def machine_failed(machine: str, problem: str) -> ClusterError:
+    """Return an error about a remote machine."""
+    error = ClusterError(f"{machine}: {problem}")
+    error.machine_problem = problem
+    return error
+
 
 class HelperFailed(ClusterError):
     """Raised if a Crosswind helper process, such as the supervisor, fails with an unexpected error."""

@@ -262,10 +262,9 @@ def _raise_unless_judged(crash: BaseException, judged_run: Run, trial: Trial) ->
         failed_to_start = isinstance(crash, ClusterError) and not judged_run.history.ops
         if not failed_to_start:
             return
-        mentions_an_exit = any(
-            f"{node_exit['node']} ended" in str(crash) for node_exit in trial.facts["exits"]
-        )
-        if not mentions_an_exit:
+        exited_nodes = {node_exit["node"] for node_exit in trial.facts["exits"]}
+        reports_an_exit = isinstance(crash, ClusterError) and crash.ended_node in exited_nodes
+        if not reports_an_exit:
             _, findings = findings_of(judged_run)
             crash.add_note(findings[0].headline)
 

@@ -25,7 +25,7 @@ from crosswind.checkers.transactions.columns import TransactionColumns
 from crosswind.checkers.transactions.consistency import Model
 from crosswind.checkers.transactions.order import Precedence
 from crosswind.checkers.transactions.words import listed_values, named, op_of, read_in_words
-from crosswind.checkers.verdict import Anomaly
+from crosswind.checkers.verdict import INITIAL_FLAG, Anomaly
 from crosswind.checkers.words import literal
 
 # How many anomalies of one kind are reported.
@@ -173,7 +173,7 @@ class _Observer:
         other_writers = [writer for writer in writers if writer != transaction]
         if not writers:
             may_be_initial = self.columns.kind == "rw-register" and not self.columns.initials
-            hint = f"; if registers start at {value}, use --initial" if may_be_initial else ""
+            hint = f"; if registers start at {value}, use {INITIAL_FLAG}" if may_be_initial else ""
             self.report("garbage-read", transaction, op, f"but no transaction wrote {value}{hint}")
         elif not other_writers:
             self.report("future-read", transaction, op, f"but wrote {value} only after that")

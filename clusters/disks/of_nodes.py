@@ -13,7 +13,7 @@ from typing import Any
 
 from crosswind.clusters.disks.disk import Disk, check
 from crosswind.clusters.disks.tree import Torn
-from crosswind.clusters.errors import ClusterError
+from crosswind.clusters.errors import ClusterError, node_ended
 from crosswind.clusters.facts import Facts
 from crosswind.clusters.machine.host import KILLED, SIGKILL, disk_trouble, reason
 
@@ -205,7 +205,7 @@ class Disks:
             code = disk.exit_code()
             if code is not None:
                 cause = KILLED if code in SIGKILL else f"its process ended with exit code {code}"
-                raise ClusterError(f"the disk of {node} ended: {cause}")
+                raise node_ended(node, f"the disk of {node} ended: {cause}")
 
     async def failure(self) -> ClusterError:
         """Wait until the process that serves one of the disks exits, and return an error that says why."""

@@ -12,7 +12,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from crosswind.clusters.disks.of_nodes import Disks
-from crosswind.clusters.errors import ClusterError
+from crosswind.clusters.errors import ClusterError, node_ended
 from crosswind.clusters.facts import Facts
 from crosswind.clusters.machine import host
 from crosswind.clusters.machine.addresses import Pair
@@ -337,8 +337,8 @@ class LocalCluster(Observed, Supervised):
                 if node_exit["node"] in started:
                     code = node_exit["code"]
                     node = node_exit["node"]
-                    raise ClusterError(
-                        f"{node} ended with code {code} while starting{self._last_log_lines(node)}"
+                    raise node_ended(
+                        node, f"{node} ended with code {code} while starting{self._last_log_lines(node)}"
                     )
             if time.monotonic() > deadline_s:
                 raise ClusterError(

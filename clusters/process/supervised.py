@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 from crosswind.clusters.disks.of_nodes import LOOK_S, HasDisks
-from crosswind.clusters.errors import ClusterError
+from crosswind.clusters.errors import ClusterError, node_ended
 from crosswind.clusters.facts import Facts
 from crosswind.clusters.machine import host
 from crosswind.clusters.machine.addresses import Pair
@@ -63,7 +63,7 @@ class Supervised(HasDisks):
         if host_problem is None:
             self.exits.append(facts | {"why": self._last_line(node)})
         else:
-            self._fail(ClusterError(f"{node} ended: {host_problem}"))
+            self._fail(node_ended(node, f"{node} ended: {host_problem}"))
 
     def _last_line(self, node: str) -> str:
         return host.last_line(host.output(self._data_dir / node))

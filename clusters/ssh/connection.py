@@ -16,7 +16,7 @@ from pathlib import Path
 from tempfile import TemporaryFile
 from typing import Any
 
-from crosswind.clusters.errors import ClusterError, RequestTimedOut
+from crosswind.clusters.errors import ClusterError, RequestTimedOut, machine_failed
 from crosswind.clusters.facts import Facts
 from crosswind.clusters.machine import host, scratch
 from crosswind.clusters.machine.pipe import LINE_BYTES, Message, Pipe
@@ -126,7 +126,7 @@ class Connection:
         except asyncio.TimeoutError:
             self._lose(f"no shell has answered within {CONNECTED_WITHIN_S:g} s")
         if self.lost:
-            raise ClusterError(f"{self.name}: {self.lost} (`{shlex.join(argv)}` must work without a prompt)")
+            raise machine_failed(self.name, f"{self.lost} (`{shlex.join(argv)}` must work without a prompt)")
         process.stdin.write(bundle.code())
 
         self.facts = await self.ask("hello", timeout_s=CONNECTED_WITHIN_S)
@@ -200,7 +200,7 @@ class Connection:
             if verb == "beat":
                 timed_out = isinstance(error, RequestTimedOut)
                 self._lose(f"it has not answered for {timeout_s:g} s" if timed_out else str(error))
-            raise ClusterError(f"{self.name}: {self.lost or error}") from None
+            raise machine_failed(self.name, self.lost or str(error)) from None
 
     async def _keep_beating(self) -> None:
         try:

@@ -13,7 +13,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any, cast
 
-from crosswind.clusters.errors import ClusterError
+from crosswind.clusters.errors import ClusterError, node_ended
 from crosswind.clusters.facts import Facts
 from crosswind.clusters.logs.files import OUTPUT, Source, find, log_of
 from crosswind.clusters.machine import host
@@ -298,8 +298,8 @@ class Roles(Described, Supervised):
                     await self.logs.read([name], ended=True)
                     log = self._log_tail(name)
                     hint = self.bind_hint if "already in use" in log.lower() else ""
-                    raise ClusterError(
-                        f"{name} ended with code {exit_event['code']} while starting{hint}{log}"
+                    raise node_ended(
+                        name, f"{name} ended with code {exit_event['code']} while starting{hint}{log}"
                     )
             return bool(await self._calls.call(self._ready, self._direct_nodes[name]))
 

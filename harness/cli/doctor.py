@@ -144,7 +144,8 @@ async def _check_machines(fleet: Fleet, required: list[str], problems: list[str]
         for name, error in zip(list(fleet.of), errors, strict=True):
             if error is not None:
                 await fleet.of.pop(name).close()
-                report(name, "for any run", str(error).removeprefix(f"{name}: "))
+                machine_problem = error.machine_problem if isinstance(error, ClusterError) else None
+                report(name, "for any run", machine_problem or str(error))
 
         abilities = required or ABILITIES
         for name, missing_abilities in (await fleet.lacks(abilities)).items():

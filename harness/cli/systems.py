@@ -65,7 +65,9 @@ def run(options: argparse.Namespace) -> int:
                 print_row(["---"] * len(labels))
             print_row(cells)
         else:
-            print_paragraph(dict(zip(labels, cells, strict=True)), has_faults=bool(options.systems))
+            is_installed = not any(map(lacks, UserSystem(name).description.requires))
+            cells_by_label = dict(zip(labels, cells, strict=True))
+            print_paragraph(cells_by_label, has_faults=bool(options.systems), is_installed=is_installed)
 
     if not options.systems and not options.markdown:
         print("`crosswind systems NAME` also lists a system's faults.")
@@ -76,13 +78,13 @@ def print_row(cells: Sequence[str]) -> None:
     print(f"| {' | '.join(cells)} |", flush=True)
 
 
-def print_paragraph(cells: dict[str, str], *, has_faults: bool) -> None:
+def print_paragraph(cells: dict[str, str], *, has_faults: bool, is_installed: bool) -> None:
     """Print a system's cells at the width of the terminal. A command stays on one line, so that it can be copied."""
     name = cells.pop("system")
     installed_versions = cells.pop("version here")
     install = cells.pop("to install")
     print(f"{name.strip('`')}: {installed_versions}")
-    if has_faults or installed_versions.startswith("not installed"):
+    if has_faults or not is_installed:
         for command in re.findall(r"`(.+?)`", install):
             print(f"  to install: {command}")
 

@@ -14,6 +14,7 @@ from crosswind.harness.clients.history_file import Entry
 from crosswind.harness.clients.recorder import Recorder
 from crosswind.harness.defaults import AUTO_RATE, RATE
 from crosswind.harness.planning.plan import Plan
+from crosswind.system.error_texts import NO_CONNECTION
 
 REACHED = 0.9  # A load that gets this share of the requested rate has reached it.
 BUSY_PROCESS = 0.7  # A share of one core, which is all that Python code in one process can use.
@@ -87,7 +88,7 @@ class RateMeter:
             self._call_ns += call_ns
             overrun_ns = max(0.0, call_ns + pause_s * 1e9 - self._interval_ns)
             self._overrun_ns += overrun_ns
-            if completion.type == "info" or (completion.error or "").startswith("no connection"):
+            if completion.type == "info" or (completion.error or "").startswith(NO_CONNECTION):
                 self._unanswered_ns += overrun_ns
         elif completion.type == "ok" and not recorder.faults:
             self._fault_steps[slot] = recorder.fault_steps

@@ -277,6 +277,7 @@ class RollCall:
         """Classify an answer. Ignore names, addresses and numbers, so that all followers' refusals compare equal."""
         if answer.type == "ok" or answer.error in self._workload.declines:
             return SERVED
+        # The error is the system's own text, so there is no field to read.
         words = re.findall(r"[\w-]+(?:\.[\w-]+)*", answer.error or "")
         plain_words = [word.lower() for word in words if word.isalpha() and word not in self._nodes]
         return answer.type, *plain_words[:2]

@@ -8,6 +8,7 @@ from typing import Any
 
 import grpc
 
+from crosswind.system.error_texts import NO_CONNECTION
 from crosswind.system.orchestrator.rpc import leader_hint
 
 _READY = grpc.ChannelConnectivity.READY
@@ -86,7 +87,7 @@ class Conversation:
             async with asyncio.timeout(timeout_s):
                 await self._wait_until_ready(channel)
         except TimeoutError:
-            message = f"no connection to {self._node} within {timeout_s:.3g} s, so nothing was sent"
+            message = f"{NO_CONNECTION} to {self._node} within {timeout_s:.3g} s, so nothing was sent"
             raise AttemptRefusedError(message) from None
 
     async def _usable_channel(self) -> grpc.aio.Channel:

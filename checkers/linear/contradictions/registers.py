@@ -28,6 +28,7 @@ from crosswind.checkers.linear.contradictions.telling import (
 )
 from crosswind.checkers.linear.operations import Operation
 from crosswind.checkers.models.register import ANYTHING
+from crosswind.checkers.verdict import INITIAL_FLAG
 
 _WRITES = ("write", "put")
 _READS = ("read", "get")
@@ -169,7 +170,9 @@ def _impossible(values: Values, observer: Operation) -> Iterator[Explanation]:
         message = f"{outcome(observer)}, but no successful write of {value_text(value)} is recorded"
         if values.initial is None and values.nothing_written_before(observer):
             # No write had completed yet, so the likeliest cause is that the register did not start empty.
-            message += f"; if {value_text(value)} was there at first, judge with --initial {_as_json(value)}"
+            message += (
+                f"; if {value_text(value)} was there at first, judge with {INITIAL_FLAG} {_as_json(value)}"
+            )
         yield Explanation(_kind(observer, "never-written"), message)
     elif value != values.initial and not possible_writes:
         yield Explanation(

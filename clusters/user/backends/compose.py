@@ -26,7 +26,7 @@ from crosswind.clusters.container.engine import SERVICE_LABEL, Condition, Engine
 from crosswind.clusters.container.leftovers import free_slot
 from crosswind.clusters.container.sidecar import exec_command, image, service, start_shaper
 from crosswind.clusters.disks.of_nodes import Disks, HasDisks
-from crosswind.clusters.errors import ClusterError
+from crosswind.clusters.errors import ClusterError, node_ended
 from crosswind.clusters.facts import Facts
 from crosswind.clusters.logs.files import OUTPUT, Source, find, fixed_part, log_of
 from crosswind.clusters.machine import host
@@ -310,7 +310,7 @@ class ComposeCluster(HasNetwork, Described, HasDisks):
         async def ready() -> bool:
             condition = await project.engine.condition(container)
             if not condition.runs:
-                raise ClusterError(f"{node} ended with code {condition.exit_code} while starting")
+                raise node_ended(node, f"{node} ended with code {condition.exit_code} while starting")
             return await self._ready(self._direct_nodes[node])
 
         try:

@@ -23,7 +23,7 @@ from crosswind.clusters.container.compose_stubs import STUB
 from crosswind.clusters.container.containers import STOPPED_WITHIN_S
 from crosswind.clusters.container.engine import Engine
 from crosswind.clusters.container.recreating import Preload, recreate
-from crosswind.clusters.errors import ClusterError
+from crosswind.clusters.errors import ClusterError, node_ended
 from crosswind.clusters.facts import Facts
 from crosswind.clusters.logs.files import OUTPUT, Source
 from crosswind.clusters.machine import host
@@ -234,7 +234,7 @@ class StackCluster(SystemCluster):
             _, exit_code = await self._start_container(name)
             code = await asyncio.shield(exit_code)
             if code and not readiness.restarts(self._service_settings(name), code):
-                raise ClusterError(f"{name} ended with code {code}{self._log_tail(name)}")
+                raise node_ended(name, f"{name} ended with code {code}{self._log_tail(name)}")
             return not code
 
         remedy = f'; if it keeps running, say services = {{"{self._services[name].name}": "worker"}}'

@@ -19,6 +19,7 @@ from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.user.clients.routes import GIVEN, ClientRoutes
 from crosswind.clusters.user.clients.threads import IN_THREAD, Blocking, Overdue
 from crosswind.clusters.user.options import Options
+from crosswind.system.error_texts import NO_CONNECTION
 from crosswind.system.interface import Fail, Node
 from crosswind.system.sql.connection import UnsupportedSqlError
 
@@ -220,13 +221,13 @@ class UserClient:
                     lambda _: self._close_in_thread(lambda: constructed.result().close())
                 )
         except self.uncertain as error:
-            raise Fail(f"no connection to {self._assigned_node}: {describe(error)}") from None
+            raise Fail(f"{NO_CONNECTION} to {self._assigned_node}: {describe(error)}") from None
         else:
             # No timeout can interrupt a constructor that blocks the event loop, so its time is checked afterwards.
             if not self._is_async or time.monotonic() - started_s <= timeout_s:
                 return self._client
         raise SlowConnect(
-            f"no connection to {self._assigned_node}: connecting took over timeout_s ({timeout_s:g} s)"
+            f"{NO_CONNECTION} to {self._assigned_node}: connecting took over timeout_s ({timeout_s:g} s)"
         )
 
     async def _call_within(self, timeout_s: float, function: Callable[..., Any], *arguments: Any) -> Any:
