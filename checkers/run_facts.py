@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import Any, NotRequired, TypedDict
 
+from crosswind._records import NodeExit
+
 _Json = dict[str, Any]
 
 
@@ -85,7 +87,7 @@ class RunFacts(TypedDict, total=False):
     bypasses: list[str]
     starts: dict[str, int]  # how often the harness started each node
     restarts: list[_Json]
-    exits: list[_Json]  # unexpected ends of processes: node, time_ns, code
+    exits: list[NodeExit]
     events: dict[str, list[int]]  # how many each boot of a node had written
     logs: _Json
     loop_lag_ns: int

@@ -37,6 +37,7 @@ from crosswind.clusters.proxies.socket_watch.harmless import Harmless
 from crosswind.clusters.proxies.tapping import Tapping
 
 if TYPE_CHECKING:
+    from crosswind._records import CallReports, CutReports
     from crosswind.clusters.proxies.lock_waits import LockWaits
 
 
@@ -268,20 +269,20 @@ class Supervisor(Tapping, ProcessVerbs):
 
     async def delay_requests(
         self, links: list[list[str]], share: float, max_s: float, wait: bool
-    ) -> dict[str, Any]:
+    ) -> CallReports:
         return await self.network.delay_requests(_pairs(links), share, max_s, wait)
 
-    async def undelay_requests(self, links: list[list[str]]) -> dict[str, Any]:
+    async def undelay_requests(self, links: list[list[str]]) -> CallReports:
         return await self.network.undelay_requests(_pairs(links))
 
     async def round_trips(self, links: list[list[str]]) -> dict[str, Any]:
         """Return {"ms": [the round-trip time of each link, or None]}."""
         return {"ms": await self.network.round_trips_ms(_pairs(links))}
 
-    async def cut(self, links: list[list[str]], kind: CutKind) -> dict[str, Any]:
+    async def cut(self, links: list[list[str]], kind: CutKind) -> CutReports:
         return await self.network.cut(_pairs(links), kind)
 
-    async def mend(self, links: list[list[str]]) -> dict[str, Any]:
+    async def mend(self, links: list[list[str]]) -> CutReports:
         return await self.network.mend(_pairs(links))
 
     async def evidence(self, links: list[list[str]]) -> dict[str, Any]:
@@ -293,7 +294,7 @@ class Supervisor(Tapping, ProcessVerbs):
     async def throttle(self, links: list[list[str]], rate_bytes_s: float | None) -> dict[str, Any]:
         return await self.network.throttle(_pairs(links), rate_bytes_s)
 
-    async def reset(self, links: list[list[str]]) -> dict[str, Any]:
+    async def reset(self, links: list[list[str]]) -> CallReports:
         return await self.network.reset(_pairs(links))
 
     async def still_harmed(self) -> dict[str, Any]:

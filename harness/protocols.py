@@ -6,8 +6,9 @@ from collections.abc import Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, nullcontext
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Protocol
+from typing import Any, Protocol
 
+from crosswind._records import NodeExit
 from crosswind.nemesis import nemesis
 from crosswind.nemesis.nemesis import Facts
 
@@ -23,11 +24,11 @@ class Cluster(nemesis.Cluster, Protocol):
     @property
     def starts(self) -> Mapping[str, int]: ...
     @property
-    def exits(self) -> Sequence[Facts]: ...
+    def exits(self) -> Sequence[NodeExit]: ...
     async def start(self) -> None: ...
     async def stop(self) -> None: ...
     async def save_logs(self, into: Path) -> None: ...
-    async def statuses(self) -> dict[str, Facts]:
+    async def statuses(self) -> Mapping[str, Mapping[str, Any]]:
         """Return at least "node", "boot", "role" and "term" of each node that answers."""
 
     async def worker_states(self) -> Facts | None:

@@ -6,6 +6,7 @@ It records the nodes' replies to Status, the leader's reports on the workers, an
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Mapping
 from contextlib import AbstractAsyncContextManager
 from typing import Any
 
@@ -28,7 +29,7 @@ class Watch:
         self._clock = clock
         self.observations: list[dict[str, Any]] = []
         self.worker_states: list[dict[str, Any]] = []
-        self.status: dict[str, dict[str, Any]] = {}
+        self.status: Mapping[str, Mapping[str, Any]] = {}
         self.loop_lag_ns = 0
         self.saw_leader = False
         self._status_lock = asyncio.Lock()

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Sequence
 from typing import Any
 
+from crosswind._records import CutReports, DelayReports, PacketReports, ProcessReports
 from crosswind.nemesis.nemesis import Evidence, Facts, Link
 
 # The measured round trip must grow by this share of the added delay. With both directions delayed, one
@@ -81,7 +82,7 @@ def inconclusive_reasons(facts: Facts, links: Sequence[Link]) -> list[str]:
     return sorted(reason for reason in reasons if reason)
 
 
-def not_slowed(facts: Facts, links: Sequence[Link]) -> list[str]:
+def not_slowed(facts: DelayReports, links: Sequence[Link]) -> list[str]:
     """Return a complaint if the cluster reports that no byte of the system's own traffic was delayed.
 
     Also return the cluster's reasons why the fault may have missed that traffic.
@@ -91,7 +92,7 @@ def not_slowed(facts: Facts, links: Sequence[Link]) -> list[str]:
     return complaints + inconclusive_reasons(facts, links)
 
 
-def not_held(facts: Facts, links: Sequence[Link], may_be_quiet: Collection[Link]) -> list[str]:
+def not_held(facts: CutReports, links: Sequence[Link], may_be_quiet: Collection[Link]) -> list[str]:
     """Return a complaint for each cut link that held back no byte.
 
     The links in `may_be_quiet` are exempt, unless no link at all held back a byte.
@@ -109,7 +110,7 @@ def not_held(facts: Facts, links: Sequence[Link], may_be_quiet: Collection[Link]
     return complaints + inconclusive_reasons(facts, links)
 
 
-def not_passing(facts: Facts, links: Iterable[Link]) -> list[str]:
+def not_passing(facts: CutReports, links: Iterable[Link]) -> list[str]:
     """Return a complaint for each link that should carry messages, but has carried none for QUIET_MS."""
     quiet_ms_by_link = {link: _fact(facts, name(link), "quiet_ms") for link in links}
     return [
@@ -119,7 +120,7 @@ def not_passing(facts: Facts, links: Iterable[Link]) -> list[str]:
     ]
 
 
-def not_stopped(facts: Facts, nodes: Sequence[str]) -> list[str]:
+def not_stopped(facts: ProcessReports, nodes: Sequence[str]) -> list[str]:
     states = {node: _fact(facts, node, "state") for node in nodes}
     return [
         f"{node} was not stopped: its state is {state}"
@@ -128,7 +129,7 @@ def not_stopped(facts: Facts, nodes: Sequence[str]) -> list[str]:
     ]
 
 
-def still_stopped(facts: Facts, nodes: Sequence[str]) -> list[str]:
+def still_stopped(facts: ProcessReports, nodes: Sequence[str]) -> list[str]:
     states = {node: _fact(facts, node, "state") for node in nodes}
     return [
         f"{node} did not resume: its state is {state}"
@@ -137,17 +138,17 @@ def still_stopped(facts: Facts, nodes: Sequence[str]) -> list[str]:
     ]
 
 
-def not_graceful(facts: Facts, nodes: Sequence[str]) -> list[str]:
+def not_graceful(facts: ProcessReports, nodes: Sequence[str]) -> list[str]:
     """Return a complaint for each node that did not exit with code 0."""
     codes = {node: _fact(facts, node, "exit_code") for node in nodes}
     return [f"{node} ended with exit code {code}; expected 0" for node, code in codes.items() if code != 0]
 
 
-def not_gone(facts: Facts, nodes: Sequence[str]) -> list[str]:
+def not_gone(facts: ProcessReports, nodes: Sequence[str]) -> list[str]:
     return [f"{node} still runs" for node in nodes if _fact(facts, node, "gone") is not True]
 
 
-def not_replaced(gone: Facts, started: Facts, nodes: Sequence[str]) -> list[str]:
+def not_replaced(gone: ProcessReports, started: ProcessReports, nodes: Sequence[str]) -> list[str]:
     """Return a complaint for each node that has not restarted with a new pid."""
     pids = {node: (_fact(gone, node, "pid"), _fact(started, node, "pid")) for node in nodes}
     return [
@@ -158,7 +159,7 @@ def not_replaced(gone: Facts, started: Facts, nodes: Sequence[str]) -> list[str]
 
 
 def not_delayed(
-    facts: Facts, links: Sequence[Link], extra_ms: float, unmeasurable: Collection[Link]
+    facts: DelayReports, links: Sequence[Link], extra_ms: float, unmeasurable: Collection[Link]
 ) -> list[str]:
     """Return a complaint for each link whose round-trip time grew much less than the added delay.
 
@@ -180,7 +181,9 @@ def not_delayed(
     return complaints
 
 
-def still_delayed(before: Facts, after: Facts, links: Sequence[Link], extra_ms: float) -> list[str]:
+def still_delayed(
+    before: DelayReports, after: DelayReports, links: Sequence[Link], extra_ms: float
+) -> list[str]:
     """Return a complaint for each link whose round-trip time still includes most of the added delay."""
     growth_by_link = {link: _grown_ms(before, after, link) for link in links}
     return [
@@ -190,7 +193,7 @@ def still_delayed(before: Facts, after: Facts, links: Sequence[Link], extra_ms: 
     ]
 
 
-def shortened(facts: Facts, links: Sequence[Link], extra_ms: float) -> bool:
+def shortened(facts: DelayReports, links: Sequence[Link], extra_ms: float) -> bool:
     """Return whether the round-trip time of at least one link fell by most of the delay when the delay was removed."""
     growth_by_link = {link: _grown_ms(facts, facts, link) for link in links}
     return any(
@@ -199,7 +202,9 @@ def shortened(facts: Facts, links: Sequence[Link], extra_ms: float) -> bool:
     )
 
 
-def packets_not_affected(facts: Facts, links: Sequence[Link], what: str, share: float | None) -> list[str]:
+def packets_not_affected(
+    facts: PacketReports, links: Sequence[Link], what: str, share: float | None
+) -> list[str]:
     """Return a complaint if the fault affected no packet on these links. `what` names the counter, such as "dropped".
 
     If there were many packets, also complain if the count is below half or above twice the expected share.
@@ -221,7 +226,7 @@ def _expected_ms(link: Link, links: Sequence[Link], extra_ms: float) -> float:
     return extra_ms * (2 if (destination, source) in links else 1)
 
 
-def _grown_ms(before: Facts, after: Facts, link: Link) -> float | None:
+def _grown_ms(before: DelayReports, after: DelayReports, link: Link) -> float | None:
     before_ms = _fact(before, name(link), "rtt_before_ms")
     after_ms = _fact(after, name(link), "rtt_ms")
     return None if before_ms is None or after_ms is None else float(after_ms) - float(before_ms)

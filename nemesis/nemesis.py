@@ -8,9 +8,18 @@ from dataclasses import dataclass, field
 from random import Random
 from typing import Any, Literal, NamedTuple, Protocol, TypeVar, runtime_checkable
 
+from crosswind._records import (
+    CallReports,
+    CutReports,
+    DelayReports,
+    DiskReports,
+    PacketReports,
+    ProcessReports,
+)
+
 # An ordered pair of sites: messages from the first to the second.
 Link = tuple[str, str]
-# JSON values: a cluster's report on a fault that it applied or removed.
+# JSON values: the proof of a fault, or a cluster's report that has no type in crosswind/_records.py.
 Facts = dict[str, Any]
 # "packets": nothing passes from the first to the second, not even acknowledgements.
 # "messages": no message passes, but the connection's own acknowledgements and keepalives do.
@@ -166,43 +175,40 @@ class HasSeveralLeaders(Protocol):
 
 
 class CanCut(Cluster, Protocol):
-    async def cut(self, links: Sequence[Link], kind: CutKind) -> Facts:
+    async def cut(self, links: Sequence[Link], kind: CutKind) -> CutReports:
         """Cut each directed link. Return when the links have held back traffic, or after 2 s.
 
-        Facts, counted since the cut, for each link and for its opposite direction:
-        {"a->b": {"held_bytes": int, "passed_bytes": int, "passed_messages": int, "quiet_ms": int}}.
-        "quiet_ms" is the time since the last message passed, or since the cut if no message has passed.
-        The facts include "doubt": str if the counts prove nothing, for example because nodes bypass the links.
+        The result has the counts since the cut, for each link and for its opposite direction.
         """
 
-    async def mend(self, links: Sequence[Link]) -> Facts:
+    async def mend(self, links: Sequence[Link]) -> CutReports:
         """Restore the links. Return the same facts as `cut`, counted from the cut until now."""
 
 
 class CanPause(Cluster, Protocol):
-    async def pause(self, nodes: Sequence[str]) -> Facts:
+    async def pause(self, nodes: Sequence[str]) -> ProcessReports:
         """Pause with SIGSTOP or a container's freezer. Facts, as the kernel reports them:
         {node: {"pid": int, "state": "T" or "frozen"}}."""
 
-    async def resume(self, nodes: Sequence[str]) -> Facts:
+    async def resume(self, nodes: Sequence[str]) -> ProcessReports:
         """Resume the nodes, ignoring those without a process. Return the same facts as `pause`, with the new state."""
 
 
 class CanKill(Cluster, Protocol):
-    async def kill(self, nodes: Sequence[str], *, lose_unsynced: bool) -> Facts:
+    async def kill(self, nodes: Sequence[str], *, lose_unsynced: bool) -> ProcessReports:
         """Kill with SIGKILL. lose_unsynced: also discard the bytes that were never synced (simulator).
         Facts: {node: {"pid": int, "gone": bool}}; with "lost_bytes" in the simulator."""
 
-    async def stop_nodes(self, nodes: Sequence[str]) -> Facts:
+    async def stop_nodes(self, nodes: Sequence[str]) -> ProcessReports:
         """Stop gracefully, with SIGTERM. Facts: {node: {"pid": int, "gone": bool, "exit_code": int}}."""
 
-    async def start_nodes(self, nodes: Sequence[str]) -> Facts:
+    async def start_nodes(self, nodes: Sequence[str]) -> ProcessReports:
         """Start the nodes that do not run; return once they answer.
         Facts: {node: {"pid": int, "was_pid": int}}."""
 
 
 class CanLosePower(CanKill, Protocol):
-    async def cut_power(self, nodes: Sequence[str], torn: int | Literal["zeros"] | None) -> Facts:
+    async def cut_power(self, nodes: Sequence[str], torn: int | Literal["zeros"] | None) -> ProcessReports:
         """End all processes of these nodes at the same instant, and discard the data that they have not synced.
 
         torn: a seed for the random choice of the unsynced data that survives anyway. With the value "zeros", the names
@@ -214,20 +220,20 @@ class CanLosePower(CanKill, Protocol):
 
 
 class CanDelay(Cluster, Protocol):
-    async def delay(self, links: Sequence[Link], extra_ms: float, jitter_ms: float) -> Facts:
+    async def delay(self, links: Sequence[Link], extra_ms: float, jitter_ms: float) -> DelayReports:
         """Delay each directed link. Facts: {"a->b": {"rtt_before_ms": float, "rtt_ms": float}}.
 
         These are round-trip times from a to b and back, measured through the links; None if there was no answer.
-        If the system might bypass the links, the facts also include "doubt" (see CanCut.cut) and "delayed_bytes",
+        If the system might bypass the links, the facts also include "doubt" (see LinkReport) and "delayed_bytes",
         which counts the system's own traffic since the delay began.
         """
 
-    async def undelay(self, links: Sequence[Link]) -> Facts:
+    async def undelay(self, links: Sequence[Link]) -> DelayReports:
         """End the delay. Return the same facts as `delay`: rtt_before_ms is with the delay, and rtt_ms without it."""
 
 
 class CanShape(Cluster, Protocol):
-    async def shape(self, links: Sequence[Link], how: Mapping[str, float]) -> Facts:
+    async def shape(self, links: Sequence[Link], how: Mapping[str, float]) -> PacketReports:
         """Add packet faults to each directed link. Return when they have taken effect, or after 2 s.
 
         how: maps "loss", "duplicate", "reorder" or "corrupt" to a fraction of the packets, from 0 to 1, and
@@ -236,12 +242,12 @@ class CanShape(Cluster, Protocol):
         "queued"}}. "queued" counts the packets that had to wait for the rate limit.
         """
 
-    async def unshape(self, links: Sequence[Link], which: Sequence[str]) -> Facts:
+    async def unshape(self, links: Sequence[Link], which: Sequence[str]) -> PacketReports:
         """End these disturbances. Return the same facts as `shape`, counted since that call. This is idempotent."""
 
 
 class CanReset(Cluster, Protocol):
-    async def reset(self, links: Sequence[Link]) -> Facts:
+    async def reset(self, links: Sequence[Link]) -> CallReports:
         """Reset the open connections on each link, no matter which side opened them, and return immediately.
 
         One end of a link may be CLIENT. Facts: {"a->b": {"reset_connections": int}}.
@@ -254,13 +260,13 @@ class CanLoseReplies(Cluster, Protocol):
     Returned facts, counted since the call of `lose_replies`: {"a->b": {"lost_replies": int}}.
     """
 
-    async def lose_replies(self, links: Sequence[Link], share: float) -> Facts:
+    async def lose_replies(self, links: Sequence[Link], share: float) -> CallReports:
         """Drop about the fraction `share` of the replies, and reset the caller's connection for each dropped reply.
 
         New connections and requests are not affected. Return when a reply was dropped, or after 2 s.
         """
 
-    async def keep_replies(self, links: Sequence[Link]) -> Facts:
+    async def keep_replies(self, links: Sequence[Link]) -> CallReports:
         """Let all replies pass again."""
 
 
@@ -270,13 +276,13 @@ class CanClose(Cluster, Protocol):
     Returned facts, counted since the call of `close_connections`: {"a->b": {"closed_connections": int}}.
     """
 
-    async def close_connections(self, links: Sequence[Link], share: float) -> Facts:
+    async def close_connections(self, links: Sequence[Link], share: float) -> CallReports:
         """Drop about the fraction `share` of the requests and replies, and close their connections cleanly.
 
         Return when a connection was closed, or after 2 s.
         """
 
-    async def keep_connections(self, links: Sequence[Link]) -> Facts:
+    async def keep_connections(self, links: Sequence[Link]) -> CallReports:
         """Stop closing connections."""
 
 
@@ -286,11 +292,11 @@ class CanDelayRequests(Cluster, Protocol):
     Returned facts, counted since the call of `delay_requests`: {"a->b": {"delayed_requests": int}}.
     """
 
-    async def delay_requests(self, links: Sequence[Link], share: float, max_ms: float) -> Facts:
+    async def delay_requests(self, links: Sequence[Link], share: float, max_ms: float) -> CallReports:
         """Delay about this share of the requests, each by max_ms / 2 to max_ms. A connection keeps its order, and
         other connections do not wait. Return when a request was delayed, or after 2 s."""
 
-    async def undelay_requests(self, links: Sequence[Link]) -> Facts:
+    async def undelay_requests(self, links: Sequence[Link]) -> CallReports:
         """Stop delaying requests."""
 
 
@@ -300,14 +306,14 @@ class CanTellElections(Cluster, Protocol):
 
 
 class CanHold(Cluster, Protocol):
-    async def hold(self, links: Sequence[Link], kinds: Sequence[str]) -> Facts:
+    async def hold(self, links: Sequence[Link], kinds: Sequence[str]) -> CutReports:
         """Hold back only the messages of these types: "vote", "vote-reply", "append" or "append-reply".
 
         Between real processes all messages are held back, since links cannot tell them apart.
         Return the same facts as CanCut.cut.
         """
 
-    async def release(self, links: Sequence[Link], kinds: Sequence[str]) -> Facts:
+    async def release(self, links: Sequence[Link], kinds: Sequence[str]) -> CutReports:
         """Deliver the held messages of these types. Return the same facts as `hold`, counted since that call."""
 
 
@@ -328,14 +334,14 @@ class CanTrigger(Cluster, Protocol):
 
 
 class CanHarmDisks(CanKill, Protocol):
-    async def slow_disk(self, node: str, times: float) -> Facts:
+    async def slow_disk(self, node: str, times: float) -> DiskReports:
         """Make syncs take `times` as long. Facts: {node: {"slow_syncs": int}}."""
 
-    async def fail_sync(self, node: str) -> Facts:
+    async def fail_sync(self, node: str) -> ProcessReports:
         """Make the next sync fail, which ends the node. Return when it has ended, or after 2 s.
         Facts: {node: {"pid": int, "gone": bool}}."""
 
-    async def mend_disk(self, node: str) -> Facts:
+    async def mend_disk(self, node: str) -> DiskReports:
         """Undo `slow_disk` and `fail_sync`. Facts: {node: {"slow_syncs": int}}, the number of slow syncs."""
 
     async def flip_bit(self, node: str, pick: float) -> Facts:
@@ -354,12 +360,12 @@ class CanHarmFiles(CanKill, Protocol):
     slow_disk and mend_disk work as in CanHarmDisks, except that a slow write or sync takes `times` milliseconds.
     """
 
-    async def slow_disk(self, node: str, times: float) -> Facts: ...
+    async def slow_disk(self, node: str, times: float) -> DiskReports: ...
 
-    async def harm_disk(self, node: str, how: str) -> Facts:
+    async def harm_disk(self, node: str, how: str) -> DiskReports:
         """Make disk calls fail: all calls that change the disk if `how` is "errors", or that need space if "full"."""
 
-    async def mend_disk(self, node: str) -> Facts:
+    async def mend_disk(self, node: str) -> DiskReports:
         """End the disk's fault.
 
         Facts: {node: {"slow_syncs": int, "refused": int}}, the numbers of writes and syncs that were slow, or failed.

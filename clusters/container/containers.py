@@ -5,12 +5,14 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Awaitable, Callable, Sequence
-from typing import Protocol
+from typing import TYPE_CHECKING, Protocol
 
 from crosswind.clusters.container.engine import Condition, Engine
 from crosswind.clusters.errors import ClusterError
-from crosswind.clusters.facts import Facts
 from crosswind.clusters.machine import host
+
+if TYPE_CHECKING:
+    from crosswind._records import NodeExit, ProcessReport, ProcessReports
 
 DATA = "/data"
 STOPPED_WITHIN_S = 10
@@ -50,25 +52,25 @@ class Containers:
         self._damaged = damaged
         self.disks: NodeDisks | None = None
         self.starts: dict[str, int] = {}
-        self.exits: list[Facts] = []
+        self.exits: list[NodeExit] = []
         self._engine = engine
         self._container = container
         self._started = started
         self._ending = ending
         self._expected_pids: dict[str, int] = {}  # pids of containers that should run
 
-    async def start(self, sites: Sequence[str]) -> Facts:
+    async def start(self, sites: Sequence[str]) -> ProcessReports:
         """Start the containers that are not running, and return {site: {"pid", "was_pid"}}.
 
         "was_pid" is the pid before this call, or 0 if the container was not running.
         """
         return await self._for_each_site(sites, self._start)
 
-    async def pause(self, sites: Sequence[str]) -> Facts:
+    async def pause(self, sites: Sequence[str]) -> ProcessReports:
         """Freeze containers, and return {site: {"pid", "state": "frozen"}}."""
         return await self._for_each_site(sites, self._pause)
 
-    async def resume(self, sites: Sequence[str]) -> Facts:
+    async def resume(self, sites: Sequence[str]) -> ProcessReports:
         """Unfreeze containers, and ignore those that are not frozen. Return facts like those of `pause`."""
         return await self._for_each_site(sites, self._resume)
 
@@ -77,11 +79,11 @@ class Containers:
         states = dict(zip(sites, conditions, strict=True))
         return [f"{site} is frozen" for site, condition in states.items() if condition.state == "frozen"]
 
-    async def kill(self, sites: Sequence[str]) -> Facts:
+    async def kill(self, sites: Sequence[str]) -> ProcessReports:
         """Kill containers with SIGKILL, and return {site: {"pid", "gone"}}."""
         return await self._for_each_site(sites, self._kill)
 
-    async def stop(self, sites: Sequence[str]) -> Facts:
+    async def stop(self, sites: Sequence[str]) -> ProcessReports:
         """Stop containers with SIGTERM, and return {site: {"pid", "gone", "exit_code"}}."""
         return await self._for_each_site(sites, self._stop)
 
@@ -151,7 +153,9 @@ class Containers:
             except ClusterError as error:
                 return error
 
-    async def _for_each_site(self, sites: Sequence[str], action: Callable[[str], Awaitable[Facts]]) -> Facts:
+    async def _for_each_site(
+        self, sites: Sequence[str], action: Callable[[str], Awaitable[ProcessReport]]
+    ) -> ProcessReports:
         """Call `action` for all sites concurrently, and return {site: the result of its call}.
 
         The first error is raised only after all calls have finished. Otherwise a container could be removed while it
@@ -163,7 +167,7 @@ class Containers:
                 raise error
         return {site: result for site, result in zip(sites, results, strict=True) if isinstance(result, dict)}
 
-    async def _start(self, site: str) -> Facts:
+    async def _start(self, site: str) -> ProcessReport:
         before = await self.note_crash(site)
         if before.runs:
             await self._started(site, before)
@@ -175,24 +179,24 @@ class Containers:
         self.starts[site] = self.starts.get(site, 0) + 1
         return {"pid": after.pid, "was_pid": 0}
 
-    async def _pause(self, site: str) -> Facts:
+    async def _pause(self, site: str) -> ProcessReport:
         condition = await self._engine.condition(self._container(site))
         if condition.state == "running":
             condition = await self._engine.pause(self._container(site))
         return {"pid": condition.pid, "state": condition.state}
 
-    async def _resume(self, site: str) -> Facts:
+    async def _resume(self, site: str) -> ProcessReport:
         condition = await self._engine.condition(self._container(site))
         if condition.state == "frozen":
             condition = await self._engine.resume(self._container(site))
         return {"pid": condition.pid, "state": condition.state}
 
-    async def _kill(self, site: str) -> Facts:
+    async def _kill(self, site: str) -> ProcessReport:
         before = await self._prepare_to_end(site)
         after = await self._engine.kill(self._container(site)) if before.runs else before
         return {"pid": before.pid, "gone": not after.runs}
 
-    async def _stop(self, site: str) -> Facts:
+    async def _stop(self, site: str) -> ProcessReport:
         before = await self._prepare_to_end(site)
         after = await self._engine.stop(self._container(site), STOPPED_WITHIN_S) if before.runs else before
         return {"pid": before.pid, "gone": not after.runs, "exit_code": after.exit_code}

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 from collections.abc import Sequence
+from typing import TYPE_CHECKING
 
 from crosswind.clusters.container.addresses import addresses_of, end_of
 from crosswind.clusters.container.containers import Containers
@@ -13,6 +14,9 @@ from crosswind.clusters.container.sidecar import image, run_command, start_shape
 from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.facts import Facts
 from crosswind.clusters.netns.network import HasNetwork
+
+if TYPE_CHECKING:
+    from crosswind._records import ProcessReports
 
 # The hints for a user whose name matches no container, for faults of nodes and for faults of links.
 OF_NODES = "for a process say --process"
@@ -94,21 +98,21 @@ class NamedContainers(HasNetwork):
     def links(self) -> HasNetwork:
         return self
 
-    async def pause(self, nodes: Sequence[str]) -> Facts:
+    async def pause(self, nodes: Sequence[str]) -> ProcessReports:
         return await self._containers.pause(nodes)
 
-    async def resume(self, nodes: Sequence[str]) -> Facts:
+    async def resume(self, nodes: Sequence[str]) -> ProcessReports:
         return await self._containers.resume(nodes)
 
-    async def kill(self, nodes: Sequence[str]) -> Facts:
+    async def kill(self, nodes: Sequence[str]) -> ProcessReports:
         self._check_that_they_stay(nodes)
         return await self._containers.kill(nodes)
 
-    async def stop_nodes(self, nodes: Sequence[str]) -> Facts:
+    async def stop_nodes(self, nodes: Sequence[str]) -> ProcessReports:
         self._check_that_they_stay(nodes)
         return await self._containers.stop(nodes)
 
-    async def start_nodes(self, nodes: Sequence[str]) -> Facts:
+    async def start_nodes(self, nodes: Sequence[str]) -> ProcessReports:
         return await self._containers.start(nodes)
 
     def _check_that_they_stay(self, nodes: Sequence[str]) -> None:

@@ -9,13 +9,16 @@ import time
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from crosswind.clusters.disks.disk import Disk, check
 from crosswind.clusters.disks.tree import Torn
 from crosswind.clusters.errors import ClusterError, node_ended
 from crosswind.clusters.facts import Facts
 from crosswind.clusters.machine.host import KILLED, SIGKILL, disk_trouble, reason
+
+if TYPE_CHECKING:
+    from crosswind._records import DiskReports, ProcessReports
 
 # How long a node that starts from files with a flipped bit may take to answer, or to refuse them.
 STARTED_WITHIN_S = 15.0
@@ -251,13 +254,13 @@ class HasDisks(ABC):
         check()
 
     @abstractmethod
-    async def pause(self, nodes: Sequence[str]) -> Facts: ...
+    async def pause(self, nodes: Sequence[str]) -> ProcessReports: ...
 
     @abstractmethod
     async def statuses(self) -> dict[str, Facts]: ...
 
     @abstractmethod
-    async def kill(self, nodes: Sequence[str], *, lose_unsynced: bool) -> Facts: ...
+    async def kill(self, nodes: Sequence[str], *, lose_unsynced: bool) -> ProcessReports: ...
 
     @abstractmethod
     async def _runs(self, node: str) -> bool: ...
@@ -269,7 +272,7 @@ class HasDisks(ABC):
     async def _before_power_off(self, nodes: Sequence[str]) -> None:  # noqa: B027
         """Save the data that must survive the power failure. The nodes are paused, or blocked at a crash point."""
 
-    async def cut_power(self, nodes: Sequence[str], torn: Torn) -> Facts:
+    async def cut_power(self, nodes: Sequence[str], torn: Torn) -> ProcessReports:
         """Simulate a power failure of these nodes, and return what each has lost."""
         # A disk that is blocked at a crash point makes nothing durable, and the threads that it holds cannot pause.
         blocked_nodes = await self.disks.disarm(nodes)
@@ -283,13 +286,13 @@ class HasDisks(ABC):
         lost = await self.disks.on(nodes, torn)
         return {name: killed[name] | lost[name] for name in nodes}
 
-    async def slow_disk(self, node: str, times: float) -> Facts:
+    async def slow_disk(self, node: str, times: float) -> DiskReports:
         return await self.disks.harm(node, "slow", times / 1e3)
 
-    async def harm_disk(self, node: str, how: str) -> Facts:
+    async def harm_disk(self, node: str, how: str) -> DiskReports:
         return await self.disks.harm(node, "fail" if how == "errors" else how)
 
-    async def mend_disk(self, node: str) -> Facts:
+    async def mend_disk(self, node: str) -> DiskReports:
         return await self.disks.heal(node)
 
     async def rot(self, node: str, pick: float) -> Facts:

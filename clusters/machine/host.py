@@ -10,12 +10,15 @@ import socket
 import sys
 from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING
 
 from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.machine import crashes
 from crosswind.clusters.machine.slots import Slot
 from crosswind.clusters.machine.supervisor_client import Supervision
+
+if TYPE_CHECKING:
+    from crosswind._records import NodeExit
 
 # In a cluster's data directory, and in its saved logs.
 LAG = "lag.jsonl"
@@ -175,7 +178,7 @@ async def watch(
     return supervision
 
 
-def save_records(data_dir: Path, into: Path, exits: Sequence[dict[str, Any]]) -> None:
+def save_records(data_dir: Path, into: Path, exits: Sequence[NodeExit]) -> None:
     """Write this host's measured lag to into/lag.jsonl, and the unexpected exits of processes to into/exits.jsonl."""
     into.mkdir(parents=True, exist_ok=True)
     measured = data_dir / LAG

@@ -9,7 +9,7 @@ import time
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from dataclasses import asdict
-from typing import Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from crosswind._polling import until
 from crosswind.clusters.errors import ClusterError
@@ -18,6 +18,9 @@ from crosswind.clusters.machine.addresses import Pair
 from crosswind.clusters.machine.pipe import LINE_BYTES, Pipe
 from crosswind.clusters.machine.supervisor_client import python_env
 from crosswind.clusters.netns.ends import CLIENTS, End
+
+if TYPE_CHECKING:
+    from crosswind._records import CallReports, CutReports, DelayReports, PacketReports
 
 SHAPER = "crosswind.clusters.netns.shaper"
 COMMAND = (sys.executable, "-P", "-m", SHAPER)
@@ -131,7 +134,7 @@ class Links(ABC):
             what="packets that meet the fault",
         )
 
-    async def reset(self, links: Sequence[Pair]) -> Facts:
+    async def reset(self, links: Sequence[Pair]) -> CallReports:
         """Reset the TCP connections of each link (a, b) in b's namespace. Return the number of resets for each link.
 
         If b is CLIENTS, reset the connections in the node's namespace instead, so that the clients receive a TCP reset.
@@ -150,7 +153,7 @@ class Links(ABC):
         self._reset_s |= dict.fromkeys(polled_nodes, time.monotonic())
         await self._wait_for_polls(polled_nodes)
 
-        counters = {f"{a}->{b}": {"reset_connections": 0} for a, b in links}
+        counters: CallReports = {f"{a}->{b}": {"reset_connections": 0} for a, b in links}
         for node, name_by_peer in link_names.items():
             is_being_polled = node in self._polls.values()
             unpolled_s = 0 if is_being_polled else time.monotonic() - self._polled_s.get(node, 0)
@@ -254,48 +257,48 @@ class HasNetwork:
             raise ClusterError("network faults need a running cluster")
         return self._network
 
-    async def cut(self, links: Sequence[Pair], kind: str = "packets") -> Facts:
+    async def cut(self, links: Sequence[Pair], kind: str = "packets") -> CutReports:
         return await self._shaper.proven(links, {"cut": kind})
 
-    async def mend(self, links: Sequence[Pair]) -> Facts:
+    async def mend(self, links: Sequence[Pair]) -> CutReports:
         return await self._shaper.heal(links, ["cut"])
 
-    async def hold(self, links: Sequence[Pair], kinds: Sequence[str]) -> Facts:
+    async def hold(self, links: Sequence[Pair], kinds: Sequence[str]) -> CutReports:
         return await self.cut(links, "messages")
 
-    async def release(self, links: Sequence[Pair], kinds: Sequence[str]) -> Facts:
+    async def release(self, links: Sequence[Pair], kinds: Sequence[str]) -> CutReports:
         return await self.mend(links)
 
-    async def shape(self, links: Sequence[Pair], how: Mapping[str, float]) -> Facts:
+    async def shape(self, links: Sequence[Pair], how: Mapping[str, float]) -> PacketReports:
         return await self._shaper.proven(links, how)
 
-    async def unshape(self, links: Sequence[Pair], which: Sequence[str]) -> Facts:
+    async def unshape(self, links: Sequence[Pair], which: Sequence[str]) -> PacketReports:
         return await self._shaper.heal(links, which)
 
-    async def reset(self, links: Sequence[Pair]) -> Facts:
+    async def reset(self, links: Sequence[Pair]) -> CallReports:
         return await self._shaper.reset(links)
 
-    async def lose_replies(self, links: Sequence[Pair], share: float) -> Facts:
+    async def lose_replies(self, links: Sequence[Pair], share: float) -> CallReports:
         # Replies travel in the opposite direction, so the fault is set on the reversed links.
         counters = await self._shaper.proven(
             [(server, caller) for caller, server in links], {"lose-reply": share}
         )
         return {f"{caller}->{server}": counters[f"{server}->{caller}"] for caller, server in links}
 
-    async def keep_replies(self, links: Sequence[Pair]) -> Facts:
+    async def keep_replies(self, links: Sequence[Pair]) -> CallReports:
         counters = await self._shaper.heal([(server, caller) for caller, server in links], ["lose-reply"])
         return {f"{caller}->{server}": counters[f"{server}->{caller}"] for caller, server in links}
 
-    async def delay_requests(self, links: Sequence[Pair], share: float, max_ms: float) -> Facts:
+    async def delay_requests(self, links: Sequence[Pair], share: float, max_ms: float) -> CallReports:
         return await self._shaper.proven(links, {"delay-request": [share, max_ms]})
 
-    async def undelay_requests(self, links: Sequence[Pair]) -> Facts:
+    async def undelay_requests(self, links: Sequence[Pair]) -> CallReports:
         return await self._shaper.heal(links, ["delay-request"])
 
-    async def delay(self, links: Sequence[Pair], extra_ms: float, jitter_ms: float) -> Facts:
+    async def delay(self, links: Sequence[Pair], extra_ms: float, jitter_ms: float) -> DelayReports:
         return await self._measured(links, lambda: self._shaper.harm(links, {"delay": [extra_ms, jitter_ms]}))
 
-    async def undelay(self, links: Sequence[Pair]) -> Facts:
+    async def undelay(self, links: Sequence[Pair]) -> DelayReports:
         return await self._measured(links, lambda: self._shaper.heal(links, ["delay"]))
 
     async def _measured(self, links: Sequence[Pair], change: Callable[[], Awaitable[object]]) -> Facts:

@@ -9,7 +9,7 @@ import asyncio
 import dataclasses
 import os
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.machine import pipe
@@ -19,6 +19,9 @@ from crosswind.system.orchestrator import object_client as objects
 from crosswind.system.orchestrator.client import Client, Refused, Service, Unresolved
 from crosswind.system.orchestrator.object_client import ObjectClient
 from crosswind.system.orchestrator.tls import Tls, tls_from_env
+
+if TYPE_CHECKING:
+    from crosswind._records import NodeStatus
 
 _MESSAGE_CLASSES = (
     *(commands.Append, commands.Put, commands.CompareAndSet, commands.Read, commands.Answer),
@@ -70,7 +73,7 @@ class Carrier:
     async def serving(self, node: str, within_s: float) -> bool:
         return await self._require_observer().serving(node, within_s)
 
-    async def status(self, node: str) -> dict[str, Any] | None:
+    async def status(self, node: str) -> NodeStatus | None:
         return await self._require_observer().status(node)
 
     async def get(self, node: str, path: str) -> tuple[int, str] | None:

@@ -11,6 +11,7 @@ import os
 import time
 from collections.abc import Mapping, Sequence
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from crosswind._polling import until
 from crosswind.clusters.container.containers import DATA
@@ -28,6 +29,9 @@ from crosswind.clusters.orchestrator.observer import Observed
 from crosswind.clusters.orchestrator.remote import RemoteClient, RemoteObserver
 from crosswind.clusters.proxies.links import CutKind
 from crosswind.system.orchestrator.client import Service
+
+if TYPE_CHECKING:
+    from crosswind._records import CutReports, DelayReports, NodeExit, PacketReports, ProcessReports
 
 # How long to wait until a cut has dropped something on each link.
 SEEN_WITHIN_S = 2.0
@@ -96,7 +100,7 @@ class DockerCluster(Observed, HasDisks):
             **(env or {}),
         }
         self.starts: dict[str, int] = {}
-        self.exits: list[Facts] = []
+        self.exits: list[NodeExit] = []
         self._attach = attach
         # The object store of `make sim-up` still has the objects of other runs, so our keys get a unique prefix.
         self._prefix = f"{time.time_ns():x}/" if attach else ""
@@ -264,7 +268,7 @@ class DockerCluster(Observed, HasDisks):
 
     # Links.
 
-    async def cut(self, links: Sequence[Pair], kind: CutKind) -> Facts:
+    async def cut(self, links: Sequence[Pair], kind: CutKind) -> CutReports:
         """Drop all packets on these links, and wait up to SEEN_WITHIN_S until each link has dropped some.
 
         Return {"a->b": {"held_bytes": the dropped bytes, "passed_bytes"}} for both directions of each link.
@@ -288,7 +292,7 @@ class DockerCluster(Observed, HasDisks):
             what="packets that meet the cut links",
         )
 
-    async def mend(self, links: Sequence[Pair]) -> Facts:
+    async def mend(self, links: Sequence[Pair]) -> CutReports:
         evidence = await self.link_evidence(links)
         await self._running("mend").firewall.mend(links)
         return evidence
@@ -306,33 +310,33 @@ class DockerCluster(Observed, HasDisks):
             }
         return evidence
 
-    async def delay(self, links: Sequence[Pair], extra_ms: float, jitter_ms: float) -> Facts:
+    async def delay(self, links: Sequence[Pair], extra_ms: float, jitter_ms: float) -> DelayReports:
         return await self._running("delay").shaping.delay(links, extra_ms, jitter_ms)
 
-    async def undelay(self, links: Sequence[Pair]) -> Facts:
+    async def undelay(self, links: Sequence[Pair]) -> DelayReports:
         return await self._running("undelay").shaping.undelay(links)
 
-    async def shape(self, links: Sequence[Pair], how: Mapping[str, float]) -> Facts:
+    async def shape(self, links: Sequence[Pair], how: Mapping[str, float]) -> PacketReports:
         return await self._running("shape").shaping.shape(links, how)
 
-    async def unshape(self, links: Sequence[Pair], which: Sequence[str]) -> Facts:
+    async def unshape(self, links: Sequence[Pair], which: Sequence[str]) -> PacketReports:
         return await self._running("unshape").shaping.unshape(links, which)
 
     # Processes.
 
-    async def pause(self, nodes: Sequence[str]) -> Facts:
+    async def pause(self, nodes: Sequence[str]) -> ProcessReports:
         return await self._running("pause").containers.pause(nodes)
 
-    async def resume(self, nodes: Sequence[str]) -> Facts:
+    async def resume(self, nodes: Sequence[str]) -> ProcessReports:
         return await self._running("resume").containers.resume(nodes)
 
-    async def kill(self, nodes: Sequence[str], *, lose_unsynced: bool) -> Facts:
+    async def kill(self, nodes: Sequence[str], *, lose_unsynced: bool) -> ProcessReports:
         return await self._running("kill").containers.kill(nodes)
 
-    async def stop_nodes(self, nodes: Sequence[str]) -> Facts:
+    async def stop_nodes(self, nodes: Sequence[str]) -> ProcessReports:
         return await self._running("stop_nodes").containers.stop(nodes)
 
-    async def start_nodes(self, nodes: Sequence[str]) -> Facts:
+    async def start_nodes(self, nodes: Sequence[str]) -> ProcessReports:
         reports = await self._running("start_nodes").containers.start(nodes)
         await self._until_serving([node for node in nodes if node != compose.GATEWAY])
         return reports

@@ -10,6 +10,7 @@ import contextlib
 import time
 from collections.abc import Mapping, Sequence
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from crosswind.clusters.disks.of_nodes import Disks
 from crosswind.clusters.errors import ClusterError, node_ended
@@ -26,6 +27,9 @@ from crosswind.clusters.process.supervised import Supervised
 from crosswind.clusters.proxies.links import CutKind
 from crosswind.system.orchestrator.client import Client, Service
 from crosswind.system.orchestrator.object_client import ObjectClient
+
+if TYPE_CHECKING:
+    from crosswind._records import CutReports, NodeExit, ProcessReports
 
 START_TIMEOUT_S = 40.0
 
@@ -79,7 +83,7 @@ class LocalCluster(Observed, Supervised):
         self.client_sites = sites.CLIENT_SITES
         self.cluster_id = f"local-{seed}"
         self.starts: dict[str, int] = {}
-        self.exits: list[Facts] = []
+        self.exits: list[NodeExit] = []
 
         self._seed = seed
         # The pairs (source, destination) in which the source opens connections.
@@ -220,7 +224,7 @@ class LocalCluster(Observed, Supervised):
     def _observer_or_none(self) -> Observer | None:
         return self._observer
 
-    async def cut(self, links: Sequence[Pair], kind: CutKind) -> Facts:
+    async def cut(self, links: Sequence[Pair], kind: CutKind) -> CutReports:
         """Cut links. Raises ClusterError if `kind` is "messages" and the connections are encrypted."""
         if kind == "messages" and self._tls is not None:
             raise ClusterError(
@@ -232,7 +236,7 @@ class LocalCluster(Observed, Supervised):
         """Return the current counters of these links, in the format that `cut` returns."""
         return await self._ask("evidence", links=list(links))
 
-    async def start_nodes(self, nodes: Sequence[str]) -> Facts:
+    async def start_nodes(self, nodes: Sequence[str]) -> ProcessReports:
         return await self._start_all(nodes, until_serving=nodes)
 
     # Private methods.

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 from collections.abc import Mapping
-from typing import Any, Protocol
+from typing import TYPE_CHECKING, Any, Protocol
 
 import grpc
 from grpc_health.v1 import health_pb2, health_pb2_grpc
@@ -15,6 +15,9 @@ from crosswind.clusters.orchestrator import sites
 from crosswind.system.orchestrator.pb import orchestrator_pb2, orchestrator_pb2_grpc
 from crosswind.system.orchestrator.tls import Tls, connect
 
+if TYPE_CHECKING:
+    from crosswind._records import NodeStatus
+
 STATUS_TIMEOUT_S = 0.3
 HTTP_TIMEOUT_S = 1.0
 
@@ -22,7 +25,7 @@ HTTP_TIMEOUT_S = 1.0
 class Look(Protocol):
     """An object that asks nodes for their status and sends them HTTP requests: Observer or RemoteObserver."""
 
-    async def status(self, node: str) -> dict[str, Any] | None: ...
+    async def status(self, node: str) -> NodeStatus | None: ...
     async def get(self, node: str, path: str) -> tuple[int, bytes] | None: ...
 
 
@@ -61,7 +64,7 @@ class Observer:
             return False
         return bool(answer.status == health_pb2.HealthCheckResponse.SERVING)
 
-    async def status(self, node: str) -> dict[str, Any] | None:
+    async def status(self, node: str) -> NodeStatus | None:
         """Return a node's status, or None if the node does not answer within 0.3 s.
 
         The keys are node, boot, term, role, leader, commit_index, applied_index and last_log_index.
@@ -103,12 +106,12 @@ class Observed:
     def _observer_or_none(self) -> Look | None:
         raise NotImplementedError
 
-    async def status(self, node: str) -> dict[str, Any] | None:
+    async def status(self, node: str) -> NodeStatus | None:
         """Return the node's status (Observer.status), or None without an answer."""
         observer = self._observer_or_none()
         return await observer.status(node) if observer else None
 
-    async def statuses(self) -> dict[str, dict[str, Any]]:
+    async def statuses(self) -> dict[str, NodeStatus]:
         """Return the status of each node that answers."""
         answers = await asyncio.gather(*map(self.status, self.nodes))
         return {node: answer for node, answer in zip(self.nodes, answers, strict=True) if answer is not None}

@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from crosswind.clusters.machine.pipe import Pipe
 from crosswind.clusters.orchestrator.client_runner import pack, unpack
 from crosswind.system.orchestrator.client import Refused, Service, Unresolved
+
+if TYPE_CHECKING:
+    from crosswind._records import NodeStatus
 
 # Added to the client's own timeout, for a busy host.
 SLACK_S = 20.0
@@ -71,8 +74,8 @@ class RemoteObserver:
         answer = await self._pipe.ask("serving", timeout_s=timeout_s + SLACK_S, node=node, within_s=timeout_s)
         return bool(answer)
 
-    async def status(self, node: str) -> dict[str, Any] | None:
-        answer: dict[str, Any] | None = await self._pipe.ask("status", timeout_s=SLACK_S, node=node)
+    async def status(self, node: str) -> NodeStatus | None:
+        answer: NodeStatus | None = await self._pipe.ask("status", timeout_s=SLACK_S, node=node)
         return answer
 
     async def get(self, node: str, path: str) -> tuple[int, bytes] | None:

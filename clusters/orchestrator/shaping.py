@@ -7,13 +7,16 @@ directions, measured since the link's settings last changed.
 from __future__ import annotations
 
 from collections.abc import Coroutine, Mapping, Sequence
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from crosswind._polling import until
 from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.facts import Facts
 from crosswind.clusters.machine.addresses import Pair
 from crosswind.clusters.machine.pipe import Pipe
+
+if TYPE_CHECKING:
+    from crosswind._records import DelayReports, PacketReports
 
 SEEN_WITHIN_S = 2.0
 # On a busy host, a new gateway needs a while.
@@ -58,15 +61,15 @@ class Shaping:
         self._in_force.clear()
         await self._ask("clear")
 
-    async def delay(self, links: Sequence[Pair], extra_ms: float, jitter_ms: float) -> Facts:
+    async def delay(self, links: Sequence[Pair], extra_ms: float, jitter_ms: float) -> DelayReports:
         """Add a one-way delay with jitter to links. Return {"a->b": {"rtt_before_ms", "rtt_ms"}}."""
         faults = {"delay_ms": extra_ms, "jitter_ms": jitter_ms}
         return await self._change_delay(links, self._add_faults(links, faults))
 
-    async def undelay(self, links: Sequence[Pair]) -> Facts:
+    async def undelay(self, links: Sequence[Pair]) -> DelayReports:
         return await self._change_delay(links, self._remove_faults(links, ["delay_ms", "jitter_ms"]))
 
-    async def shape(self, links: Sequence[Pair], how: Mapping[str, float]) -> Facts:
+    async def shape(self, links: Sequence[Pair], how: Mapping[str, float]) -> PacketReports:
         """Start packet faults on links, and wait up to 2 s until each fault has affected a packet on some link.
 
         how: {kind of fault: its amount}, such as {"loss": 0.1}
@@ -96,7 +99,7 @@ class Shaping:
             what="packets that meet the fault",
         )
 
-    async def unshape(self, links: Sequence[Pair], which: Sequence[str]) -> Facts:
+    async def unshape(self, links: Sequence[Pair], which: Sequence[str]) -> PacketReports:
         """End the packet faults in `which`, and return their counters as `shape` does. Idempotent."""
         await self._remove_faults(links, which)
         return await self._counts_since_fault(links, which[0])

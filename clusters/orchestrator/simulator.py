@@ -13,7 +13,7 @@ from collections.abc import Callable, Mapping, Sequence
 from itertools import combinations
 from pathlib import Path
 from random import Random
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.facts import Facts
@@ -32,6 +32,17 @@ from crosswind.system.orchestrator.client import Client, Service
 from crosswind.system.orchestrator.control_plane.wal_format import WalError
 from crosswind.system.orchestrator.worker.agent import Agent
 from crosswind.system.orchestrator.worker.config import AddressBook, Config
+
+if TYPE_CHECKING:
+    from crosswind._records import (
+        CutReports,
+        DelayReports,
+        NodeExit,
+        NodeStatus,
+        PacketReports,
+        ProcessReport,
+        ProcessReports,
+    )
 
 # Worker agents log their search for a leader, which is of no use here.
 logging.getLogger("crosswind").addHandler(logging.NullHandler())
@@ -103,7 +114,7 @@ class SimCluster(Harms):
 
         # {node or worker: how often it has started}
         self.starts: dict[str, int] = {}
-        self.exits: list[Facts] = []
+        self.exits: list[NodeExit] = []
         self.trace_hash = _FNV_OFFSET_BASIS
         # Each step is (time in ns, the node's number, the kind of step, a detail); see `trace`.
         self.steps: list[tuple[int, int, int, int]] | None = [] if keeps_events else None
@@ -334,10 +345,10 @@ class SimCluster(Harms):
             self._stubs[site, name] = SimStub(self.network, site, self._nodes[name])
         return self._stubs[site, name]
 
-    async def status(self, node: str) -> dict[str, Any] | None:
+    async def status(self, node: str) -> NodeStatus | None:
         return self._nodes[node].status()
 
-    async def statuses(self) -> dict[str, dict[str, Any]]:
+    async def statuses(self) -> dict[str, NodeStatus]:
         statuses = {name: node.status() for name, node in self._nodes.items()}
         return {name: status for name, status in statuses.items() if status is not None}
 
@@ -365,39 +376,39 @@ class SimCluster(Harms):
 
     # Links.
 
-    async def cut(self, links: Sequence[Pair], kind: str) -> Facts:
+    async def cut(self, links: Sequence[Pair], kind: str) -> CutReports:
         self._end_period()
         self.network.cut(links, kind)
         self._count_healthy()
         await self._until_held(links)
         return self.network.bytes(links)
 
-    async def mend(self, links: Sequence[Pair]) -> Facts:
+    async def mend(self, links: Sequence[Pair]) -> CutReports:
         traffic = self.network.bytes(links)
         self.network.mend(links)
         self._end_period()
         return traffic
 
-    async def shape(self, links: Sequence[Pair], how: Mapping[str, float]) -> Facts:
+    async def shape(self, links: Sequence[Pair], how: Mapping[str, float]) -> PacketReports:
         self._end_period()
         self.network.shape(links, how)
         self._count_healthy()
         return self.network.packets(links, next(iter(how)))
 
-    async def unshape(self, links: Sequence[Pair], which: Sequence[str]) -> Facts:
+    async def unshape(self, links: Sequence[Pair], which: Sequence[str]) -> PacketReports:
         packet_counts = self.network.packets(links, which[0])
         self.network.unshape(links, which)
         self._end_period()
         return packet_counts
 
-    async def delay(self, links: Sequence[Pair], extra_ms: float, jitter_ms: float) -> Facts:
+    async def delay(self, links: Sequence[Pair], extra_ms: float, jitter_ms: float) -> DelayReports:
         before = self._round_trips(links)
         self._end_period()
         self.network.delay(links, extra_ms, jitter_ms)
         self._count_healthy()
         return _round_trip_report(before, self._round_trips(links))
 
-    async def undelay(self, links: Sequence[Pair]) -> Facts:
+    async def undelay(self, links: Sequence[Pair]) -> DelayReports:
         before = self._round_trips(links)
         self.network.undelay(links)
         self._end_period()
@@ -414,7 +425,7 @@ class SimCluster(Harms):
 
     # Processes.
 
-    async def pause(self, nodes: Sequence[str]) -> Facts:
+    async def pause(self, nodes: Sequence[str]) -> ProcessReports:
         self._end_period()
         for name in nodes:
             if name in self._nodes:
@@ -424,7 +435,7 @@ class SimCluster(Harms):
         self._count_healthy()
         return {name: {"pid": self._pid(name), "state": self._process_state(name)} for name in nodes}
 
-    async def resume(self, nodes: Sequence[str]) -> Facts:
+    async def resume(self, nodes: Sequence[str]) -> ProcessReports:
         for name in nodes:
             if name in self._nodes:
                 self._nodes[name].resume()
@@ -433,20 +444,20 @@ class SimCluster(Harms):
         self._end_period()
         return {name: {"pid": self._pid(name), "state": self._process_state(name)} for name in nodes}
 
-    async def kill(self, nodes: Sequence[str], *, lose_unsynced: bool) -> Facts:
+    async def kill(self, nodes: Sequence[str], *, lose_unsynced: bool) -> ProcessReports:
         self._end_period()
         reports = {name: self._kill(name, {}, lose_unsynced=lose_unsynced) for name in nodes}
         self._count_healthy()
         return reports
 
-    async def stop_nodes(self, nodes: Sequence[str]) -> Facts:
+    async def stop_nodes(self, nodes: Sequence[str]) -> ProcessReports:
         self._end_period()
         reports = {name: self._kill(name, {"exit_code": 0}, lose_unsynced=False) for name in nodes}
         self._count_healthy()
         return reports
 
-    async def start_nodes(self, nodes: Sequence[str]) -> Facts:
-        old_pids = {name: {"was_pid": self._pid(name)} for name in nodes}
+    async def start_nodes(self, nodes: Sequence[str]) -> ProcessReports:
+        old_pids = {name: self._pid(name) for name in nodes}
         for name in nodes:
             self._stopped_on_purpose.discard(name)
             if name in self._nodes:
@@ -454,9 +465,9 @@ class SimCluster(Harms):
             elif name not in self._agents:
                 self._start_worker(name)
         await asyncio.sleep((BOOT_NS[1] + MS) / 1e9)  # This is longer than the longest boot.
-        return {name: {"pid": self._pid(name), **old_pids[name]} for name in nodes}
+        return {name: {"pid": self._pid(name), "was_pid": old_pids[name]} for name in nodes}
 
-    def _kill(self, name: str, details: Facts, *, lose_unsynced: bool) -> Facts:
+    def _kill(self, name: str, details: ProcessReport, *, lose_unsynced: bool) -> ProcessReport:
         """Kill a node or a worker, and return the report of it, to which `details` are added."""
         pid = self._pid(name)
         lost_bytes = 0

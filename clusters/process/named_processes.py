@@ -10,6 +10,7 @@ import time
 from collections.abc import Callable, Sequence
 from functools import partial
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.facts import Facts
@@ -24,6 +25,9 @@ from crosswind.clusters.machine.process_tree import (
 )
 from crosswind.clusters.machine.syscalls import pidfd_open, pidfd_send_signal
 from crosswind.clusters.process.processes import TERMINATE_S
+
+if TYPE_CHECKING:
+    from crosswind._records import ProcessReports
 
 POLL_S = 0.01
 
@@ -76,19 +80,19 @@ class NamedProcesses:
     async def still_harmed(self) -> list[str]:
         return [f"process {pid} is stopped" for pid in self._all_pidfds() if process_state(pid) == "T"]
 
-    async def pause(self, nodes: Sequence[str]) -> Facts:
+    async def pause(self, nodes: Sequence[str]) -> ProcessReports:
         await self._stop(nodes)
         return await self._until(nodes, lambda state: state in ("T", *ENDED), SIGNAL_OBEYED_S, "state")
 
-    async def resume(self, nodes: Sequence[str]) -> Facts:
+    async def resume(self, nodes: Sequence[str]) -> ProcessReports:
         self._signal(nodes, signal.SIGCONT)
         return await self._until(nodes, lambda state: state != "T", SIGNAL_OBEYED_S, "state")
 
-    async def kill(self, nodes: Sequence[str]) -> Facts:
+    async def kill(self, nodes: Sequence[str]) -> ProcessReports:
         await self._end(nodes, signal.SIGKILL)
         return await self._until(nodes, lambda state: state in ENDED, SIGNAL_OBEYED_S, "gone")
 
-    async def stop_nodes(self, nodes: Sequence[str]) -> Facts:
+    async def stop_nodes(self, nodes: Sequence[str]) -> ProcessReports:
         await self._end(nodes, signal.SIGTERM)
         return await self._until(nodes, lambda state: state in ENDED, TERMINATE_S, "gone")
 

@@ -11,6 +11,7 @@ import signal
 import time
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.facts import Facts
@@ -27,6 +28,9 @@ from crosswind.clusters.machine.process_tree import (
 )
 from crosswind.clusters.netns.hosts.boot import Host
 from crosswind.clusters.process.child import Child
+
+if TYPE_CHECKING:
+    from crosswind._records import ProcessReport, ProcessReports
 
 TERMINATE_S = 10.0
 
@@ -84,7 +88,7 @@ class Processes:
             self._children[name] = Child(argv, env, directory, self._keep_fds, on_exit, host=host)
         return {"pid": self._children[name].pid, "was_pid": previous.pid if previous else None}
 
-    async def pause(self, names: Sequence[str]) -> Facts:
+    async def pause(self, names: Sequence[str]) -> ProcessReports:
         """Send SIGSTOP until the kernel reports that all processes of the nodes are stopped.
 
         Return {name: {"pid", "state"}}. The state is "T" (stopped), or the state of a process that has not stopped.
@@ -98,13 +102,13 @@ class Processes:
         finally:
             del self._pausing[pausing]
 
-    async def resume(self, names: Sequence[str]) -> Facts:
+    async def resume(self, names: Sequence[str]) -> ProcessReports:
         """Send SIGCONT. Facts: {name: {"pid", "state": "T" if any process is still stopped}}."""
         for name in names:
             self._child(name).paused = False
         return await self._each(names, _resume)
 
-    async def kill(self, names: Sequence[str]) -> Facts:
+    async def kill(self, names: Sequence[str]) -> ProcessReports:
         """Send SIGKILL. Facts: {name: {"pid", "gone": whether no process is left}}."""
         await self._after_pauses(names)
         for name in names:
@@ -115,7 +119,7 @@ class Processes:
         """Send SIGKILL, without waiting."""
         self._child(name).kill()
 
-    async def terminate(self, names: Sequence[str]) -> Facts:
+    async def terminate(self, names: Sequence[str]) -> ProcessReports:
         """Send SIGTERM, even to stopped processes, and kill the processes that are still alive after 10 s.
 
         Return {name: {"pid", "gone", "exit_code"}}.
@@ -172,18 +176,20 @@ class Processes:
         if under_way:
             await asyncio.wait(under_way)
 
-    async def _each(self, names: Sequence[str], act: Callable[[Child], Awaitable[Facts]]) -> Facts:
+    async def _each(
+        self, names: Sequence[str], act: Callable[[Child], Awaitable[ProcessReport]]
+    ) -> ProcessReports:
         children = [self._child(name) for name in names]
         return dict(zip(names, await asyncio.gather(*map(act, children))))
 
 
-async def _pause(child: Child) -> Facts:
+async def _pause(child: Child) -> ProcessReport:
     for wait_s in stopping(lambda: child.tree() if child.paused else {}):
         await asyncio.sleep(wait_s)
     return {"pid": child.pid, "state": busiest(_states(child)) or "gone"}
 
 
-async def _resume(child: Child) -> Facts:
+async def _resume(child: Child) -> ProcessReport:
     deadline_s = time.monotonic() + SIGNAL_OBEYED_S
     while not child.paused and time.monotonic() < deadline_s:
         send(reversed(child.tree()), signal.SIGCONT)
@@ -196,7 +202,7 @@ async def _resume(child: Child) -> Facts:
     return {"pid": child.pid, "state": busiest(states) or "gone"}
 
 
-async def _terminate(child: Child) -> Facts:
+async def _terminate(child: Child) -> ProcessReport:
     for wait_s in stopping(child.tree):  # a process that is forked just now would miss the signal
         await asyncio.sleep(wait_s)
     tree = child.tree()
@@ -207,7 +213,7 @@ async def _terminate(child: Child) -> Facts:
     return await _until_gone(child) | {"exit_code": child.code}
 
 
-async def _until_gone(child: Child, timeout_s: float = SIGNAL_OBEYED_S) -> Facts:
+async def _until_gone(child: Child, timeout_s: float = SIGNAL_OBEYED_S) -> ProcessReport:
     await asyncio.wait([child.gone], timeout=timeout_s)
     return {"pid": child.pid, "gone": child.gone.done()}
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Sequence
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any, cast
 
 from crosswind.clusters.disks.of_nodes import LOOK_S, HasDisks
 from crosswind.clusters.errors import ClusterError, node_ended
@@ -15,6 +15,9 @@ from crosswind.clusters.machine.addresses import Pair
 from crosswind.clusters.machine.supervisor_client import Supervision
 from crosswind.clusters.proxies.links import CutKind
 
+if TYPE_CHECKING:
+    from crosswind._records import CutReports, DelayReports, NodeExit, ProcessReports
+
 
 class Supervised(HasDisks):
     """A base class for clusters that use a supervisor. nemesis/nemesis.py describes the methods and their results."""
@@ -23,7 +26,7 @@ class Supervised(HasDisks):
         {"cut", "hold", "pause", "kill", "delay", "clock", "clock-jump", "power", "disk", "disk-files"}
     )
 
-    exits: list[Facts]
+    exits: list[NodeExit]
     _data_dir: Path
     _supervision: Supervision | None = None
     _has_started = False
@@ -61,7 +64,8 @@ class Supervised(HasDisks):
         if host_problem is None and self._has_started:
             host_problem = host.told_to_end(facts["code"])
         if host_problem is None:
-            self.exits.append(facts | {"why": self._last_line(node)})
+            # The exit has arrived as JSON from the supervisor.
+            self.exits.append(cast("NodeExit", facts | {"why": self._last_line(node)}))
         else:
             self._fail(node_ended(node, f"{node} ended: {host_problem}"))
 
@@ -102,19 +106,19 @@ class Supervised(HasDisks):
         """Return a message with a remedy for each observed way in which traffic bypasses the links."""
         return list((await self._ask("bypasses"))["said"])
 
-    async def cut(self, links: Sequence[Pair], kind: CutKind) -> Facts:
+    async def cut(self, links: Sequence[Pair], kind: CutKind) -> CutReports:
         return await self._ask("cut", links=list(links), kind=kind)
 
-    async def mend(self, links: Sequence[Pair]) -> Facts:
+    async def mend(self, links: Sequence[Pair]) -> CutReports:
         return await self._ask("mend", links=list(links))
 
-    async def hold(self, links: Sequence[Pair], kinds: Sequence[str]) -> Facts:
+    async def hold(self, links: Sequence[Pair], kinds: Sequence[str]) -> CutReports:
         return await self.cut(links, "messages")
 
-    async def release(self, links: Sequence[Pair], kinds: Sequence[str]) -> Facts:
+    async def release(self, links: Sequence[Pair], kinds: Sequence[str]) -> CutReports:
         return await self.mend(links)
 
-    async def delay(self, links: Sequence[Pair], extra_ms: float, jitter_ms: float) -> Facts:
+    async def delay(self, links: Sequence[Pair], extra_ms: float, jitter_ms: float) -> DelayReports:
         before = await self._ask("round_trips", links=list(links))
         await self._ask("delay", links=list(links), extra_s=extra_ms / 1e3, jitter_s=jitter_ms / 1e3)
         after = await self._ask("round_trips", links=list(links))
@@ -125,19 +129,19 @@ class Supervised(HasDisks):
             facts[f"{source}->{destination}"] |= {"rtt_before_ms": rtt_before_ms, "rtt_ms": rtt_ms}
         return facts
 
-    async def undelay(self, links: Sequence[Pair]) -> Facts:
+    async def undelay(self, links: Sequence[Pair]) -> DelayReports:
         return await self.delay(links, 0.0, 0.0)
 
-    async def pause(self, nodes: Sequence[str]) -> Facts:
+    async def pause(self, nodes: Sequence[str]) -> ProcessReports:
         return await self._ask("pause", names=list(nodes))
 
-    async def resume(self, nodes: Sequence[str]) -> Facts:
+    async def resume(self, nodes: Sequence[str]) -> ProcessReports:
         return await self._ask("resume", names=list(nodes))
 
-    async def kill(self, nodes: Sequence[str], *, lose_unsynced: bool) -> Facts:
+    async def kill(self, nodes: Sequence[str], *, lose_unsynced: bool) -> ProcessReports:
         return await self._ask("kill", names=list(nodes))
 
-    async def stop_nodes(self, nodes: Sequence[str]) -> Facts:
+    async def stop_nodes(self, nodes: Sequence[str]) -> ProcessReports:
         return await self._ask("terminate", timeout_s=20.0, names=list(nodes))
 
     async def skew(self, node: str, share: float) -> Facts:

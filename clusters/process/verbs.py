@@ -8,7 +8,7 @@ import sys
 import time
 from functools import cached_property
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.facts import Facts
@@ -19,6 +19,9 @@ from crosswind.clusters.process.processes import Processes
 from crosswind.clusters.process.programs import code_of
 from crosswind.clusters.process.throttle import Throttles
 from crosswind.clusters.process.wall_clocks import WallClocks
+
+if TYPE_CHECKING:
+    from crosswind._records import ProcessReports
 
 
 class ProcessVerbs:
@@ -52,13 +55,13 @@ class ProcessVerbs:
         command = [sys.executable, "-m", "crosswind.clusters.machine.ticker", path]
         return self.processes.spawn("ticker", command, os.environ, Path(path).parent / "ticker")
 
-    async def pause(self, names: list[str]) -> Facts:
+    async def pause(self, names: list[str]) -> ProcessReports:
         return await self.processes.pause(names)
 
-    async def resume(self, names: list[str]) -> Facts:
+    async def resume(self, names: list[str]) -> ProcessReports:
         return await self.processes.resume(names)
 
-    async def kill(self, names: list[str]) -> Facts:
+    async def kill(self, names: list[str]) -> ProcessReports:
         return await self.processes.kill(names)
 
     async def terminate(self, names: list[str]) -> Facts:

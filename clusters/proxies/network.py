@@ -7,7 +7,7 @@ import socket
 import time
 from collections.abc import Iterable, Mapping, Sequence
 from random import Random
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from crosswind._polling import until
 from crosswind.clusters.errors import ClusterError
@@ -15,6 +15,9 @@ from crosswind.clusters.machine.addresses import Address, Lease, Pair
 from crosswind.clusters.proxies.http2 import CLIENT_PREFACE, PING, SETTINGS, build
 from crosswind.clusters.proxies.links import CutKind, Link
 from crosswind.clusters.proxies.proxy import KEEPALIVE_LIMIT_S, Connection, Proxy
+
+if TYPE_CHECKING:
+    from crosswind._records import CallReports, CutReports
 
 CUT_SEEN_WITHIN_S = 2.0
 # After the first link has held traffic back, wait this much longer for the others: two heartbeats.
@@ -50,7 +53,7 @@ class Network:
         for (a, b), listener in lease.listeners.items():
             self._proxies[a, b] = Proxy(listener, destinations[b], self._links[a, b], self._links[b, a])
 
-    async def cut(self, pairs: Sequence[Pair], kind: CutKind) -> dict[str, Any]:
+    async def cut(self, pairs: Sequence[Pair], kind: CutKind) -> CutReports:
         """Cut links, and wait up to 2 s until they have held back traffic. Return the result that CanCut defines."""
         links = [self._link(pair) for pair in pairs]
         for source, destination in pairs:
@@ -65,7 +68,7 @@ class Network:
         await self._until_traffic_is_held(links)
         return self.facts(pairs)
 
-    async def mend(self, pairs: Sequence[Pair]) -> dict[str, Any]:
+    async def mend(self, pairs: Sequence[Pair]) -> CutReports:
         links = [self._link(pair) for pair in pairs]
         facts = self.facts(pairs)
         for link in links:
@@ -134,7 +137,7 @@ class Network:
 
     async def delay_requests(
         self, pairs: Sequence[Pair], share: float, max_s: float, wait: bool
-    ) -> dict[str, Any]:
+    ) -> CallReports:
         """Start to delay the fraction `share` of the requests on these links, each by at most `max_s`.
 
         Return {"a->b": {"delayed_requests": how many requests the link has delayed}}.
@@ -155,7 +158,7 @@ class Network:
             )
         return {link.name: {"delayed_requests": link.delayed_requests} for link in links}
 
-    async def undelay_requests(self, pairs: Sequence[Pair]) -> dict[str, Any]:
+    async def undelay_requests(self, pairs: Sequence[Pair]) -> CallReports:
         links = [self._link(pair) for pair in pairs]
         for link in links:
             del link.request_delays[:1]
@@ -222,11 +225,11 @@ class Network:
             self._link(pair).rate_bytes_s = rate_bytes_s
         return {}
 
-    async def reset(self, pairs: Sequence[Pair]) -> dict[str, Any]:
+    async def reset(self, pairs: Sequence[Pair]) -> CallReports:
         """Reset every connection between the sites. Facts: {"a->b": {"reset_connections": int}}."""
         for pair in pairs:
             self._link(pair)
-        facts = {}
+        facts: CallReports = {}
         for a, b in pairs:
             connections = [connection for connection in self._between([(a, b)]) if connection.counted]
             for connection in connections:

@@ -7,12 +7,15 @@ import time
 from collections.abc import Callable
 from functools import partial
 from random import Random
-from typing import Literal
+from typing import TYPE_CHECKING, Literal
 
 from crosswind.clusters.facts import Facts
 from crosswind.clusters.proxies.network import CUT_SEEN_WITHIN_S
 from crosswind.clusters.proxies.polls import Changes, Polls
 from crosswind.clusters.proxies.taps import LATE_S, Fate, Losing, Taps, Trap
+
+if TYPE_CHECKING:
+    from crosswind._records import CallReports
 
 
 class Tapping:
@@ -53,10 +56,10 @@ class Tapping:
                 del losing[link]
         return facts
 
-    async def lose_replies(self, links: list[list[str]], share: float, wait: bool) -> Facts:
+    async def lose_replies(self, links: list[list[str]], share: float, wait: bool) -> CallReports:
         return await self.lose_messages(links, "reset", share, wait)
 
-    async def keep_replies(self, links: list[list[str]]) -> Facts:
+    async def keep_replies(self, links: list[list[str]]) -> CallReports:
         return await self.keep_messages(links, "reset")
 
     def _loss_counts(self, links: list[list[str]], fate: Fate) -> Facts:

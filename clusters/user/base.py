@@ -13,7 +13,7 @@ from dataclasses import replace
 from functools import cached_property, partial
 from pathlib import Path
 from random import Random
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from crosswind._log import waiting_for
 from crosswind._polling import until
@@ -32,6 +32,9 @@ from crosswind.clusters.user.options import Options
 from crosswind.system.commands import Shell
 from crosswind.system.description import Description, Hook
 from crosswind.system.interface import Fail, Node
+
+if TYPE_CHECKING:
+    from crosswind._records import NodeExit
 
 START_TIMEOUT_S = 60.0
 # If a database has rejected the same SQL as wrong for this long, the start fails without further retries.
@@ -80,7 +83,7 @@ class Described(ABC):
         self.nodes = tuple(self.roles)
         self.capabilities = self.offers(self.description)
         self.starts: dict[str, int] = {}
-        self.exits: list[Facts] = []
+        self.exits: list[NodeExit] = []
 
         self.has_leader = self.description.has_leaders
         self._sharded = False  # whether several nodes lead while nothing is broken

@@ -11,7 +11,7 @@ from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import Any, cast
+from typing import TYPE_CHECKING, Any, cast
 
 from crosswind.clusters.errors import ClusterError, node_ended
 from crosswind.clusters.facts import Facts
@@ -26,6 +26,9 @@ from crosswind.clusters.user.starting import LOGS, Output, checked, command_of
 from crosswind.system.description import Hook
 from crosswind.system.interface import Node
 from crosswind.system.program import PlaceholderError
+
+if TYPE_CHECKING:
+    from crosswind._records import ProcessReports
 
 # The pause before a node that has ended is started again, if its role asks for that.
 RESTART_S = 0.2
@@ -131,7 +134,7 @@ class Roles(Described, Supervised):
                 self._unready.discard(name)
         return sorted(self._unready - self._down)
 
-    async def pause(self, nodes: Sequence[str]) -> Facts:
+    async def pause(self, nodes: Sequence[str]) -> ProcessReports:
         self._refuse_external(nodes)
         return await super().pause(nodes)
 
@@ -225,11 +228,11 @@ class Roles(Described, Supervised):
             await asyncio.wait(under_way)
         self._down.update(nodes)
 
-    async def kill(self, nodes: Sequence[str], *, lose_unsynced: bool) -> Facts:
+    async def kill(self, nodes: Sequence[str], *, lose_unsynced: bool) -> ProcessReports:
         await self._take_down(nodes)
         return await super().kill(nodes, lose_unsynced=lose_unsynced)
 
-    async def stop_nodes(self, nodes: Sequence[str]) -> Facts:
+    async def stop_nodes(self, nodes: Sequence[str]) -> ProcessReports:
         await self._take_down(nodes)
         results = await super().stop_nodes(nodes)
         for result in results.values():
@@ -237,7 +240,7 @@ class Roles(Described, Supervised):
                 result["exit_code"] = 0
         return results
 
-    async def start_nodes(self, nodes: Sequence[str]) -> Facts:
+    async def start_nodes(self, nodes: Sequence[str]) -> ProcessReports:
         """Start those of the nodes that are not running, and wait until they are ready."""
         earlier_exits = len(self.exits)
         results: Facts = {}

@@ -56,6 +56,7 @@ class LinkFault:
         request = self._request
         cluster = self._cluster
         links = self._links
+        facts: Facts  # Each kind of fault has its own record.
         match request.kind:
             case "latency":
                 facts = await cluster.delay(links, request.by_ms, 0.0)
@@ -79,6 +80,7 @@ class LinkFault:
         cluster = self._cluster
         links = self._links
         summary = "it has ended"
+        facts: Facts  # Each kind of fault has its own record.
         match self._request.kind:
             case "latency":
                 facts = await cluster.undelay(links)

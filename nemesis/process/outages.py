@@ -6,6 +6,7 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from random import Random
 from typing import Any, Protocol
 
+from crosswind._records import ProcessReports
 from crosswind.nemesis.bursts import Length, bursts, choose, steps
 from crosswind.nemesis.evidence import (
     conclude,
@@ -38,14 +39,14 @@ LONG_MIN_TIME_S = 8.0
 class _Starts(Protocol):
     """The part of the CanKill protocol that this module needs."""
 
-    async def start_nodes(self, nodes: Sequence[str]) -> Facts: ...
+    async def start_nodes(self, nodes: Sequence[str]) -> ProcessReports: ...
 
 
 class _Pauses(Protocol):
     """The part of the CanPause protocol that this module needs."""
 
-    async def pause(self, nodes: Sequence[str]) -> Facts: ...
-    async def resume(self, nodes: Sequence[str]) -> Facts: ...
+    async def pause(self, nodes: Sequence[str]) -> ProcessReports: ...
+    async def resume(self, nodes: Sequence[str]) -> ProcessReports: ...
 
 
 def long_outages(

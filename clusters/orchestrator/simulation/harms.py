@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
+from typing import TYPE_CHECKING
 
 from crosswind.clusters.facts import Facts
 from crosswind.clusters.machine.loop import VirtualLoop
@@ -16,6 +17,9 @@ from crosswind.clusters.orchestrator.simulation.network import Network, Pair
 from crosswind.clusters.orchestrator.simulation.node import SimNode
 from crosswind.clusters.orchestrator.simulation.watching import Watching
 from crosswind.system.orchestrator.raft.messages import Message, RequestVote, RequestVoteReply
+
+if TYPE_CHECKING:
+    from crosswind._records import CutReports, DiskReports, ProcessReports
 
 SEEN_WITHIN_S = 2.0
 POLL_S = 0.025
@@ -110,14 +114,14 @@ class Harms:
 
     # Messages held by type.
 
-    async def hold(self, links: Sequence[Pair], kinds: Sequence[str]) -> Facts:
+    async def hold(self, links: Sequence[Pair], kinds: Sequence[str]) -> CutReports:
         """Hold back only the messages of these types (node.KINDS). The result has the same format as that of `cut`."""
         self._end_period()
         self.network.hold(links, kinds)
         self._count_healthy()
         return self.network.bytes(links)
 
-    async def release(self, links: Sequence[Pair], kinds: Sequence[str]) -> Facts:
+    async def release(self, links: Sequence[Pair], kinds: Sequence[str]) -> CutReports:
         """Deliver the held messages. The result has the same format as that of `mend`."""
         traffic = self.network.bytes(links)
         self.network.release(links, kinds)
@@ -184,7 +188,7 @@ class Harms:
 
     # Disks.
 
-    async def slow_disk(self, node: str, times: float) -> Facts:
+    async def slow_disk(self, node: str, times: float) -> DiskReports:
         """Multiply the duration of the node's disk syncs by `times`."""
         self._end_period()
         disk = self._nodes[node].disk
@@ -193,7 +197,7 @@ class Harms:
         self._count_healthy()
         return {node: {"slow_syncs": 0}}
 
-    async def fail_sync(self, node: str) -> Facts:
+    async def fail_sync(self, node: str) -> ProcessReports:
         """Make the next sync fail, which ends the node. Return when it has ended, or after 2 s."""
         self._end_period()
         pid = self._pid(node)
@@ -203,7 +207,7 @@ class Harms:
         await self._wait_until(SEEN_WITHIN_S, lambda: not self._nodes[node].listens)
         return {node: {"pid": pid, "gone": not self._nodes[node].listens}}
 
-    async def mend_disk(self, node: str) -> Facts:
+    async def mend_disk(self, node: str) -> DiskReports:
         """End all disk faults of a node, and return the number of slow syncs as {node: {"slow_syncs": count}}."""
         disk = self._nodes[node].disk
         disk.slow = 1.0

@@ -4,13 +4,16 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from crosswind.clusters.facts import Facts
 from crosswind.clusters.machine.loop import VirtualLoop
 from crosswind.clusters.orchestrator.simulation.draws import SCALE, bits, key
 from crosswind.clusters.orchestrator.simulation.knobs import MS, Knobs
 from crosswind.clusters.orchestrator.sites import cloud
+
+if TYPE_CHECKING:
+    from crosswind._records import CutReports, PacketReports
 
 Pair = tuple[str, str]
 Deliver = Callable[..., None]
@@ -315,7 +318,7 @@ class Network:
                 descriptions.append(f"{src}->{dst} is still harmed: {', '.join(active_faults)}")
         return descriptions
 
-    def bytes(self, links: Sequence[Pair]) -> Facts:
+    def bytes(self, links: Sequence[Pair]) -> CutReports:
         """Return the traffic counters of each link and its reverse, in the result format of CanCut.cut."""
         directions = dict.fromkeys(pair for a, b in links for pair in ((a, b), (b, a)))
         return {f"{a}->{b}": self._traffic_report(self.link(a, b)) for a, b in directions}
@@ -325,7 +328,7 @@ class Network:
         link = self.link(src, dst)
         return link.traffic.held_bytes + (self._keepalive_bytes(link) if self._is_silent(link) else 0)
 
-    def packets(self, links: Sequence[Pair], harm: str) -> Facts:
+    def packets(self, links: Sequence[Pair], harm: str) -> PacketReports:
         """Return each link's packet counts since the fault `harm` last began, in the format of CanShape.shape."""
         return {f"{a}->{b}": _packet_counts(self.link(a, b), harm) for a, b in links}
 

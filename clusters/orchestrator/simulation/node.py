@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from collections.abc import Callable, Sequence
 from functools import lru_cache
-from typing import Any, Protocol
+from typing import TYPE_CHECKING, Any, Protocol
 
 import grpc
 
@@ -32,6 +32,9 @@ from crosswind.system.orchestrator.raft.messages import (
 )
 from crosswind.system.orchestrator.raft.node import RaftConfig
 from crosswind.system.orchestrator.raft.records import Record, Snapshot
+
+if TYPE_CHECKING:
+    from crosswind._records import NodeStatus
 
 HEARTBEAT_NS = 150 * MS
 # Sooner than in a real cluster, since a run is short.
@@ -495,7 +498,7 @@ class SimNode:
         if self.checks is not None:
             self.checks.flushed()
 
-    def status(self) -> dict[str, Any] | None:
+    def status(self) -> NodeStatus | None:
         """Return the node's status in the format of Observer.status, or None if the node is down or paused."""
         if self.replica is None or self.paused:
             return None

@@ -16,7 +16,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from ipaddress import ip_address, ip_interface
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from crosswind.clusters.container import compose_command, compose_copy
 from crosswind.clusters.container.addresses import addresses_of, end_of, machine_of
@@ -38,6 +38,9 @@ from crosswind.clusters.user.base import Described
 from crosswind.clusters.user.layout import Layout
 from crosswind.system.description import Description
 from crosswind.system.interface import Address, Node
+
+if TYPE_CHECKING:
+    from crosswind._records import ProcessReports
 
 # Images may have to be pulled or built.
 UP_WITHIN_S = 900.0
@@ -255,19 +258,19 @@ class ComposeCluster(HasNetwork, Described, HasDisks):
 
     # Containers.
 
-    async def pause(self, nodes: Sequence[str]) -> Facts:
+    async def pause(self, nodes: Sequence[str]) -> ProcessReports:
         return await self._running("pause").containers.pause(nodes)
 
-    async def resume(self, nodes: Sequence[str]) -> Facts:
+    async def resume(self, nodes: Sequence[str]) -> ProcessReports:
         return await self._running("resume").containers.resume(nodes)
 
-    async def kill(self, nodes: Sequence[str], *, lose_unsynced: bool) -> Facts:
+    async def kill(self, nodes: Sequence[str], *, lose_unsynced: bool) -> ProcessReports:
         project = self._running("kill")
         results = await project.containers.kill(nodes)
         await self._locate_nodes(project)
         return results
 
-    async def stop_nodes(self, nodes: Sequence[str]) -> Facts:
+    async def stop_nodes(self, nodes: Sequence[str]) -> ProcessReports:
         project = self._running("stop_nodes")
         results = await project.containers.stop(nodes)
         await self._locate_nodes(project)
@@ -276,7 +279,7 @@ class ComposeCluster(HasNetwork, Described, HasDisks):
                 result["exit_code"] = 0
         return results
 
-    async def start_nodes(self, nodes: Sequence[str]) -> Facts:
+    async def start_nodes(self, nodes: Sequence[str]) -> ProcessReports:
         """Start each given node unless it is already running, and wait until all of them are ready."""
         project = self._running("start_nodes")
         await self.logs.read(nodes, ended=True)  # a start may overwrite them

@@ -10,7 +10,7 @@ import sys
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from crosswind.clusters.container.recreating import Preload
 from crosswind.clusters.disks.of_nodes import Disks
@@ -25,6 +25,9 @@ from crosswind.clusters.user.members import Members
 from crosswind.clusters.user.traps import Traps
 from crosswind.clusters.user.versions import Versions
 from crosswind.system.interface import Address, Node
+
+if TYPE_CHECKING:
+    from crosswind._records import CallReports
 
 # The one-way delay between any two nodes.
 DELAY_S = 0.002
@@ -229,32 +232,32 @@ class SystemCluster(Members, Versions, HasPoints):
     def _client_nodes(self) -> Mapping[str, Node]:
         return self._peer_nodes if self.has_client_links else self._direct_nodes
 
-    async def reset(self, links: Sequence[Pair]) -> Facts:
+    async def reset(self, links: Sequence[Pair]) -> CallReports:
         return await self._ask("reset", links=list(links))
 
-    async def lose_replies(self, links: Sequence[Pair], share: float) -> Facts:
+    async def lose_replies(self, links: Sequence[Pair], share: float) -> CallReports:
         return await self._lose_messages(links, "reset", share)
 
-    async def keep_replies(self, links: Sequence[Pair]) -> Facts:
+    async def keep_replies(self, links: Sequence[Pair]) -> CallReports:
         return await self._ask("keep_messages", links=list(links), fate="reset")
 
-    async def close_connections(self, links: Sequence[Pair], share: float) -> Facts:
+    async def close_connections(self, links: Sequence[Pair], share: float) -> CallReports:
         return await self._lose_messages(links, "close", share)
 
-    async def keep_connections(self, links: Sequence[Pair]) -> Facts:
+    async def keep_connections(self, links: Sequence[Pair]) -> CallReports:
         return await self._ask("keep_messages", links=list(links), fate="close")
 
     async def _lose_messages(self, links: Sequence[Pair], fate: str, share: float) -> Facts:
         wait = self.traps is None
         return await self._ask("lose_messages", links=list(links), fate=fate, share=share, wait=wait)
 
-    async def delay_requests(self, links: Sequence[Pair], share: float, max_ms: float) -> Facts:
+    async def delay_requests(self, links: Sequence[Pair], share: float, max_ms: float) -> CallReports:
         wait = self.traps is None
         return await self._ask(
             "delay_requests", links=list(links), share=share, max_s=max_ms / 1e3, wait=wait
         )
 
-    async def undelay_requests(self, links: Sequence[Pair]) -> Facts:
+    async def undelay_requests(self, links: Sequence[Pair]) -> CallReports:
         return await self._ask("undelay_requests", links=list(links))
 
     async def traffic(self) -> Facts:

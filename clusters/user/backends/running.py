@@ -10,7 +10,7 @@ import time
 from collections.abc import Awaitable, Iterable, Sequence
 from functools import partial
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.facts import Facts
@@ -24,6 +24,9 @@ from crosswind.clusters.user.clients.client import UserClient, describe
 from crosswind.clusters.user.layout import Layout
 from crosswind.system.description import Description
 from crosswind.system.interface import Address, Fault, Node
+
+if TYPE_CHECKING:
+    from crosswind._records import CutReports, DelayReports, ProcessReports
 
 # {fault: the capability of nemesis/nemesis.py that its commands give}
 FAULTS = {"partition": "cut", "pause": "pause", "kill": "kill", "latency": "delay"}
@@ -132,35 +135,35 @@ class RunningCluster(Described):
 
     # Faults.
 
-    async def cut(self, links: Sequence[Pair], kind: CutKind) -> Facts:
+    async def cut(self, links: Sequence[Pair], kind: CutKind) -> CutReports:
         return await self._do("partition", links)
 
-    async def mend(self, links: Sequence[Pair]) -> Facts:
+    async def mend(self, links: Sequence[Pair]) -> CutReports:
         return await self._undo("partition", links)
 
-    async def delay(self, links: Sequence[Pair], extra_ms: float, jitter_ms: float) -> Facts:
+    async def delay(self, links: Sequence[Pair], extra_ms: float, jitter_ms: float) -> DelayReports:
         return await self._do("latency", links, extra_ms, jitter_ms)
 
-    async def undelay(self, links: Sequence[Pair]) -> Facts:
+    async def undelay(self, links: Sequence[Pair]) -> DelayReports:
         return await self._undo("latency", links)
 
-    async def pause(self, nodes: Sequence[str]) -> Facts:
+    async def pause(self, nodes: Sequence[str]) -> ProcessReports:
         results = await self._do("pause", [(name,) for name in nodes])
         return {name: result | {"state": "stopped"} for name, result in results.items()}
 
-    async def resume(self, nodes: Sequence[str]) -> Facts:
+    async def resume(self, nodes: Sequence[str]) -> ProcessReports:
         results = await self._undo("pause", [(name,) for name in nodes])
         return {name: result | {"state": "running"} for name, result in results.items()}
 
-    async def kill(self, nodes: Sequence[str], *, lose_unsynced: bool) -> Facts:
+    async def kill(self, nodes: Sequence[str], *, lose_unsynced: bool) -> ProcessReports:
         """Kill nodes with the user's command, ignoring `lose_unsynced`. Report a node's start count as its pid."""
         results = await self._do("kill", [(name,) for name in nodes])
         return {name: result | {"pid": self.starts[name], "gone": True} for name, result in results.items()}
 
-    async def stop_nodes(self, nodes: Sequence[str]) -> Facts:
+    async def stop_nodes(self, nodes: Sequence[str]) -> ProcessReports:
         raise ClusterError("a system that is already running has no command for a graceful stop; use kill")
 
-    async def start_nodes(self, nodes: Sequence[str]) -> Facts:
+    async def start_nodes(self, nodes: Sequence[str]) -> ProcessReports:
         results = await self._undo("kill", [(name,) for name in nodes])
         for name in nodes:
             self.starts[name] += 1

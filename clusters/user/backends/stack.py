@@ -14,7 +14,7 @@ from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
-from typing import Any, cast
+from typing import TYPE_CHECKING, Any, cast
 
 from crosswind._polling import until
 from crosswind.clusters.container import compose_command, enclosure, holders, readiness, sidecar
@@ -37,6 +37,9 @@ from crosswind.clusters.user.layout import Layout
 from crosswind.clusters.user.roles import NEWS_S
 from crosswind.system.interface import Node
 from crosswind.system.servers import rabbitmq_census
+
+if TYPE_CHECKING:
+    from crosswind._records import ProcessReports
 
 # How long to wait for what may never come: a port that only an image declares, or that only a debugger would open.
 PORT_S = 3.0
@@ -488,12 +491,12 @@ class StackCluster(SystemCluster):
 
         _: bool = await until(are_exits_reported, NEWS_S, POLL_S / 5, what="the engine's reports of exits")
 
-    async def kill(self, nodes: Sequence[str], *, lose_unsynced: bool) -> Facts:
+    async def kill(self, nodes: Sequence[str], *, lose_unsynced: bool) -> ProcessReports:
         await self._take_down(nodes)
         await self._ask("kill", names=list(nodes))
         return await self._until_gone(nodes)
 
-    async def stop_nodes(self, nodes: Sequence[str]) -> Facts:
+    async def stop_nodes(self, nodes: Sequence[str]) -> ProcessReports:
         await self._take_down(nodes)
         self._ordered_to_end.update(nodes)
         await asyncio.gather(
@@ -506,15 +509,15 @@ class StackCluster(SystemCluster):
                 results[name]["exit_code"] = 0 if host.obeyed(code) else code
         return results
 
-    async def _until_gone(self, nodes: Sequence[str]) -> Facts:
+    async def _until_gone(self, nodes: Sequence[str]) -> ProcessReports:
         await self.resume([name for name in nodes if name in self._frozen])  # a frozen process cannot end
         await asyncio.wait([self._exit_tasks[name] for name in nodes], timeout=3 * STOPPED_WITHIN_S)
         return {name: {"pid": self._pids[name], "gone": self._exit_tasks[name].done()} for name in nodes}
 
-    async def pause(self, nodes: Sequence[str]) -> Facts:
+    async def pause(self, nodes: Sequence[str]) -> ProcessReports:
         return await self._freeze(nodes, frozen=True)
 
-    async def resume(self, nodes: Sequence[str]) -> Facts:
+    async def resume(self, nodes: Sequence[str]) -> ProcessReports:
         return await self._freeze(nodes, frozen=False)
 
     async def _freeze(self, nodes: Sequence[str], *, frozen: bool) -> Facts:
