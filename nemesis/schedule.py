@@ -46,6 +46,16 @@ _PACED_OPTIONS = ("after_ms", "for_ms", "while_ms", "before_ms", "late_ms", "dow
 class ScheduleError(ValueError):
     """A schedule that cannot be carried out. The message is one line."""
 
+    # The message without the step's location in front, if the error is about one step.
+    step_problem: str | None = None
+
+
+def _step_error(where: str, problem: str) -> ScheduleError:
+    """Return an error about the step at the location `where`."""
+    error = ScheduleError(f"{where}: {problem}")
+    error.step_problem = problem
+    return error
+
 
 def draw(
     names: Sequence[str],
@@ -226,9 +236,9 @@ def from_json(data: Any, *, capabilities: Collection[str] | None = None, known: 
     _check_pairs(steps)
     for step in steps:
         if missing := lacking(_resolve(step.nemesis, known), capabilities, step.target):
-            raise ScheduleError(
-                f"schedule step {step.number}: {step.nemesis} {step.target} needs a cluster that"
-                f" {offers(missing)}; this one does not"
+            raise _step_error(
+                f"schedule step {step.number}",
+                f"{step.nemesis} {step.target} needs a cluster that {offers(missing)}; this one does not",
             )
     return in_order(steps)
 
@@ -262,14 +272,14 @@ def _parse_step(position: int, data: Any, known: Known) -> Step:
     """Validate the JSON object of one step, and return the step. Raises ScheduleError."""
     where = f"schedule step at position {position}"
     if not isinstance(data, dict):
-        raise ScheduleError(f"{where}: expected an object, not {_type_name(data)}")
+        raise _step_error(where, f"expected an object, not {_type_name(data)}")
     for field in _FIELDS:
         if field not in data:
-            raise ScheduleError(f"{where}: '{field}' is missing")
+            raise _step_error(where, f"'{field}' is missing")
     for field in data:
         if field not in (*_FIELDS, *_OPTIONAL_FIELDS, _FOLLOWS):
-            raise ScheduleError(
-                f"{where}: unknown field '{field}'; a step has {', '.join(_FIELDS)}, when, aim, {_FOLLOWS}"
+            raise _step_error(
+                where, f"unknown field '{field}'; a step has {', '.join(_FIELDS)}, when, aim, {_FOLLOWS}"
             )
 
     number = data["number"]
@@ -277,23 +287,23 @@ def _parse_step(position: int, data: Any, known: Known) -> Step:
     action = data["action"]
     options = data["options"]
     if not isinstance(number, int) or isinstance(number, bool) or number < 0:
-        raise ScheduleError(f"{where}: number is {number!r}, expected a whole number, 0 or more")
+        raise _step_error(where, f"number is {number!r}, expected a whole number, 0 or more")
     if not _is_number(at_s) or at_s < 0:
-        raise ScheduleError(f"{where}: at_s is {at_s!r}, expected a number of seconds, 0 or more")
+        raise _step_error(where, f"at_s is {at_s!r}, expected a number of seconds, 0 or more")
     if action not in ("inject", "heal"):
-        raise ScheduleError(f"{where}: action is {action!r}, expected inject or heal")
+        raise _step_error(where, f"action is {action!r}, expected inject or heal")
 
     nemesis = _resolve(data["nemesis"], known, where)
     if data["target"] not in nemesis.targets:
         targets = ", ".join(nemesis.targets) or "none"
-        raise ScheduleError(f"{where}: {nemesis.name} has no target {data['target']!r}; it has {targets}")
+        raise _step_error(where, f"{nemesis.name} has no target {data['target']!r}; it has {targets}")
     if isinstance(options, Mapping):
         options = {**_defaults(nemesis, data["target"]), **options}
     _check_options(where, nemesis, options)
 
     when = data.get("when", "")
     if when and when not in STATES:
-        raise ScheduleError(f"{where}: when is {when!r}, expected {' or '.join(STATES)}")
+        raise _step_error(where, f"when is {when!r}, expected {' or '.join(STATES)}")
     step = Step(number, at_s, nemesis.name, action, data["target"], options, when, str(data.get("aim", "")))
     if _FOLLOWS in data:
         step = replace(step, follows=_parse_follows(where, data[_FOLLOWS]))
@@ -305,9 +315,10 @@ def _parse_follows(where: str, data: Any) -> Follows:
         case {"step": int(step), "when": when, "on": on}:
             if when in (DURING, AFTER) and on in (SAME, OTHERS, ""):
                 return Follows(step, when, on)
-    raise ScheduleError(
-        f'{where}: {_FOLLOWS} is {data!r}, expected an object such as {{"step": 0, "when": "{DURING}", "on":'
-        f' "{SAME}"}}; "when" may also be "{AFTER}", and "on" may also be "{OTHERS}"'
+    raise _step_error(
+        where,
+        f'{_FOLLOWS} is {data!r}, expected an object such as {{"step": 0, "when": "{DURING}", "on":'
+        f' "{SAME}"}}; "when" may also be "{AFTER}", and "on" may also be "{OTHERS}"',
     )
 
 
@@ -334,17 +345,17 @@ def _defaults(nemesis: Nemesis, target: str) -> dict[str, Any]:
 def _check_options(where: str, nemesis: Nemesis, options: Any) -> None:
     if isinstance(options, Mapping) and set(options) < set(nemesis.options):
         name = next(name for name in nemesis.options if name not in options)
-        raise ScheduleError(
-            f"{where}: option {name} of {nemesis.name} is missing; add it: {_describe(nemesis.options[name])}"
+        raise _step_error(
+            where, f"option {name} of {nemesis.name} is missing; add it: {_describe(nemesis.options[name])}"
         )
     if not isinstance(options, Mapping) or sorted(options) != sorted(nemesis.options):
         actual = ", ".join(sorted(options)) if isinstance(options, Mapping) else _type_name(options)
-        raise ScheduleError(
-            f"{where}: options of {nemesis.name} are {', '.join(nemesis.options)}, not {actual or 'none'}"
+        raise _step_error(
+            where, f"options of {nemesis.name} are {', '.join(nemesis.options)}, not {actual or 'none'}"
         )
     for name, choices in nemesis.options.items():
         if not _fits(options[name], choices):
-            raise ScheduleError(f"{where}: option {name} is {options[name]!r}, expected {_describe(choices)}")
+            raise _step_error(where, f"option {name} is {options[name]!r}, expected {_describe(choices)}")
 
 
 def _fits(value: Any, choices: Choices) -> bool:

@@ -158,12 +158,17 @@ class Steps:
         options |= given_options
         step = Step(next(self._numbers), 0.0, nemesis.name, "inject", mode or drawn_step.target, options)
 
+        # A schedule's "target" is called "mode" in a scripted test.
+        if step.target not in nemesis.targets:
+            modes = ", ".join(nemesis.targets) or "none"
+            raise PlanError(f"{nemesis.name} has no mode {step.target!r}; it has {modes}")
+
         # Validate the step in the same way as a schedule that is read from a file.
         try:
             inject_and_heal = to_json([step, replace(step, at_s=1.0, action="heal")])
             from_json(inject_and_heal, capabilities=cluster.capabilities, known={nemesis.name: nemesis})
         except ScheduleError as error:
-            raise PlanError(str(error).partition(": ")[2].replace("no target", "no mode")) from None
+            raise PlanError(error.step_problem or str(error)) from None
         return step
 
 
