@@ -18,7 +18,7 @@ from crosswind.clusters.container.containers import DATA
 from crosswind.clusters.container.engine import Engine
 from crosswind.clusters.container.leftovers import free_slot
 from crosswind.clusters.disks.of_nodes import Disks, HasDisks
-from crosswind.clusters.errors import ClusterError
+from crosswind.clusters.errors import ClusterError, node_ended
 from crosswind.clusters.facts import Facts
 from crosswind.clusters.machine import host, slots
 from crosswind.clusters.machine.addresses import Pair
@@ -413,12 +413,12 @@ class DockerCluster(Observed, HasDisks):
         while not await deployment.serves(name):
             condition = await deployment.engine.condition(deployment.container(name))
             if not condition.runs or time.monotonic() > deadline_s:
-                if condition.runs:
-                    problem = f"did not answer within {START_TIMEOUT_S:g} s"
-                else:
-                    problem = f"ended with code {condition.exit_code} while starting"
                 last_lines = await deployment.engine.last_lines(deployment.container(name))
-                raise ClusterError(f"{name} {problem}{last_lines}")
+                if condition.runs:
+                    raise ClusterError(f"{name} did not answer within {START_TIMEOUT_S:g} s{last_lines}")
+                raise node_ended(
+                    name, f"{name} ended with code {condition.exit_code} while starting{last_lines}"
+                )
             await asyncio.sleep(POLL_S)
 
 

@@ -319,7 +319,9 @@ class ComposeCluster(HasNetwork, Described, HasDisks):
         try:
             await self._wait_until(ready, lambda: f"{node} is not ready", what=f"{node} to be ready")
         except ClusterError as error:
-            raise ClusterError(f"{error}{await project.engine.last_lines(container)}") from None
+            error_with_log = ClusterError(f"{error}{await project.engine.last_lines(container)}")
+            error_with_log.ended_node = error.ended_node
+            raise error_with_log from None
 
     async def _locate_nodes(self, project: _Project) -> None:
         """Look up the nodes' current containers and addresses, and pass them to the shaper.
