@@ -24,6 +24,21 @@ class LinesBack(TypedDict):
     first: str  # the location of the first such line
 
 
+class Fill(TypedDict):
+    """How many keys the run should write before its load, and how many it has written."""
+
+    wanted: int
+    written: int
+
+
+class LoadTimes(TypedDict):
+    """How long the phase with load and faults lasted, in seconds."""
+
+    asked: float | None  # None if the run chose the duration
+    planned: float
+    took: float
+
+
 class RunFacts(TypedDict, total=False):
     """The metadata of a run that checkers and reports use, in addition to its operations.
 
@@ -67,10 +82,10 @@ class RunFacts(TypedDict, total=False):
     local: list[str]  # the operations that a client answers by itself
     accounts: Any
     total_amount: int
-    fill: _Json
+    fill: Fill
     deletes: dict[str, Deletes]  # of each workload that can delete
     rate: _Json
-    load_s: _Json
+    load_s: LoadTimes
     slow_connects: int
     clients_stay: bool
     # What happened.

@@ -150,7 +150,7 @@ async def _get_body(observer: Look, node: str, path: str) -> bytes | None:
     return body if status == 200 else None
 
 
-def leader(answers: Mapping[str, dict[str, Any]]) -> str | None:
+def leader(answers: Mapping[str, NodeStatus]) -> str | None:
     """Return the node with the highest term among those that report being leader, or None."""
     leaders = [answer for answer in answers.values() if answer["role"] == "leader"]
     newest = max(leaders, key=lambda answer: int(answer["term"]), default=None)

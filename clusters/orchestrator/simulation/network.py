@@ -4,16 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, cast
 
-from crosswind.clusters.facts import Facts
 from crosswind.clusters.machine.loop import VirtualLoop
 from crosswind.clusters.orchestrator.simulation.draws import SCALE, bits, key
 from crosswind.clusters.orchestrator.simulation.knobs import MS, Knobs
 from crosswind.clusters.orchestrator.sites import cloud
 
 if TYPE_CHECKING:
-    from crosswind._records import CutReports, PacketReports
+    from crosswind._records import CutReport, CutReports, PacketReport, PacketReports
 
 Pair = tuple[str, str]
 Deliver = Callable[..., None]
@@ -343,7 +342,7 @@ class Network:
             link.traffic = Traffic()
             link.cut_ns = link.passed_ns = self._loop.now_ns
 
-    def _traffic_report(self, link: Link) -> Facts:
+    def _traffic_report(self, link: Link) -> CutReport:
         traffic = link.traffic
         pings_bytes = self._keepalive_bytes(link)
         silent = self._is_silent(link)
@@ -361,10 +360,11 @@ class Network:
         return KEEPALIVE_BYTES * ((self._loop.now_ns - link.cut_ns) // KEEPALIVE_NS)
 
 
-def _packet_counts(link: Link, fault: str) -> dict[str, int]:
+def _packet_counts(link: Link, fault: str) -> PacketReport:
     since = link.since.get(fault, Packets())
     names = ("packets", *HARMS.values(), "queued")
-    return {name: getattr(link.packets, name) - getattr(since, name) for name in names}
+    counts = {name: getattr(link.packets, name) - getattr(since, name) for name in names}
+    return cast("PacketReport", counts)
 
 
 def _hits(shares: list[float] | None, draw: int) -> bool:
