@@ -26,7 +26,7 @@ class KeySpace:
         self.begin_at(0)
 
     def begin_at(self, first: int) -> None:
-        """Number the keys starting at `first`. Call this method before any key is used."""
+        """Make `first` the number of the first key. Call this method before any key is used."""
         self._next_number = first + self._live_count
         self.live = [f"{self._prefix}{number}" for number in range(first, self._next_number)]
         self._uses = dict.fromkeys(self.live, 0)

@@ -113,7 +113,7 @@ class Objects:
         return sorted(self._first_rows, key=self._first_rows.__getitem__)
 
     def _rank(self, calls: Calls) -> None:
-        """Number the invocations and returns of one object in real-time order, and store these ranks.
+        """Rank the invocations and returns of one object in real-time order, and store these ranks.
 
         Ranks are counted per object because some algorithms iterate over all ranks. With ranks of the whole history,
         each object would take as long as all objects together.

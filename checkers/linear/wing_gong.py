@@ -327,7 +327,7 @@ class WingGong(ResumableSearch):
         return priorities
 
     def _numbered(self, returned: Sequence[int]) -> list[int]:
-        """Number the operations in order of invocation, counting completed and crashed operations separately."""
+        """Give the operations numbers in order of invocation, counting completed and crashed operations separately."""
         numbers = [0] * len(self._operations)
         crashed = [position for position, operation in enumerate(self._operations) if operation.crashed]
         for positions in (returned, crashed):

@@ -150,7 +150,8 @@ class SimDisk:
     def _finish_save(self, boot: int, snapshot: Snapshot) -> None:
         if boot != self._boot:
             return
-        assert self._on_snapshot and self._on_failure
+        assert self._on_snapshot
+        assert self._on_failure
         if self.fails:
             self._on_failure()
             return
@@ -355,7 +356,9 @@ class SimDisk:
     def _end_sync(self, boot: int, batch: _Batch) -> None:
         if boot != self._boot:
             return
-        assert self._on_synced and self._on_records and self._on_failure
+        assert self._on_synced
+        assert self._on_records
+        assert self._on_failure
         if self.fails:
             self._on_failure()
             return

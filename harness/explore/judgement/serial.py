@@ -246,7 +246,8 @@ class Race:
         a, b = (
             self._expected.comparison.masks.fact(*as_state(self._names[place], it)) for it in (got, wanted)
         )
-        assert a and b
+        assert a
+        assert b
         pages = "a page", "another page"
         return [
             f"{answered(reply)}, {page if reply.is_prose else show(own, first, other).removeprefix('insert ')}"

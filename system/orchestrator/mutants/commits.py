@@ -28,7 +28,7 @@ def _trust_the_leader(self: RaftNode, message: AppendEntries) -> int:
 
 
 def _truncate_always(self: RaftNode, message: AppendEntries) -> None:
-    """Always truncate the log at the message's first entry, even if the message is outdated."""
+    """Truncate the log at the message's first entry in every case, even if the message is outdated."""
     if self.log.last_index > message.prev_log_index:
         self.truncate_from(message.prev_log_index + 1)
     for entry in message.entries:

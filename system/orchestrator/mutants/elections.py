@@ -89,7 +89,7 @@ def _deaf_to_replies(self: RaftNode, now_ns: int, src: str, message: Message) ->
 
 
 def _hears_nobody(self: RaftNode, now_ns: int) -> bool:
-    """Always return False, so that the node supports elections even while its leader is alive."""
+    """Return False in every case, so that the node supports elections even while its leader is alive."""
     return False
 
 
