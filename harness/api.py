@@ -19,7 +19,8 @@ from crosswind.harness.run import RUNS, Result, run_plan
 from crosswind.reports.terminal.text import failure
 from crosswind.reports.words import visible
 from crosswind.system.loading import Reference, load, word_of
-from crosswind.system.spelling import UNKNOWN, warn
+from crosswind.system.spelling import UNKNOWN as MISSPELLING_MARKER
+from crosswind.system.spelling import warn
 
 _PLAN_FIELDS = {field.name for field in fields(Plan)}
 
@@ -73,7 +74,8 @@ def run(
     seed:         decides every random choice; None: that of `--seed`, or a drawn one
     shrink:       after a failure, look for the fewest faults that still show it
     nodes:        how many; None: 3, unless the system decides
-    time_limit_s: how long the load and the faults last, or as one fault needs; None: 12, or enough for three faults
+    time_limit_s: how long the load and the faults last; longer if a single fault needs more time.
+                  None: 12, or enough for three faults
     rate:         operations a second, of all clients together; "auto": as many as cost a third of a core; None: 80
     concurrency:  how many clients work at a time
     consistency:  the models that the workload `txn` must satisfy; None: as the system says, or strict-serializable
@@ -82,7 +84,7 @@ def run(
     ssh:          a machine for each node: "n1,n2,n3", or a list; None: as `--ssh` says, else this machine
     fail_fast:    end the run at the first violation that is found while it goes on
     back_to_back: inject one fault at a time, each as soon as the system serves again
-    may_skip:     with that, a kind of fault without a turn or without proof only causes a warning
+    may_skip:     with `back_to_back`, only warn if a kind of fault was never injected, or had no proven effect
     background_maintenance: run the system's maintenance actions again and again, beside the faults
     stretch:      make faults, and the gaps between them, so many times as long
     client_processes: run the clients in so many other processes; 0: in this one
@@ -104,7 +106,8 @@ def run(
     except PlanError as error:
         raise error.with_traceback(None) from None
 
-    # A run on hosts needs network namespaces. If it uses the test's own objects, the whole test must move there.
+    # A run on hosts needs network namespaces. If it uses the test's own objects, the whole test must run inside them.
+    # `move_test` then ends this test by an exception, and pytest runs it again there. There, the call just returns.
     if plan.network == HOSTS and any(map(_belongs_to_test, plan.references)):
         from crosswind.harness.adapters.system import misspelled
 
@@ -114,8 +117,8 @@ def run(
     result = run_plan(plan, Path.cwd() / RUNS)
 
     warnings = [warning for verdict in result.verdicts for warning in verdict.named_warnings]
-    # A misspelled name may be the reason why the run fails, so these warnings are shown in any case.
-    warn(warning for warning in warnings if UNKNOWN in warning)
+    # A misspelled name may be the reason why the run fails, so the warnings about such names are shown in any case.
+    warn(warning for warning in warnings if MISSPELLING_MARKER in warning)
     if shrink and result.validity is Validity.NO:
         from crosswind.harness.search.repeat import shrink_result
 
@@ -124,7 +127,7 @@ def run(
         raise AssertionError(failure(result.directory))
 
     for warning in warnings:
-        if UNKNOWN not in warning:
+        if MISSPELLING_MARKER not in warning:
             print(visible(f"warning: {plan.id}: {warning}"), file=sys.stderr)
     return result
 
@@ -136,6 +139,7 @@ def _complete_options(arguments: dict[str, Any], nemesis: object) -> dict[str, A
     options["system"] = system
 
     ssh = arguments["ssh"]
+    # The session's --ssh and --network apply only if the caller has chosen neither machines nor a network.
     if ssh is None and arguments["network"] is None and subject(system).has_networks:
         ssh = machines_of_session()
         if ssh is None:

@@ -99,7 +99,8 @@ def checks_keywords(function: Callable[P, R]) -> Callable[P, R]:
     signature = inspect.signature(function)
     parameters = signature.parameters
     keywords = [name for name, parameter in parameters.items() if parameter.kind is not parameter.VAR_KEYWORD]
-    takes_roles = len(keywords) < len(parameters)  # As in start(api=...), where any keyword may name a role.
+    # Only a function with **kwargs has more parameters than keywords. In start(api=...), any keyword may name a role.
+    takes_roles = len(keywords) < len(parameters)
 
     def check_keyword(name: str, value: object) -> None:
         __tracebackhide__ = True

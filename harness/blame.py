@@ -28,7 +28,11 @@ def is_deliberate(error: BaseException) -> bool:
 
 
 def is_internal(error: BaseException) -> bool:
-    """Return whether an error is certainly Crosswind's own: no other code was running when it was raised."""
+    """Return whether an error is certainly a bug in Crosswind.
+
+    That is so if the error is marked as internal, or if it is unexpected and its traceback passes only through
+    Crosswind and the standard library. Modules that work closely with the user's code do not count as Crosswind here.
+    """
     if any(isinstance(link, (InternalError, HelperFailed)) for link in (error, error.__cause__)):
         return True
     if not isinstance(error, Exception) or isinstance(error, (OSError, MemoryError)) or is_deliberate(error):

@@ -53,6 +53,8 @@ _handlers_lock = threading.Lock()
 @contextmanager
 def _logging_to(handler: logging.Handler) -> Iterator[None]:
     """Give a handler all records during the block, without showing more of them to any other handler."""
+    # The logger must pass DEBUG records for our handler. So it stops propagating, and `_to_program_handlers` forwards
+    # to the program's own handlers instead. The last of our handlers to leave undoes this.
     with _handlers_lock:
         _our_handlers.add(handler)
         log.addHandler(handler)

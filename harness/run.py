@@ -262,6 +262,7 @@ def _raise_unless_judged(crash: BaseException, judged_run: Run, trial: Trial) ->
         failed_to_start = isinstance(crash, ClusterError) and not judged_run.history.ops
         if not failed_to_start:
             return
+        # If the error does not already say that a node has ended, add what the checkers have found.
         exited_nodes = {node_exit["node"] for node_exit in trial.facts["exits"]}
         reports_an_exit = isinstance(crash, ClusterError) and crash.ended_node in exited_nodes
         if not reports_an_exit:
@@ -301,6 +302,7 @@ def _interrupt_deferred(crash: BaseException | None) -> Iterator[None]:
     finally:
         last_handler = signal.signal(signal.SIGINT, signal.default_int_handler)
 
+    # Only `on_first_interrupt` installs `leave`, the handler that ends the process.
     was_interrupted = last_handler is leave
     if was_interrupted:
         raise KeyboardInterrupt from crash

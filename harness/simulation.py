@@ -96,6 +96,7 @@ def run_in_simulator(trial: Trial, cluster: SimCluster, logs: Path | None) -> No
     """
     loop = cluster.loop
     rate = trial.plan.least_rate
+    # A run with more events than this limit counts as endless. A higher rate needs more events.
     loop.most_events = min(loop.most_events, int(EVENTS + EVENTS_PER_OPERATION * rate))
     trial.keys = cluster.knobs.keys or None
     trial.prepare(cluster)

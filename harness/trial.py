@@ -248,9 +248,8 @@ class Trial:
         faults = [fault for fault in self.plan.turn_words if fault != "none"]
         leader_first = ""
         for fault in faults:
-            is_single_fault = (
-                fault in self._aimed_faults
-            )  # The others are pairs, such as "kill-during-clock".
+            # The other names are those of pairs, such as "kill-during-clock".
+            is_single_fault = fault in self._aimed_faults
             if is_single_fault and does_of(fault).begins_with_leader and self._must_fail_over(fault, cluster):
                 leader_first = fault
                 break
@@ -365,6 +364,7 @@ class Trial:
                 await injector.heal()
         if load.meter is not None:
             self.facts["rate"] = load.meter.facts()
+        # After an early stop, faults were healed only now. So do what an operator does when a fault has ended.
         if "stopped_early" in self.facts and not injector.stuck:
             await phases.after_step()
         self.facts["still_harmed"] = list(await cluster.still_harmed())

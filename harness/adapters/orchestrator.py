@@ -91,6 +91,7 @@ class Orchestrator(System[Clouds]):
         return {node: sites.ROLES[node] for node in sites.control_plane(plan.nodes)}
 
     def check(self, plan: Plan) -> None:
+        """Raise PlanError if the orchestrator cannot run the plan."""
         if plan.client_processes:
             raise PlanError(
                 f"--client-processes={plan.client_processes}: only a --system with a Client has this option"
@@ -112,7 +113,9 @@ class Orchestrator(System[Clouds]):
                     f"--nemesis={name} --nodes={plan.nodes}: {name} needs at least {nemesis.min_nodes} nodes"
                 )
             _check_cluster(name, plan.cluster)
-        plan.check_faults(getattr(CLUSTERS[plan.cluster], "check_disks", lambda: None))
+        # Only some kinds of cluster have disks to check. For the others, that check does nothing.
+        check_disks = getattr(CLUSTERS[plan.cluster], "check_disks", lambda: None)
+        plan.check_faults(check_disks)
 
     def check_machine(self, plan: Plan) -> None:
         try:

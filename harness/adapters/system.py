@@ -107,6 +107,7 @@ class UserSystem(System[Described]):
     step_s = 0.1
 
     def __init__(self, word: str) -> None:
+        """Load and check the system. `word` is the value of --system, such as "mydb.py:MyDb". Raises PlanError."""
         self.word = word
         file, _, class_name = word.partition(":")
         self.name = "-".join(part for part in (Path(file).stem, class_name) if part)
@@ -193,6 +194,7 @@ class UserSystem(System[Described]):
     def usual_runs(
         self, workloads: Sequence[str], nemeses: Sequence[tuple[str, ...]], nodes: int
     ) -> list[tuple[str, tuple[str, ...]]]:
+        """Return (workload, nemeses) for each run. If no workloads or no nemeses are given, use the defaults."""
         if not nemeses:
             node_count = len(self.layout(nodes).roles)
             nemeses = [
@@ -214,6 +216,7 @@ class UserSystem(System[Described]):
         return list(itertools.product(workloads, nemeses))
 
     def roles(self, plan: Plan) -> Mapping[str, str]:
+        """Return {node: role}. Raise PlanError if the number of nodes does not suit the system or the faults."""
         with self._as_plan_error():
             self.backend.check(self.description)
         roles = self.layout(plan.nodes).roles
@@ -239,6 +242,7 @@ class UserSystem(System[Described]):
         return roles
 
     def network(self, plan: Plan) -> str | None:
+        """Return the run's network backend, or None if the system provides its own network. Raises PlanError."""
         if plan.ssh is not None:
             if plan.network not in (None, AUTO, SSH):
                 raise PlanError(
@@ -260,6 +264,7 @@ class UserSystem(System[Described]):
         return PROXIES if obstacle else HOSTS
 
     def check(self, plan: Plan) -> None:
+        """Raise PlanError if this system cannot run the plan."""
         with self._as_plan_error():
             if plan.ssh is None:
                 check_installed(self.description)
@@ -290,7 +295,9 @@ class UserSystem(System[Described]):
                 )
 
         backend = backend_of(self.description, plan.network)
-        plan.check_faults(getattr(backend, "check_disks", lambda: None))
+        # Only some backends have disks to check. For the others, that check does nothing.
+        check_disks = getattr(backend, "check_disks", lambda: None)
+        plan.check_faults(check_disks)
 
     def _check_faults_supported(self, plan: Plan) -> None:
         """Raise PlanError for a built-in fault that the system does not support on the plan's network."""
@@ -343,6 +350,7 @@ class UserSystem(System[Described]):
                     " or a `model`"
                 )
         elif name not in self.workloads:
+            # `needs` lists what a workload requires beyond a client's methods. Only the orchestrator offers that.
             if WORKLOADS[name].needs:
                 reason = "it tests only the orchestrator"
             else:
@@ -438,6 +446,7 @@ class UserSystem(System[Described]):
         return cluster
 
     def facts(self, cluster: Described) -> RunFacts:
+        """Return the details of the system that are saved with the run, for the checkers and the report."""
         facts: RunFacts = {
             "system": str(self.word),
             "roles": dict(cluster.roles),

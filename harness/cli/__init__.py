@@ -172,6 +172,7 @@ def main(argv: Sequence[str] | None = None) -> int:
 
 
 def _run(arguments: list[str]) -> int:
+    """Run the subcommand that the arguments name, and return its exit code. Print an expected error as one line."""
     from crosswind.checkers.cli import EXIT_BAD_INPUT, OptionError
     from crosswind.clusters.errors import ClusterError, HelperFailed
     from crosswind.harness.cli.hiding import secrets_hidden
@@ -197,6 +198,7 @@ def _run(arguments: list[str]) -> int:
         raise
     except (RecordError, PlanError, OptionError, ExecutorError, ClusterError) as error:
         print(hide(f"crosswind: {error}"), file=sys.stderr)
+        # A run that found a violation but could not be saved raises a RecordError that is also an AssertionError.
         is_unsaved_violation = isinstance(error, AssertionError)
         return 1 if is_unsaved_violation else EXIT_BAD_INPUT
     except BrokenPipeError:
@@ -213,6 +215,10 @@ def _log_shown(verbosity: int) -> AbstractContextManager[None]:
 
 
 def _parse_arguments(arguments: list[str]) -> argparse.Namespace:
+    """Parse the command line.
+
+    Some subcommands may end with `-- COMMAND`. For these, the result's `after_dashes` is that command, or None.
+    """
     command_name = arguments[0] if arguments else ""
     parser = _parser(command_name)
     if not any(command.ends_with_command for command in COMMANDS if command.name == command_name):
@@ -244,9 +250,9 @@ def _parser(first_argument: str) -> argparse.ArgumentParser:
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
     # Looking up the version is slow, so it is done only if --version may have been given.
-    version = (
-        import_module("importlib.metadata").version("crosswind") if first_argument.startswith("-") else ""
-    )
+    version = ""
+    if first_argument.startswith("-"):
+        version = import_module("importlib.metadata").version("crosswind")
     parser.add_argument("--version", action="version", version=f"crosswind {version}")
 
     subparsers = parser.add_subparsers(

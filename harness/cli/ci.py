@@ -27,7 +27,10 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 @contextmanager
 def publishing(flags: argparse.Namespace) -> Iterator[Callable[[SearchResult], None]]:
-    """Yield a function that takes the search's result, and publish that after the block. Raises OptionError."""
+    """Yield a function to which the block passes the search's result. Raises OptionError.
+
+    After the block, publish that result as JUnit XML or JSON if the flags ask for it, and to GitHub if this runs there.
+    """
     # The file is emptied first: a bad path must not cost a search, and a crash must not leave an earlier result.
     if flags.junit_xml and (problem := _write(flags.junit_xml, b"", "wb")):
         raise OptionError(f"--junit-xml: {problem}; name another file")
@@ -39,7 +42,8 @@ def publishing(flags: argparse.Namespace) -> Iterator[Callable[[SearchResult], N
             stack.enter_context(_stdout_to_stderr())
             stack.enter_context(secrets_hidden())
         if is_on_github:
-            # GitHub's runner would obey a workflow command in the application's output, until it sees the token.
+            # GitHub's runner obeys lines such as `::error::` in the output, even if the application has printed them.
+            # So such commands are switched off here, and printing the token after the block switches them on again.
             token = uuid.uuid4().hex
             print(f"::stop-commands::{token}", flush=True)
             stack.callback(print, f"\n::{token}::", flush=True)

@@ -37,6 +37,7 @@ def _fuse() -> None:
 
 
 def _docker() -> None:
+    """Raise ClusterError, with the remedy, unless both Docker and its Compose plugin work."""
     try:
         Engine().close()
     except ClusterError as error:
@@ -93,7 +94,10 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 
 def run(options: argparse.Namespace) -> int:
-    """Test each ability of this machine, and print a line for it. Raises PlanError."""
+    """Test each ability of this machine, or of those in --ssh, and print a line for it. Raises PlanError.
+
+    Return the exit code: 1 if an ability in --require is missing or a machine cannot be used at all, and otherwise 0.
+    """
     # The names in --require may be written in any case.
     spellings = {name.lower(): name for name in (CHECKS if options.ssh is None else ABILITIES)}
     required = [name.strip() for name in options.require.lower().split(",") if name]
@@ -107,7 +111,8 @@ def run(options: argparse.Namespace) -> int:
         HostClock().run(_check_machines(fleet, required, problems))
         return 1 if problems else 0
 
-    results = [_check_here(spellings[name]) for name in required or spellings]
+    names_to_check = required or list(spellings)
+    results = [_check_here(spellings[name]) for name in names_to_check]
     return 1 if required and not all(results) else 0
 
 
@@ -137,7 +142,7 @@ async def _check_machines(fleet: Fleet, required: list[str], problems: list[str]
             problems.append(problem)
 
     try:
-        # Connect, and go on without the machines that cannot be reached.
+        # Connect, and go on without the machines that cannot be reached. `fleet.of` is {name: its connection}.
         errors = await asyncio.gather(
             *(remote.open() for remote in fleet.of.values()), return_exceptions=True
         )
@@ -157,9 +162,11 @@ async def _check_machines(fleet: Fleet, required: list[str], problems: list[str]
 
         # Check that the machines reach each other.
         if fleet.of:
-            await fleet.meet(dict.fromkeys(fleet.of, (0,)))
+            any_free_port = (0,)
+            await fleet.meet(dict.fromkeys(fleet.of, any_free_port))
             addresses = ", ".join(f"{name} at {address}" for name, address in fleet.dialled.items())
             report("network", f"this machine and all others reach {addresses}")
+            # Faults of links tell senders apart by address, so no machine may see two of them at the same one.
             if problem := fleet.confusion():
                 report("  links", "for faults of links", problem, is_required="links" in required)
     except ClusterError as error:

@@ -157,7 +157,7 @@ def _add_further_flags(parser: argparse.ArgumentParser) -> None:
 
 
 def run(flags: argparse.Namespace) -> int:
-    """Return the exit code of the verdict. Raises OptionError, PlanError or ClusterError."""
+    """Explore the application, and return the verdict's exit code. Raises OptionError, PlanError or ClusterError."""
     command: list[str] | None = flags.after_dashes
     if command is not None and (flags.record or not command):
         raise OptionError(

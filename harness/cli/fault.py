@@ -131,7 +131,9 @@ def _requested_fault(options: argparse.Namespace) -> FaultRequest:
     """Read the fault from the command line's options, and check it. Raises OptionError."""
     given = vars(options)  # Each kind of fault has only some of the flags.
     process = given.get("process")
-    sides = [side.split(",") for side in given.get("between") or [process or options.node]]
+    # A fault of links has two sides, and a fault of nodes has one. Each side is a list of names.
+    side_arguments = given.get("between") or [process or options.node]
+    sides = [side.split(",") for side in side_arguments]
     names = [name for side in sides for name in side]
     if not all(names):
         raise OptionError(f"{','.join(names)!r}: expected names with commas between them")

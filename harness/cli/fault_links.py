@@ -99,6 +99,7 @@ class LinkFault:
         return ended(self._evidence_from_counts(facts), {}, await cluster.restarted(), summary)
 
     def _evidence_from_counts(self, facts: Facts) -> Evidence:
+        """Return the evidence for the fault. `facts` holds each link's counters, one of which proves this kind."""
         kind = self._request.kind
         links = self._links
         counter, meaning = PROOFS[kind]

@@ -139,6 +139,7 @@ def run(flags: argparse.Namespace) -> int:
 
 
 def _hunt(flags: argparse.Namespace, publish: Callable[[SearchResult], None]) -> int:
+    """Run or resume a hunt, print its summary, pass the result to `publish`, and return the exit code."""
     if flags.jobs is not None and not 1 <= flags.jobs <= MOST_JOBS:
         raise OptionError(f"--jobs={flags.jobs}: expected a whole number from 1 to {MOST_JOBS}")
     options, earlier_outcomes = _options(flags)
@@ -154,7 +155,8 @@ def _hunt(flags: argparse.Namespace, publish: Callable[[SearchResult], None]) ->
         )
 
     sources = collect(options) if flags.dask else Sources(str(Path.cwd()))
-    # Unless something fixes the number of parallel runs, it adapts to the capacity of this machine.
+    # Unless something fixes the number of parallel runs, it adapts to the capacity of this machine. `is_shared` means
+    # that all runs would use the same nodes. With --ssh, `groups` has a group of machines for each parallel run.
     has_fixed_jobs = flags.jobs or flags.dask or space.is_shared or space.groups
     capacity = None if has_fixed_jobs else Capacity(MOST_JOBS)
     max_jobs = capacity.most if capacity else (flags.jobs or len(space.groups) or 1)
@@ -256,6 +258,7 @@ def _options(flags: argparse.Namespace) -> tuple[Options, list[Outcome]]:
     for model in options.consistency:
         known("consistency-model", model, MODELS)
 
+    # The flags may have changed which findings are known, so the earlier outcomes are marked again.
     for outcome in earlier_outcomes:
         apply_known(outcome, options.exclude)
     return options, earlier_outcomes

@@ -64,7 +64,9 @@ def _judge_run(path: Path, options: argparse.Namespace) -> int:
             saved_run = load(path) if options.certificate else skim(path, afresh=True)
             if options.run_checks:
                 saved_run = checked_again(saved_run)
-            models = [model_of(part) for part in parts_of(saved_run).values() or [saved_run]]
+            # A run with several workloads has one part for each. Any other run is its own single part.
+            parts = parts_of(saved_run).values() or [saved_run]
+            models = [model_of(part) for part in parts]
             verdicts = judge(saved_run, **_run_options(models, options))
     except MemoryLimit as limit:
         _print_out_of_memory(path, limit, options)
@@ -141,6 +143,7 @@ def _print_json(judged_run: Run, seconds: float, *, certificate: bool) -> None:
 
 
 def _print_text(judged_run: Run, options: argparse.Namespace) -> None:
+    """Print the verdicts, and then each checker's warnings and, with --explain, its anomalies in detail."""
     from crosswind.reports.listed import explained
     from crosswind.reports.terminal.text import verdict_lines
 
@@ -150,7 +153,8 @@ def _print_text(judged_run: Run, options: argparse.Namespace) -> None:
 
     for verdict in judged_run.verdicts or ():
         lines = [f"  warning: {warning}" for warning in verdict.warnings]
-        if verdict.evidence.get("own") and not options.run_checks:
+        is_from_user_check = verdict.evidence.get("own")
+        if is_from_user_check and not options.run_checks:
             lines.append("  this is the stored verdict; --run-checks executes the check again")
         if options.explain and verdict.anomalies:
             cites_operations = any(anomaly.ops for anomaly in verdict.anomalies)

@@ -39,6 +39,7 @@ def run(options: argparse.Namespace) -> int:
 
     directory = directory.resolve()
     page = directory / "report.html"
+    # A hunt or an exploration has written its own page. The page of a run can be written now if it is missing.
     if any((directory / name).exists() for name in _SEARCH_FILES):
         if options.all:
             raise RecordError("--all lists only runs; leave it out for a hunt or an exploration")

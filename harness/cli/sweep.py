@@ -212,7 +212,8 @@ class _Progress:
 
 
 def _summary(tally: Tally) -> str:
-    speed = tally.simulated_s / max(tally.cpu_s, 1e-9)
+    """Return a line with the sweep's totals, and a further line for each reason why it proves little."""
+    speed = tally.simulated_s / max(tally.cpu_s, 1e-9)  # The CPU time is 0 if no run has ended.
     totals = f"{count(tally.probes, 'seed')}, {count(tally.operations, 'operation')}"
     text = (
         f"{totals}, {tally.simulated_s:.0f} simulated s in {tally.cpu_s:.1f} CPU s ({speed:.0f} a CPU s),"
@@ -223,8 +224,8 @@ def _summary(tally: Tally) -> str:
     if tally.vacuous:
         reasons = "; ".join(f"{reason}: {times}" for reason, times in tally.vacuous.most_common())
         text += f"\n{count(tally.vacuous.total(), 'run')} could not have shown a violation ({reasons})"
-    for f, times in tally.never_ok.items():
-        text += f"\nnone of {times:,} {f} operations succeeded, so the sweep does not pass"
+    for operation, times in tally.never_ok.items():
+        text += f"\nnone of {times:,} {operation} operations succeeded, so the sweep does not pass"
     return text
 
 
@@ -242,7 +243,7 @@ def _save_failed_runs(campaign: Campaign, tally: Tally, max_runs: int) -> list[P
 
 
 def _print_failures(campaign: Campaign, tally: Tally, saved_runs: Sequence[Path]) -> None:
-    """Print the failed seeds in order. saved_runs: the run directories of the first of them"""
+    """Print the failed seeds in order. `saved_runs` has the run directories of the first few, in the same order."""
     failures = sorted(tally.found, key=lambda run: run.plan.seed)
     printed_kinds: set[tuple[str, str]] = set()
     for index, failure in enumerate(failures):

@@ -79,7 +79,10 @@ def print_row(cells: Sequence[str]) -> None:
 
 
 def print_paragraph(cells: dict[str, str], *, has_faults: bool, is_installed: bool) -> None:
-    """Print a system's cells at the width of the terminal. A command stays on one line, so that it can be copied."""
+    """Print a system's cells at the width of the terminal. A command stays on one line, so that it can be copied.
+
+    has_faults: whether to print all details: the list of faults, and how to install a system that is installed
+    """
     name = cells.pop("system")
     installed_versions = cells.pop("version here")
     install = cells.pop("to install")
@@ -130,11 +133,13 @@ def version(name: str) -> str:
         process = subprocess.run([name, "--version"], capture_output=True, text=True, timeout=20, check=False)
         text = process.stdout + process.stderr
     elif "/" in name:
+        # Look for names such as "server-1.2.jar" beside the file, and for folders such as "server-1.2/" in its path.
         text = " ".join(file.name for file in Path(name).parent.glob(f"{Path(name).stem}-*"))
         text += " " + " ".join(re.findall(r"-\d[\d.]*/", str(Path(name).resolve())))
     else:
         text = metadata.version(name) if find_spec(name) else ""
 
+    # A version is either like "1.2.3", or like MinIO's "RELEASE.2024-05-10".
     match = re.search(r"RELEASE\.[\d-]+|\d+(\.\d+)+", text)
     return match[0] if match else "of unknown version"
 
@@ -148,6 +153,7 @@ def measure(word: str) -> list[str]:
     """Measure a system's start time and throughput, and return one table cell for each of MEASURED.
 
     The cells are dashes if the system cannot run on this machine.
+    word: the system's name, as for --system
     """
     try:
         plan = Plan(
@@ -163,6 +169,7 @@ def measure(word: str) -> list[str]:
         return ["–"] * len(MEASURED)
 
     rates = []
+    # Measure first with the usual delay or proxies between the nodes, and then without them.
     for links in (True, False):
         measure_rate = partial(operations_a_second, plan, links=links)
         rate = on_hosts.call(measure_rate) if plan.network == HOSTS else measure_rate()

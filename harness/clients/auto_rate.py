@@ -49,6 +49,7 @@ class AutoRate:
 
         ok_s, unknown_s: the successful operations and the unknown outcomes per second. cores: the CPU usage in cores
         """
+        # Count the intervals in which most operations time out although no fault is active. Many mean an overload.
         if self._recorder.faults or ok_s > unknown_s:
             self._overloaded_intervals = 0
         elif unknown_s:
@@ -58,6 +59,7 @@ class AutoRate:
             self._overloaded_intervals = 0
             return
 
+        # Otherwise move towards the rate that would cost SHARE of a core, but rise only while the system keeps up.
         system_keeps_up = ok_s >= KEEPS_UP * self.rate
         max_rate = self.rate * RISE if system_keeps_up else self.rate
         affordable_rate = self.rate * max(FALL, SHARE / cores) if cores else MOST_RATE

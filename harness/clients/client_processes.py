@@ -147,6 +147,7 @@ class _StandIn:
         if error is None:
             return result
 
+        # `listed_index` says which of the exception classes in `pool.listed` the original belongs to, if any.
         class_name, listed_index, message, trace = error
         base_class = Exception if listed_index is None else self._pool.listed[listed_index]
         exception = _stand_in_exception(class_name, base_class)(message)
@@ -220,11 +221,8 @@ class _Server:
                 details = (error, used_node, routes.seen, statements, time.process_time())
                 try:
                     channel.send((result, *details))
-                except (
-                    pickle.PicklingError,
-                    TypeError,
-                    AttributeError,
-                ):  # For example, the result is a generator.
+                except (pickle.PicklingError, TypeError, AttributeError):
+                    # The result cannot be pickled, for example because it is a generator.
                     channel.send((plain(result), *details))
 
                 method, arguments = channel.receive()

@@ -75,6 +75,7 @@ async def _test_delete_method(workload: Deleting, client: Client, until_s: float
     """
     delete = getattr(client, workload.delete_method)
     write = partial(workload.write_spare, client)
+    # `first` is deleted, and `second` must survive that. `unread` is deleted too, but no cache has seen it before.
     unread, first, second = [await _retry(client, write, until_s) for _ in range(3)]
 
     async def expect(spare: object, *, present: bool, complaint: str, by_s: float) -> None:

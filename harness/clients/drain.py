@@ -80,10 +80,11 @@ async def run_drain(
 
         if answer.type == "ok":
             drained.ops.append(caller.invocation)
-            if previous_answer is not None and (previous_answer.f, previous_answer.value) == (
-                answer.f,
-                answer.value,
-            ):
+            # An answer that repeats has brought no new data, so wait a moment before the next read.
+            is_repeated = previous_answer is not None and (
+                (previous_answer.f, previous_answer.value) == (answer.f, answer.value)
+            )
+            if is_repeated:
                 await sleep(EMPTY_PAUSE_S)
         elif answer.error in declines:
             await sleep(EMPTY_PAUSE_S)

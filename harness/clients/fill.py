@@ -17,7 +17,10 @@ FEW_KEYS = 100
 
 
 async def fill(load: Load, workload: Keyed, new_caller: Callable[[], Caller], within_s: float) -> RunFacts:
-    """Write at full speed, and return how many keys were wanted and written in time."""
+    """Write each live key once, at full speed. Return how many keys were wanted, and how many were written in time.
+
+    If there are only few keys, the load reaches them by itself. Nothing is written then, and the result is empty.
+    """
     unwritten_keys = deque(workload.keys.live)
     key_count = len(unwritten_keys)
     if key_count <= FEW_KEYS:

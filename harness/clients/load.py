@@ -85,7 +85,8 @@ class Load:
         self.loads.append(self)
         self.prefix = prefix_of(workload.name) if workload_count > 1 else ""
         self.workload = workload
-        # The role "" stands for the system's default nodes.
+        # A workload that addresses a specific role has `beside`, which creates the workload for the system's default
+        # nodes. The role "" stands for those nodes.
         default_workload = workload.beside() if workload.beside else workload
         self._workload_by_role = {"": default_workload, workload.role: workload}
         self.clients = clients or cast(Any, plan.subject).clients(cluster)
@@ -289,15 +290,15 @@ class Load:
         """
         rng = Random(f"{self.plan.seed}/pace/{slot.number}")
         now_s = self._now_s
-        is_main_load = (
-            slot.role == self.workload.role
-        )  # Otherwise it is the extra process for the default nodes.
+        # The only slot outside the main load is that of the extra process for the default nodes.
+        is_main_load = slot.role == self.workload.role
         meter = self.meter if is_main_load else None
         mean_interval_s = self.plan.concurrency / self.plan.least_rate if is_main_load else COMMANDS_EVERY_S
         catch_up_s = 0.0 if self.clients.has_sessions else CATCH_UP_S
         # With sessions, a client can be kept after an unknown outcome: a late command has no effect once a later one
         # was applied.
         keeps_client = slot.retry and not slot.role and self.clients.has_sessions
+        # A few slots "rush": they skip their pauses around each fault, so that it is likely to meet an open commit.
         rushing_slots = self._slots[: max(RUSHING, self.plan.keys or 0)]
         may_rush = self.workload.name == self.plan.rushing and slot in rushing_slots
 
@@ -449,6 +450,7 @@ class Load:
             if isinstance(error, ShapeError):
                 raise
             if self.commits:
+                # The transaction may have removed rows, so the final reads need not show those any more.
                 self.commits.doubt(recorded_value)
             partial_result = error.value if isinstance(error, Unfinished) else recorded_value
             message = str(error) or type(error).__name__
@@ -529,6 +531,7 @@ class Caller:
             if completion.type == "ok":
                 self.ok += 1
             elif completion.type == "info":
+                # The operation may still take effect, so the next one needs a new client.
                 self._client = None
                 await client.close()
             if preparation is None or completion.type != "ok":

@@ -63,6 +63,7 @@ class AroundLoad:
         if workload_name in TRANSACTIONAL and consistency and hides_losses(consistency):
             load.commits = Commits(consistency)
 
+        # The history's operation names have the load's prefix, so the run-wide list needs it too.
         if local_operations := load.workload.local:
             self._facts_by_load[load]["local"] = list(local_operations)
             self._facts.setdefault("local", []).extend(load.prefix + f for f in local_operations)

@@ -73,6 +73,7 @@ async def expect_apart(calls: Mapping[Load, RollCall], deadline_s: float) -> Non
             suspects.insert(0, current.load)
             await current.load.command(deadline_s)
             is_last_write = current is readers[-1]
+            # An earlier write has the following rounds to show. The last one has none, so it gets some time.
             await asyncio.sleep(SHOWS_WITHIN_S if is_last_write else 0)
 
             for reader in await _readers_with_news(readers):

@@ -79,6 +79,8 @@ class RateMeter:
         recorder = self._recorder
         ended_ns = completion.time_ns
         self._operations += 1
+        # `fault_steps` counts the nemesis's records. A slot is fault-free while that count equals its own copy. After
+        # a fault, the copy catches up below, at the slot's first success without an active fault.
         is_fault_free = self._fault_steps[slot] == recorder.fault_steps
         if is_fault_free:
             call_ns = ended_ns - invocation.time_ns
@@ -119,7 +121,10 @@ class RateMeter:
         self._ended_ns = self._recorder.now_ns()
 
     def facts(self) -> dict[str, Any]:
-        """Return the measurements, as reports/terminal/rate.py describes them."""
+        """Return the requested and reached rates, what limited them, and how busy the processes and the machine were.
+
+        The `_busy` values are shares from 0 to 1. They and the latency cover only the time between faults.
+        """
         plan = self._plan
         usage = self._fault_free_usage
         wall_s = usage.wall_s or 1
@@ -157,13 +162,13 @@ class RateMeter:
         if busiest_process >= BUSY_PROCESS:
             return "harness" if harness_busy >= clients_busy else "client-processes"
 
+        # No process is at its limit. So ask whether slow calls explain most of the time that the clients have lost.
         lost_ns = self._fault_free_ns - self._fault_free_operations * self._interval_ns
         slow_calls_explain_it = self._overrun_ns >= lost_ns / 2
         suffers_from_busy_machine = busiest_process >= COMPETES or not slow_calls_explain_it
         is_machine_full = machine_busy >= BUSY_MACHINE
-        if self._lacks_idle_cores(harness_busy, machine_busy) or (
-            is_machine_full and suffers_from_busy_machine
-        ):
+        is_starved = is_machine_full and suffers_from_busy_machine
+        if self._lacks_idle_cores(harness_busy, machine_busy) or is_starved:
             return "machine"
         return self._cause_of_slow_calls() if slow_calls_explain_it else "harness"
 

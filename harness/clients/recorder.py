@@ -113,6 +113,8 @@ class Recorder:
         A failed write does not raise RecordError here, because faults must be healed even if the disk is full.
         The clients get that error instead.
         """
+        # Each inject and each heal is recorded twice: as "invoke" when it begins, and as "info" when it has ended.
+        # `acting` counts those that are under way.
         self.acting += 1 if kind == "invoke" else -1
         # A fault is active from the invocation of its injection to the completion of its healing.
         action = value.get("action")

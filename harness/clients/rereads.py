@@ -55,6 +55,7 @@ class Rereads:
             restarted_nodes = [node for node in starts if starts[node] != known_starts.get(node)]
             if restarted_nodes:
                 known_starts = starts
+                # Read the keys through any node first, and then at each node that has restarted.
                 keys = self._sample(count_before_fault)
                 await self._read(None, keys, stop)
                 for node in filter(self._roll_call.serves_reads, restarted_nodes):

@@ -58,9 +58,8 @@ class RollCall:
         self._stuck: dict[str, dict[str, Any]] = {}
         self._refusing_nodes: set[str] = set()  # nodes that refuse reads as followers
         self._callers: list[Caller] = []
-        self._lost_commits: list[
-            dict[str, Any]
-        ] = []  # Those that the final reads still lacked at the deadline.
+        # The commits that the final reads still lacked at the deadline.
+        self._lost_commits: list[dict[str, Any]] = []
 
     @property
     def facts(self) -> dict[str, Any]:
@@ -103,8 +102,8 @@ class RollCall:
             invocations.extend(await self._read_all(caller, share, repeat_until_s, clock))
 
         # The first round uses clients that may turn to any node: each read needs an answer, even if all nodes refuse
-        # some. These reads count towards coverage only if they are few, because very many reads must not make up for a
-        # load in which nothing succeeded.
+        # some. Reads by the load's callers count towards coverage, and those by the roll call's callers do not. Very
+        # many reads use the latter, because they must not make up for a load in which nothing succeeded.
         new_caller = self.caller if len(reads) > FEW_KEYS else self._load.caller
         await self._load.together(
             read(new_caller(final=True), share) for share in self._divide_reads(reads, 1)
@@ -187,7 +186,11 @@ class RollCall:
                 self._manners_before.setdefault(probe, {})[node] = manner
 
     async def _wait_until_healthy(self, node: str) -> None:
-        """Repeat each probe until the node answers in a healthy manner. At the deadline, record it as stuck."""
+        """Repeat each probe until the node answers in a healthy manner. At the deadline, record it as stuck.
+
+        A manner is how a node answers: it serves the probe, or refuses it in a certain way. A manner is healthy if
+        the first roll call saw it before the faults.
+        """
         deadline_s = now_s() + self._catch_up_s
         async with self.caller(node) as caller:
             for probe, draw in self._probes(node).items():

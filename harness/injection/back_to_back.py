@@ -145,13 +145,11 @@ class BackToBack(Injector):
         # The results, for `facts`.
         self._attempted_kinds: set[str] = set()
         self._proven: Counter[str] = Counter()  # {kind: how many of its faults had a proven effect}
-        self._started_pairs: list[
-            dict[str, Any]
-        ] = []  # Their second fault began; see checkers/runs/pairs.py.
+        # The pairs whose second fault began; see checkers/runs/pairs.py.
+        self._started_pairs: list[dict[str, Any]] = []
         self._served_between: list[int] = []  # For each turn, how many operations succeeded since the last.
-        self._end_reason = (
-            "stopped"  # Why the faults have ended. It may also be "time", "unserved" or "stuck".
-        )
+        # Why the faults have ended. It may also be "time", "unserved" or "stuck".
+        self._end_reason = "stopped"
 
     @property
     def schedule(self) -> Schedule:
@@ -178,6 +176,7 @@ class BackToBack(Injector):
         return facts
 
     async def run(self) -> None:
+        """Inject the drawn turns, or replay the given schedule, and record why the faults have ended."""
         self._start_s = now_s()
         self._served_before = self._recorder.counts["ok"]
         for nemesis in self._adaptive.values():
@@ -212,13 +211,15 @@ class BackToBack(Injector):
         If a kind of fault had no proven effect, it is injected again, for longer, at the end of the first round.
         A kind is dropped after two consecutive attempts without a target node. This happens to `upgrade`, for example,
         when all nodes are already upgraded.
+
+        The result is "unserved" if the system did not serve clients again after a fault, and otherwise "time".
         """
         for round_number, turn_names in enumerate(turns.rounds()):
             is_first_round = round_number == 0
             # Unless the user has set a time limit, the first round takes as long as it needs.
-            until_s = (
-                math.inf if is_first_round and not self._has_limit else self._start_s + self._time_limit_s
-            )
+            has_no_deadline = is_first_round and not self._has_limit
+            until_s = math.inf if has_no_deadline else self._start_s + self._time_limit_s
+            # Each item is (name, whether it is a retry).
             queue = deque((name, False) for name in self._turns_of_round(turn_names))
             if not queue:
                 break
@@ -381,6 +382,7 @@ class BackToBack(Injector):
 
     async def _take_pair(self, first: Turn, second: Turn, follows: Follows, approach_s: float) -> None:
         """Inject a pair of faults. The second begins while the first is active, or right after it is healed."""
+        # If both faults must hit the same node, prefer a node at which both can be aimed.
         candidates: Sequence[str] = aimed_at(self._cluster, first.inject.aim)
         common_nodes = [node for node in aimed_at(self._cluster, second.inject.aim) if node in candidates]
         if follows.on == SAME and common_nodes:
@@ -429,6 +431,7 @@ class BackToBack(Injector):
             return
 
         nemesis = self._nemesis(step.nemesis)
+        # `follows.on` says where the second fault strikes: at the SAME node as the first, at OTHERS, or anywhere ("").
         pair_name = str(Pair(first.word, step.word, follows.when, follows.on))
         target = ""  # Without a target, the fault chooses its nodes as it does outside a pair.
         is_leader = False
@@ -571,6 +574,8 @@ class BackToBack(Injector):
             step = narrowed(step, nemesis, leads=leads)
             self._aims[step.number] = node
 
+        # If the clients hurry around faults, let them gather speed first. That is left out while nodes are unavailable,
+        # and for a fault that must directly follow the healing of another.
         must_begin_at_once = step.follows is not None and step.follows.when != DURING
         if self._rushes and not self._unavailable_nodes and not must_begin_at_once:
             await self._run_up()
@@ -624,6 +629,7 @@ class BackToBack(Injector):
         stalls_nodes = "paused" in silenced.values() or "throttle" in self._nemesis(step.nemesis).needs
         min_hold_s = self._failover_s if partitioned or stalls_nodes else 0.0
 
+        # A fault that takes no node away has had its effect once EXPOSED more operations have succeeded under it.
         if not hit_nodes:
             counts = self._recorder.counts
             target_successes = counts["ok"] + EXPOSED

@@ -63,6 +63,7 @@ class Background:
             started_s = now_s()
             if not self._injector.needs_quiet and await self._act(name):
                 shortest_s[name] = min(now_s() - started_s, shortest_s.get(name, float("inf")))
+            # Rest for a random gap plus a multiple of the action's duration, so that a slow action runs less often.
             await self._wait(now_s() + self._rng.uniform(*GAP_S) + REST * shortest_s.get(name, 0), stop)
 
             if leader is not None and leader != await self._cluster.leader():

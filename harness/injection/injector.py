@@ -92,10 +92,9 @@ class Injector:
 
         self.errors: list[str] = []  # A sentence for each inject or heal that failed.
         self.raised: list[Exception] = []  # The exceptions of these failures.
-        self.stuck = (
-            False  # A fault could not be healed, or must be the last one. No more faults are injected.
-        )
-        self.late_s = 0.0
+        # Whether a fault could not be healed, or must be the last one. No more faults are injected then.
+        self.stuck = False
+        self.late_s = 0.0  # How far the run has fallen behind its schedule.
         self.left_out: list[int] = []  # The numbers of the steps that were skipped.
         self.next_to_restart: Sequence[str] = ()  # The nodes that background maintenance must visit first.
 
@@ -232,6 +231,7 @@ class Injector:
         """
         nemesis = self._adaptive[step.nemesis]
         async with self._adaptive_lock:
+            # Wait until no other active fault affects the nodes' processes.
             while any(map(self._hits_processes, self._active_faults.values())):
                 await asyncio.sleep(POLL_S)
             at_s = round(now_s() - start_s, 3)
@@ -310,6 +310,7 @@ class Injector:
         if step.aim:
             description["aim"] = step.aim
 
+        # The span of a fault is the time from its injection until its healing begins.
         if is_inject:
             self._active_faults[step.number] = step
         else:

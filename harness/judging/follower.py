@@ -129,6 +129,7 @@ def _follow(path: Path, *, fail_fast: bool) -> None:
     threading.Thread(target=_listen, args=(path, complete), daemon=True).start()
 
     def until_complete(scan: Scan) -> None:
+        """Scan until the history is complete. With `fail_fast`, also report the first violation on stdout."""
         is_judging = fail_fast
         has_keys = is_keyed(path)
         if is_judging and not has_keys:
@@ -136,6 +137,8 @@ def _follow(path: Path, *, fail_fast: bool) -> None:
             importlib.import_module("crosswind.harness.judging.judge")
 
         def finds_violation() -> bool:
+            # The scan judges a history of independent keys as it goes. Any other history must be judged again from
+            # its start, which is done only while it is small.
             if has_keys:
                 return scan.is_violated()
             return scan.bytes < MOST_JUDGED_AGAIN_BYTES and _is_violated(path)
@@ -151,6 +154,7 @@ def _follow(path: Path, *, fail_fast: bool) -> None:
                 if finds_violation():
                     os.write(_STDOUT, b"\n")
                     is_judging = False
+                # Wait in proportion to the cost of this check, so that checks take only a fixed share of the time.
                 next_check_s = time.monotonic() + (time.process_time() - cpu_before_s) / _JUDGING_SHARE
 
     RunDirectory(path).write_digest(until_complete)

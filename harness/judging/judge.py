@@ -101,9 +101,8 @@ def _checker_names(run: Run, *, has_parts: bool) -> set[str]:
         names.add("logs")
     if run.is_simulated:
         names |= set(OF_THE_SIMULATOR)
-        if (
-            run.history.facts.get("workers") == []
-        ):  # With the nemesis `swarm`, a cluster need not have workers.
+        # With the nemesis `swarm`, a cluster need not have workers.
+        if run.history.facts.get("workers") == []:
             names.discard("workers")
     return names
 
@@ -229,6 +228,7 @@ def model_verdicts(run: Run, **options: Any) -> list[Verdict]:
     except HistoryError as error:
         raise RecordError(f"{run.path}: {error}") from None
 
+    # Without the final reads, some kinds of anomaly cannot be told from a late effect, so they are not reported.
     ended_before_final_reads = _crash_of(run.meta) and "final_reads" not in run.history.facts
     if ended_before_final_reads and not options.get("linearizable"):
         return [_without_anomalies(verdict, _NEED_FINAL_READS.get(model, ()))]
@@ -295,6 +295,7 @@ def _model_options(run: Run, model: str, given: dict[str, Any]) -> dict[str, Any
         else:
             options["delivery"] = "at-least-once"
     elif facts.get("delivery") == "exactly-once" and "auto_ack" not in given:
+        # Exactly-once delivery allows no loss, so the workload's own `auto_ack` must not excuse one.
         options.pop("auto_ack", None)
     return options
 

@@ -62,7 +62,11 @@ def check_plan(ssh: str, system: Description, nodes: int) -> None:
 
 
 def check_machines(ssh: str, system: Description, roles: Sequence[str], needs: Collection[str]) -> None:
-    """Raise PlanError if the machines of nodes with these roles lack something. Each machine is visited once."""
+    """Raise PlanError if a machine lacks a program for its node's role, or an ability that the faults need.
+
+    roles: the role of each node, in the order of the machines. needs: the capabilities that the faults require
+    A machine is asked only once for the same programs, since its answers are cached in `_SURVEYS`.
+    """
     role_of_machine = dict(zip(named(ssh), roles, strict=False))
     required_names = {name for role in roles for name in required(system, role)}
     unsurveyed = [

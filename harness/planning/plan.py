@@ -244,6 +244,7 @@ class Plan:
             raise PlanError(
                 f"{option}: two faults have the same name; give each a different attribute `name`"
             )
+        # `fault_words` has each fault's name with its aim, such as "kill:api". A smaller set means a duplicate.
         if not self.nemeses or len(self.nemeses) != len(set(self.fault_words)):
             raise PlanError(f"{option}: name one nemesis or several different ones")
         if "none" in self.nemeses and len(self.nemeses) > 1:
@@ -459,6 +460,8 @@ class Plan:
         if self.schedule is not None:  # The times in a schedule file are not scaled by the pace.
             return max(self.time_limit_s, *min_lengths_s)
 
+        # The pace stretches the times that the faults need at least. Without a time limit from the user, the run also
+        # lasts as long as the system needs, and as long as each nemesis usually takes.
         usual_length_s = 0.0
         if not self.has_time_limit and self.nemeses != ("none",):
             min_lengths_s.append(self.subject.least_time_s)
@@ -514,11 +517,10 @@ class Plan:
         if faults:
             arguments.append(f"{flag('nemesis')}={','.join(faults)}")
 
+        # Some fields need no flag: they are handled above, are derived from others, or were left to their defaults.
+        fields_without_flag = ("workload", "nemeses", "not_given", "turns", *self.not_given)
         for option in fields(self):
-            if (
-                option.name in ("workload", "nemeses", "not_given", "turns", *self.not_given)
-                or not option.compare
-            ):
+            if option.name in fields_without_flag or not option.compare:
                 continue
             value = schedule if option.name == "schedule" else getattr(self, option.name)
             is_implied = (option.name == "nodes" and value == NODES) or (
@@ -526,7 +528,8 @@ class Plan:
             )
             if is_implied:
                 continue
-            if option.default is False:
+            is_switch = option.default is False
+            if is_switch:
                 if value:
                     arguments.append(flag(_option_name(option.name)))
             elif value != option.default:

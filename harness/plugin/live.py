@@ -32,11 +32,12 @@ def describe(progress: Progress) -> str:
     parts = [progress.plan.id, f"{elapsed_s:.0f}s", progress.phase]
     if leaders := _leaders(progress):
         parts.append(leaders)
-    if progress.harm is not None and progress.harm.now:
+    if progress.harm is not None and progress.harm.now:  # `harm.now` lists the active faults.
         faults = [words.target(fault, leaders=bool(leaders)) for fault in progress.harm.now]
         parts.append("fault: " + ", ".join(faults))
     if progress.recorder is not None:
         counts = progress.recorder.outcomes
+        # "redirected" is shown only if it has occurred. The other outcomes are shown even with a count of 0.
         outcomes = [name for name in OUTCOMES if counts[name] or name != "redirected"]
         parts += [f"{progress.recorder.rate()} op/s", " ".join(f"{name} {counts[name]}" for name in outcomes)]
     return words.visible(DOT.join(parts))

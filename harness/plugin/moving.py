@@ -83,9 +83,8 @@ class Outside:
         report.nodeid = outside_report.nodeid
         report.when = "call"
         report.duration = outside_report.duration
-        if isinstance(
-            report.longrepr, list
-        ):  # JSON has turned the location and reason of a skip into a list.
+        # JSON has turned the location and reason of a skip into a list.
+        if isinstance(report.longrepr, list):
             report.longrepr = tuple(report.longrepr)
         item.user_properties[:] = report.user_properties
         return report

@@ -49,6 +49,7 @@ class RunSession:
 
     def __init__(self, config: pytest.Config) -> None:
         self._config = config
+        # `workerinput` exists only in a worker of pytest-xdist. It holds what all workers must share, such as the seed.
         self._worker_input: dict[str, Any] | None = getattr(config, "workerinput", None)
         self._seed: int = self._worker_input["crosswind_seed"] if self._worker_input else draw_seed()
         # If neither a flag nor the marker has asked for runs, `--lf` has.
@@ -235,6 +236,7 @@ class RunItem(pytest.Item):
         self._error: Exception | None = None  # An error that the user's code has raised.
 
     def runtest(self) -> None:
+        """Run the plan, store its row for the summary table, and fail the test unless the run passes."""
         __tracebackhide__ = True
         root = self.config.rootpath
         try:

@@ -30,7 +30,8 @@ def give_way(parser: pytest.Parser) -> None:
 
 
 def rewrite(parser: pytest.Parser, args: list[str]) -> list[str]:
-    """Replace --NAME by --crosswind-NAME where nothing else accepts it. Return the names."""
+    """Replace --NAME by --crosswind-NAME in `args`, where nothing else accepts it. Return the replaced names."""
+    # FLAGS has the names that the project has taken for its own flags.
     free_options = {option.flag: option for option in OPTIONS if option.name not in FLAGS}
     arguments = list(_expanded(map(os.fspath, args)))
     if not any(argument.partition("=")[0] in free_options for argument in arguments):

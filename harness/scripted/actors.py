@@ -37,7 +37,10 @@ class Actors:
         self._loop = Loop(lambda: asyncio.sleep(0))
 
     def start(self, place: int, function: Function, loop: asyncio.AbstractEventLoop | None) -> Future[object]:
-        """Run a function in the thread for argument position `place`, and return the future of its result."""
+        """Run a function in the thread for argument position `place`, and return the future of its result.
+
+        loop: the event loop in which an async function runs. If it is None, this object's own loop is used
+        """
         future: Future[object] = Future()
 
         def run() -> None:

@@ -106,6 +106,7 @@ class App:
         return self
 
     def __exit__(self, kind: object, error: BaseException | None, trace: object) -> None:
+        """Stop the system. If the block succeeded, run the final checks first; if it failed, explain its error."""
         __tracebackhide__ = True
         try:
             if self._session.decryption and not isinstance(error, KeyboardInterrupt):
@@ -337,6 +338,7 @@ class App:
         options: those of the nemesis' steps, `mode` for their target, and `one_way` for links
         """
         __tracebackhide__ = True
+        # "kill:api" is short for kind="kill", source="api".
         if isinstance(kind, str) and ":" in kind and source == "":
             kind, _, source = kind.partition(":")
         ends = " -> ".join(str(end) for end in (source, target) if end)
@@ -382,6 +384,7 @@ class App:
 
         supported_faults = self._steps.supported()
         if kind not in supported_faults:
+            # Only a cluster with traps in its proxies can hit a single exchange.
             if getattr(self._session.cluster, "traps", None):
                 supported_faults += AT_EXCHANGE
             raise PlanError(

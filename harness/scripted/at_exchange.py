@@ -137,12 +137,14 @@ class AtExchange(Block):
         super().__init__(session, name)
 
     async def begin(self) -> None:
+        """Set the trap in the proxies, and start to wait for its hit in the background. Raises PlanError."""
         aim = self._aim
         self.hit = None
         self.error = ""
         self.waited = False
         earlier = aim.after if isinstance(aim.after, AtExchange) else None
         self._earlier_fault = earlier
+        # A fault gets its number when its trap is set. Until then the number is negative.
         if earlier and (earlier._number < 0 or earlier._session is not self._session):
             raise PlanError(
                 "the fault in `after` has not begun on this system; put this `with` block inside the block of"
@@ -178,7 +180,7 @@ class AtExchange(Block):
 
         if kind in KILLS:
             link = hit["source"], hit["target"]
-            killed_node = link[KILLS[kind]]
+            killed_node = link[KILLS[kind]]  # KILLS says which end of the link a fault kills.
             return await self._revive(killed_node)
         if kind == "late-reply":
             return await self._await_caller(hit["source"])
@@ -190,6 +192,7 @@ class AtExchange(Block):
         is_starting = node in session.reviving.values()
         session.reviving[self] = node
         if self._aim.kind == "restart":
+            # The time of the last restart counts as infinitely late until this one is complete.
             session.restarted_s = math.inf
         try:
             if is_starting:
@@ -220,6 +223,10 @@ class AtExchange(Block):
         return f"{caller} did not give up within {self._aim.late_s:g} s; shorten its timeout, or raise late_s"
 
     async def end(self, *, failed: bool) -> str:
+        """Remove the trap, and return why the fault's effect is not proven, or "" if it is.
+
+        failed: whether the block raised an error. If it did not, first give the fault time to hit
+        """
         if not failed and not self.hit:
             if self._earlier_fault:  # The recovery from that fault may take longer than wait_s.
                 await self._earlier_fault._await_hit()
@@ -229,7 +236,7 @@ class AtExchange(Block):
         # A test that has left the block without its reply has given up.
         if self._aim.kind == "late-reply":
             await self._traps.hit(self._number)
-            await asyncio.sleep(0)
+            await asyncio.sleep(0)  # Let `_follow` see the hit and note who is waiting for the reply.
             if self._session.delaying.get(self) == CLIENT:
                 del self._session.delaying[self]
                 return ""

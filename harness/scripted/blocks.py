@@ -56,9 +56,8 @@ class Block(ABC):
 
     def __exit__(self, kind: object, error: BaseException | None, trace: object) -> None:
         __tracebackhide__ = True
-        if isinstance(
-            error, KeyboardInterrupt
-        ):  # The cluster usually stops next, so do not end the fault now.
+        if isinstance(error, KeyboardInterrupt):
+            # The cluster usually stops next, so do not end the fault now.
             self._session.interrupted.append(partial(self.end, failed=True))
             return
         why_unproven = self._session.loop.do(self.end(failed=error is not None))

@@ -96,7 +96,8 @@ def maker(
         raise PlanError("only the orchestrator has the options `cluster` and `object_store`; leave them out")
     description = Description.of(system)
     warn(misspelled(description))
-    # With `nodes`, a script has the faults of a run, which act on packets and disks, unless it asks otherwise.
+    # A Compose class can run as a "stack", with a side container that gives the faults at exchanges. But if the class
+    # has `nodes`, a script gets the faults of a run, which act on packets and disks, unless it asks for that container.
     is_stack = description.way == "compose" and (description.nodes is None or network == SIDE_CONTAINER)
     if is_stack and network == SIDE_CONTAINER:
         network = None

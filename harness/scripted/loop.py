@@ -63,6 +63,8 @@ class Loop:
         self._closed.result()
 
     def _run(self, on_close: Callable[[], Awaitable[None]]) -> None:
+        """Run the loop in this thread until it is closed. Then cancel the remaining tasks, and await `on_close`."""
+
         async def serve() -> None:
             await self._closing.wait()
             for task in self._tasks:

@@ -88,6 +88,8 @@ def repeated(request: Request, taken: Sequence[Request], *, is_function: bool) -
     """Return the earlier request that this request retries after a pause.
 
     Return None if there is no such request, or if any request has succeeded since then.
+
+    taken: the requests so far, in their order. is_function: whether the actor is a test's function, and not a worker
     """
     slept = request.slept
     for earlier in itertools.takewhile(lambda earlier: earlier.is_fruitless, reversed(taken)):
@@ -120,6 +122,7 @@ def function_polls(request: Request, taken: Sequence[Request], *, is_alone: bool
             requests_between += 1
 
     # The module's docstring explains these limits. They count the earlier requests, without this one.
+    # Only the requests since the last change were counted, because a repeat after a change is not polling.
     if has_slept(request, taken) and not is_alone:
         return equal_requests >= 2 or _count_similar(request, taken) >= 5
     return equal_requests >= 12 or _count_similar(request, taken) >= 30
@@ -135,7 +138,10 @@ def has_slept(request: Request, taken: Sequence[Request]) -> bool:
 
 
 def worker_polls(request: Request, taken: Sequence[Request], *, have_ended: bool) -> bool:
-    """Tell whether a worker is polling for a job and cannot find one. have_ended: whether the functions have ended"""
+    """Return whether a worker is polling for a job and cannot find one.
+
+    taken: the requests so far, in their order. have_ended: whether the test's functions have ended
+    """
     actor = request.actor
     # The worker's first request cannot find a job if no step has changed anything yet.
     if not have_ended and not any(earlier.is_news_to(actor) or earlier.actor == actor for earlier in taken):
@@ -155,6 +161,7 @@ def worker_polls(request: Request, taken: Sequence[Request], *, have_ended: bool
     if same_requests and same_requests[0].facts["outcome"] in NOTHING:
         # A worker that runs a job may also find nothing twice.
         return len(same_requests) > 2 or not have_ended
+    # A worker that neither sleeps nor gets an empty reply counts as polling only after many similar requests.
     return _count_similar(request, taken) >= 20
 
 

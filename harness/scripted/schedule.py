@@ -255,9 +255,11 @@ class Schedule:
             if len(self._trace.choices) >= MOST_STEPS:
                 self._warn(f"an order had over {MOST_STEPS:,} steps, and the rest ran freely")
                 break
+
             able_actors = self._able_actors()
             self._note_sharing()
             ready_actors = [actor for actor in able_actors if not self._is_polling(actor)]
+            # A request in the state "waits" has reached its server, and is blocked there, for example by a lock.
             blocked_protocols = {
                 request.facts["protocol"]
                 for request in self._open_requests.values()
@@ -332,6 +334,7 @@ class Schedule:
     def _is_polling(self, actor: str) -> bool:
         """Return whether an actor repeats a request although nothing has changed. If so, other actors run first."""
         request = self._next_request(actor)
+        # `is_kept` means that the request was answered, and that its reply is held back as a step of its own.
         if request is None or request.is_kept:
             return False
         if actor not in self._functions:
@@ -368,9 +371,11 @@ class Schedule:
         """
         self._skip_impossible_turns(able_actors)
         slow_actors = self._note_replies(ready_actors)
+        # An actor whose reply is slow goes next only if no other is ready.
         ready_actors = [actor for actor in ready_actors if actor not in slow_actors] or ready_actors
         choice = self._next_choice(ready_actors, able_actors, slow_actors)
         actor = choice.actor
+        # It is a forced switch if the previous actor could have gone on, or is only waiting for a slow reply.
         is_switch = bool(choice.running or slow_actors) and actor != self._running
 
         self._running = actor
@@ -383,6 +388,7 @@ class Schedule:
 
         pushes_before = self._pushes
         self._take_chosen_step(choice, step, able_actors)
+        # A request is "harmless" if it changes nothing. Only the others can cause a push or a job that may be delayed.
         if choice.request and not choice.request.facts["harmless"]:
             self._note_possible_delays(choice, pushes_before)
 
@@ -421,8 +427,11 @@ class Schedule:
         # If the previous actor has lost its turn, note whether it retries, or is a worker between two rounds.
         retry = None if running or self._deliveries() else self._next_retry(previous)
         if retry:
+            # `code_id` is equal for actors that run the same code: the name of the first identical function, or the
+            # link of a worker.
             if previous in self._functions:
-                code_id = NAMES[self._stage.alike[NAMES.index(previous)]]
+                first_identical_position = self._stage.alike[NAMES.index(previous)]
+                code_id = NAMES[first_identical_position]
             else:
                 code_id = self._link(retry)
             choice.poll = previous, code_id, self._label(retry)
@@ -504,6 +513,7 @@ class Schedule:
         number = request.facts["number"]
         request.is_kept = False
         self._last_moved = request.actor
+        # Until "pass", the proxy catches the server's pushes, or withdraws the workers' waits to keep a job queued.
         self._stage.steer("catch" if mark == SLOW_PUSH else "withdraw", request.facts["target"])
         self._advance([number])
         self._await_push(pushes_before, PATIENCE_S)
@@ -512,6 +522,7 @@ class Schedule:
             self._warn(
                 "a job could not be kept in its queue; that needs CLIENT LIST and CLIENT UNBLOCK of Redis"
             )
+        # If nothing was pushed or queued, the mark had no effect, so the run has deviated from the order.
         self._trace.left |= self._pushes == pushes_before
         self._settle()
 
@@ -528,7 +539,10 @@ class Schedule:
         self._await_jobs(waiting_workers)
 
     def _record_step(self, actor: str, request: Request | None) -> RaceStep:
-        """Add the step that an actor is about to take to the trace."""
+        """Add the step that an actor is about to take to the trace, and return it.
+
+        The step is the delivery of a held push, a function's start, the delivery of a held reply, or a new request.
+        """
         if node := self._deliveries().get(actor):
             step = RaceStep(actor, self._stage.hide(self._pushes["held"][node]), is_push=True)
         elif request is None:
@@ -559,6 +573,7 @@ class Schedule:
             request = self._next_request(choice.actor)
             if not request:
                 return
+            # The loop has ended if the next request is neither a retry nor of a kind that came twice in this turn.
             if counts[request.kind] < 2 and not self._next_retry(choice.actor):
                 return
             if len(choice.polls) >= MOST_POLLS or time.monotonic() > until_s:
@@ -779,7 +794,10 @@ class Schedule:
         )
 
     def _advance(self, numbers: Sequence[int] = (), *, keep_reply: bool = False, wait_s: float = 0.0) -> None:
-        """Release steps, and wait until no thread runs."""
+        """Release the requests with these numbers, and wait until no thread runs.
+
+        keep_reply: hold their replies back. wait_s: how long to wait for something new to happen
+        """
         began_s = time.monotonic()
         slept = bool(wait_s)
         while not self.is_stopped:
@@ -791,6 +809,8 @@ class Schedule:
             keep_reply = False
             wait_s = 0.0
 
+            # "lifted": a fault has let the actors run freely. "armed": a fault is still waiting to hit.
+            # "quiet": all threads are asleep.
             self._pushes = report.get("pushes", self._pushes)
             self.is_stopped |= report["lifted"]
             self._trace.is_lifted |= report["lifted"]
@@ -809,7 +829,10 @@ class Schedule:
     # Finding the actor that a request belongs to.
 
     def _is_background(self, report: Facts) -> bool:
-        """Tell whether a request is a known background statement of a service, or ends a transaction of only such."""
+        """Return whether a request is a service's own background traffic, and remember that for a new request.
+
+        That is so for a known background statement, and for the end of a transaction that had only such statements.
+        """
         number = report["number"]
         connection = report["connection"]
         stage = self._stage
@@ -871,15 +894,12 @@ class Schedule:
         """Return the actor that a new request most likely belongs to."""
         source = report["source"]
         last_moved = self._last_moved
-        if (
-            source == CLIENT
-            and report["one_way"]
-            and last_moved in self._started
-            and not self._stalled_actors
-        ):
+        is_one_way_of_function = source == CLIENT and report["one_way"] and last_moved in self._started
+        if is_one_way_of_function and not self._stalled_actors:
             # A function does not wait for a one-way request, so it may have ended since.
             return last_moved
         if last_moved == self._timer_actor == self._actor_of_node.get(source):
+            # The order has just waited for this node's timer, so the request is that of the timer.
             return self._timer_actor
 
         callers = self._possible_callers(source)
@@ -899,8 +919,10 @@ class Schedule:
         """Return the actors on whose behalf the test or a node may have sent a request."""
         if source == CLIENT:
             running_functions = [actor for actor, future in self._started.items() if not future.done()]
+            # If all functions have ended, one of them may have left a late request. "A" is the first function's name.
             return running_functions or list(self._started) or ["A"]
 
+        # A node that is handling an actor's request may be working on that actor's behalf.
         callers = [
             request.actor
             for request in self._open_requests.values()
@@ -950,6 +972,7 @@ class Schedule:
             self._answered.append(request)
             request.is_kept = request.is_slow and request.state == "answered"
         if report["deadlock"] and step.outcome != "deadlock":
+            # The server has aborted this request to end a deadlock. Describe who was waiting there at that moment.
             blocked_requests = [
                 other
                 for other in self._taken

@@ -48,7 +48,7 @@ class Session:
 
     def __init__(self, system: Any, seed: int) -> None:
         self._scratch = temporary()
-        learn(system)
+        learn(system)  # Register the secrets in the system's attributes, so that all output hides them.
         self.secrets = known()
         self._seed = seed
         self.directory = Path(self._scratch.name)
@@ -64,6 +64,7 @@ class Session:
         self.interrupted: list[Callable[[], Coroutine[Any, Any, str]]] = []
         self._events: list[tuple[float, str]] = []
         self._exits_reported = 0
+        # These tasks wait for the cluster to fail, and start some roles before the `with` block begins.
         self._failure: asyncio.Task[ClusterError] | None = None
         self._early: asyncio.Task[bool] | None = None
         self.loop = Loop(self._stop)

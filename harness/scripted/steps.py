@@ -86,9 +86,10 @@ class Steps:
         options = dict(options)
         if nemesis.needs & _DISK_CAPABILITIES and not self._disks:
             raise PlanError(f"{name} needs disks that can fail; use crosswind.start(…, disks=True)")
-        hits_links = (
-            declared(nemesis).harms in ({"links"}, {"connections"}) and "elections" not in nemesis.needs
-        )
+        # `harms` says what a fault affects. One that needs elections picks its own links, around a leader.
+        affects_only_links = declared(nemesis).harms in ({"links"}, {"connections"})
+        hits_links = affects_only_links and "elections" not in nemesis.needs
+        # If only "client" is named, the fault hits the test's links to all nodes.
         if hits_links and CLIENT in _as_list(source) and target == "":
             target = list(self._cluster.nodes)
 
@@ -105,6 +106,7 @@ class Steps:
             raise PlanError(f"{name} cannot target a single role or node; name {remedy}")
         nodes = self.nodes(source)
         if hits_links and not isinstance(source, str):
+            # A list of nodes is one side of the links, and all other nodes are the other side.
             other_nodes = [node for node in self._cluster.nodes if node not in nodes]
             return self.of(nemesis, nodes, other_nodes, options)
         if not hits_links:
@@ -134,7 +136,11 @@ class Steps:
         return replace(self._draw_step(nemesis, options, aimed=True), links=links)
 
     def _draw_step(self, nemesis: Nemesis, given_options: Mapping[str, Any], *, aimed: bool) -> Step:
-        """Generate a random inject step for a nemesis, and override its options with those that the test gave."""
+        """Generate a random inject step for a nemesis, and override its options with those that the test gave.
+
+        What a test calls `mode` is a step's `target`, such as "one" or "leader".
+        aimed: whether the test has named the nodes that the fault must hit
+        """
         cluster = self._cluster
         given_options = dict(given_options)
         implied_mode = next(

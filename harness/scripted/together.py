@@ -57,6 +57,7 @@ class Together:
             loop = asyncio.get_running_loop()
         except RuntimeError:
             return self._run(functions, None)
+        # The caller may forget `await`. So register an error for the end of the test, which `awaited` removes.
         unused = object()
         self.session.unused[unused] = "together never ran; in an async function, write `await` before it"
 
@@ -67,6 +68,7 @@ class Together:
         return awaited()
 
     def _run(self, functions: Sequence[Function], loop: asyncio.AbstractEventLoop | None) -> list[object]:
+        """Run the functions, in the order of the active `in_order` block if there is one, and return their results."""
         __tracebackhide__ = True
         if not self._busy.acquire(blocking=False):
             raise PlanError("app.together is already running; give all functions to one call")
@@ -81,11 +83,15 @@ class Together:
         try:
             order = self.order
             if order:
+                # A function that is passed twice gets its first position both times. Such actors are interchangeable,
+                # so the search need not try each of them first.
+                first_positions = [functions.index(function) for function in functions]
                 stage = Stage(
                     advance=order.advance,
                     start=start,
+                    # The schedule keeps waiting for a sleeping actor. The same is right for one that computes.
                     is_in_sleep=self._goes_on,
-                    alike=[functions.index(function) for function in functions],
+                    alike=first_positions,
                     roles=order.roles,
                     workers=order.workers,
                     hide=self.session.secrets.hide,
@@ -168,6 +174,8 @@ class InOrder(Block):
                 continue
             open_calls.pop(message["number"], None)
 
+            # The exchange is complete. It counts as work unless it is a routine request such as a handshake, changes
+            # nothing ("harmless"), is a poll that found no job, or is a known background statement.
             caller = message["source"]
             request_label, _, outcome = message["label"].rpartition(" -> ")
             is_idle_poll = outcome in NOTHING and (caller, request_label) in self.trace.idle
@@ -205,6 +213,7 @@ class InOrder(Block):
 
 def _check_functions(functions: Sequence[object]) -> None:
     """Raise PlanError unless these are functions without arguments."""
+    # For together(f()) with an async f, close the coroutine, so that Python does not also warn that it never ran.
     for function in functions:
         if inspect.iscoroutine(function):
             function.close()

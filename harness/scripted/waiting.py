@@ -90,7 +90,11 @@ class Waiting:
         return min(LONGEST_PAUSE_S, max(SHORTEST_PAUSE_S, (time.monotonic() - self._began_s) / 10))
 
     def _is_over(self, result: Any) -> bool:
-        """Return whether the wait has succeeded; raise if it has failed."""
+        """Return whether the wait has succeeded; raise if it has failed.
+
+        result: what the check has returned, or the exception that it has raised
+        If `_stays` is set, the check must stay true until the limit. Otherwise it must become true before the limit.
+        """
         __tracebackhide__ = True
         error = result if isinstance(result, Exception) else None
         if error and self._stays and self._met_restart(error):

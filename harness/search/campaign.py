@@ -62,6 +62,7 @@ def _caught_by(result: Result) -> list[str]:
 
 
 def _table(tallies: Sequence[Tally], seeds: int) -> str:
+    """Format a row for each mutant. `tally.seeds` has, for each successful campaign, how many seeds it needed."""
     rows = [
         ("mutant", f"found within {seeds} seeds", "seeds (median, worst)", "run, median", "found by (runs)")
     ]

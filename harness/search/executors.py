@@ -106,6 +106,7 @@ def on_dask(address: str, per_thread: int = 4) -> Iterator[tuple[Executor, int]]
                 raise ExecutorError(f"--dask={address}: install crosswind for the worker {worker}")
         # If a worker dies, the scheduler gives its tasks to others. It gives up on a task that kills several.
         try:
+            # With pure=False, Dask runs each task, instead of reusing the result of an equal one.
             yield client.get_executor(pure=False), per_thread * cores
         except distributed.KilledWorker:
             raise ExecutorError(

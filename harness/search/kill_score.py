@@ -86,6 +86,7 @@ def score(mutants: Sequence[Mutant], effort: Effort, jobs: int, show: Callable[[
     """Search for each planted bug, using `jobs` processes. show: is called with each finished score"""
 
     def submit(mutant: Mutant, repeats: int, limit_s: float, inside: bool) -> list[Future[BugSearch]]:
+        """Start `repeats` searches from different seeds. inside: whether the nodes' internal state is checked too"""
         first_seeds = range(effort.first, effort.first + repeats * APART, APART)
         return [
             workers.submit(_search, mutant.name, first_seed, limit_s, inside) for first_seed in first_seeds
@@ -140,6 +141,7 @@ def table(scores: Sequence[Score]) -> str:
 
 
 def _row(mutant_score: Score) -> list[str]:
+    """Return a mutant's cells for the table. They describe the searches that also checked the nodes' internal state."""
     mutant = mutant_score.mutant
     kinds = Counter(kind for search in mutant_score.inside for kind in search.by)
     found_by = "not found"

@@ -55,5 +55,6 @@ def drive(
             except (BrokenExecutor, CancelledError):
                 raise ExecutorError(search.lost(list(running.values()))) from None
             search.take(running.pop(future), result)
+        # `tick` lets the search act between results. It returns False if the search must end at once.
         if not search.tick():
             return

@@ -119,6 +119,7 @@ def probe(
             SimulatedViolation(INVARIANTS, violation.kind, violation.message, violation.time_ns)
             for violation in watchdog.violations
         )
+    # A violation counts even if the time ran out. But an abandoned run has no complete history to judge.
     if out_of_time and not findings:
         raise OutOfTimeError
     if not trial.abandoned:
@@ -209,6 +210,7 @@ def _describe_lagging_nodes(trial: Trial) -> str:
     """Describe the nodes that lag behind or do not answer. For each node that exited, add its first error."""
     status = trial.watch.status if trial.watch is not None else {}
     committed = max((int(answer["commit_index"]) for answer in status.values()), default=0)
+    # The exits are reversed so that each node's first exit is the one that stays in the dict.
     first_exits = {node_exit["node"]: node_exit for node_exit in reversed(trial.facts["exits"])}
 
     descriptions = []

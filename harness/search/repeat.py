@@ -67,7 +67,7 @@ def shrink_on_processes(was: Saved, limit_s: float = LIMIT_S) -> str:
     with temporary() as scratch:
         repeat = OnProcesses(Path(scratch))
         shrunk = shrink(was, limit_s, repeat, time.monotonic)
-        assert repeat.shown is not None
+        assert repeat.shown is not None  # It is the directory of the last run that has shown the violation.
         RUNS.mkdir(parents=True, exist_ok=True)
         # If all tries showed the same violation, the smallest run is enough.
         other_runs = repeat.first_runs if len(repeat.first_runs) > 1 else {}
@@ -85,7 +85,8 @@ def shrink_on_processes(was: Saved, limit_s: float = LIMIT_S) -> str:
         argument = "nemesis='none'"
     command = pasteable(plan.command) if plan.loadable else f"crosswind.run(…, seed={plan.seed}, {argument})"
 
-    lines = [shrunk.told("s"), f"  run:    {smallest_run}", f"  again:  {command}"]
+    summary = shrunk.told("s")  # The argument is the unit of the time that shrinking took.
+    lines = [summary, f"  run:    {smallest_run}", f"  again:  {command}"]
     lines += [f"  first run with {violation}: {saved_at[path]}" for violation, path in other_runs.items()]
     return "\n".join(lines)
 

@@ -139,6 +139,7 @@ class _Shrinker:
         self._blamed = first_repeat.blamed
 
     def run(self) -> Shrunk:
+        """Simplify the run in one way after another, and return the smallest one that still shows the violation."""
         faults_before = len(pairs(self._original.schedule))
         self._try_blamed_fault_alone()
         self._remove_faults(lambda fault: not _is_noise(fault))
@@ -176,6 +177,7 @@ class _Shrinker:
         if candidates and self._try_schedule(_schedule(other_faults)):
             return
 
+        # Split the candidates into pieces, and try to leave out each piece. After a success, one piece fewer is left.
         pieces = 2
         while len(candidates) >= 2:
             for remaining in without_a_piece(candidates, pieces):

@@ -203,7 +203,7 @@ def probe_all(campaign: Campaign, seeds: Sequence[int], until_s: float | None = 
             pass
         finally:
             gc.collect()
-            gc.freeze()
+            gc.freeze()  # Later collections then skip the objects that have survived this one.
             gc.enable()
     return probes
 
