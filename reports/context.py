@@ -65,6 +65,7 @@ def loss_of(measured: Measured, checker: str, anomaly: Anomaly) -> Loss | None:
     end_ns = measured.end_ns if completion is None else completion.time_ns
     if last_read is not None:
         return Loss(last_read.invoke.time_ns, end_ns, "last seen", written_ns=write.invoke.time_ns)
+    # Without such a read, the span begins at the write.
     if lacking_call.invoke.f == write.invoke.f:
         # An element that never leaves a queue has no operation that lacks it.
         end_ns = measured.end_ns
@@ -105,11 +106,9 @@ def _last_read_with(measured: Measured, write: Call, lacking_read: Call) -> Call
         written_value = written_value[-1]  # A compare-and-set has the old value and the new one.
 
     for call in reversed(measured.calls):
-        if (
-            call.invoke.f == "read"
-            and call.type == "ok"
-            and call.invoke.time_ns <= lacking_read.invoke.time_ns
-        ):
+        is_good_read = call.invoke.f == "read" and call.type == "ok"
+        if is_good_read and call.invoke.time_ns <= lacking_read.invoke.time_ns:
+            # A read returns [key, list of elements] or [key, value of the register].
             match call.completion and call.completion.value:
                 case [key, list(elements)] if key == written_key and written_value in elements:
                     return call
@@ -149,6 +148,7 @@ def faults_during(measured: Measured, loss: Loss) -> str:
         for fault in _overlapping(measured, written_ns, loss.end_ns)
         if fault_end_ns(measured, fault) < loss.start_ns
     ]
+    # `loss.since` says what proved last that the data was there, such as "last seen" or "written".
     since_proof = f"since it was {loss.since} at {measured.at(loss.start_ns)}"
     since_write = f"since it was written at {measured.at(written_ns)}"
     failover_text = _describe_failovers(measured, written_ns, loss.end_ns)

@@ -217,6 +217,7 @@ def _in_causal_order(measured: Measured, verdicts: Sequence[Verdict]) -> list[_R
     for verdict, anomaly in anomalies:
         visible_ns = _visible_ns(measured, verdict.checker, anomaly, nodes_failed=nodes_failed)
         reports.append(_Reported(verdict, anomaly, _layer(verdict.checker, anomaly), visible_ns))
+    # Violations of time bounds come last. The others are sorted by when they became visible, and then by their layer.
     reports.sort(
         key=lambda report: (
             report.layer is _Layer.TIMING,
@@ -319,6 +320,7 @@ def _finding(measured: Measured, number: int, verdict: Verdict, anomaly: Anomaly
     if time_ns is not None:
         rows = deletions(measured, anomaly, time_ns) + rows
         rows += changes_before(measured, anomaly, nodes, time_ns, FIRST_ROWS - len(rows))
+    # `_cited` keeps only the operations that the message names, since an anomaly may list many more.
     loss = loss_of(measured, verdict.checker, _cited(anomaly))
     if loss is not None and loss.since == "last seen":
         # The last read with the data and the read without it tell more than the write, so they go first.

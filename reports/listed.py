@@ -33,11 +33,12 @@ def listed_calls(ops: StoredOps, verdicts: Sequence[Verdict]) -> list[Call]:
     central_indices: list[int] = []
     for verdict in verdicts:
         for anomaly in verdict.anomalies:
-            named_indices.update(anomaly.ops, map(int, re.findall(r"#(\d{1,15})\b", anomaly.message)))
+            cited_in_message = map(int, re.findall(r"#(\d{1,15})\b", anomaly.message))  # Such as "#856".
+            named_indices.update(anomaly.ops, cited_in_message)
         for anomaly in verdict.anomalies[:_MAX_ANOMALIES]:
             central_indices += anomaly.ops[-_MAX_OPS:]
 
-    # Each part is an array of rows of the table of calls.
+    # Each part is an array of rows of the table of calls. `table.part` takes the first row and the number of rows.
     parts = [table.part(0, AT_ENDS), table.part(max(0, len(table) - AT_ENDS), AT_ENDS)]
     if named_indices:
         named_array = np.array(list(named_indices))

@@ -124,15 +124,18 @@ def outcome(call: Call) -> str:
 def measure(history: History, time_zero_ns: int | None = None, verdicts: Sequence[Verdict] = ()) -> Measured:
     """Measure a history, even an incomplete or contradictory one.
 
-    time_zero_ns: the start of a run without phases. verdicts: decide which calls of a long run are listed"""
+    time_zero_ns: the start of a run without phases
+    verdicts:     decide which calls of a long run are listed
+    """
     ops = history.ops
     calls: list[Call] = []
     faults: list[FaultWindow] = []
     table = CallTable.of(())
     problem = None
     try:
-        # Neither is set if one of them cannot be read.
+        # This is one assignment, so that both `table` and `faults` stay empty if either cannot be read.
         table, faults = table_of(history), _faults(history)
+        # StoredOps are the operations of a long run, which stay on disk. Only some of its calls are listed.
         # Anomalies in event logs name their operations by log index, so with event logs any call may be needed.
         if isinstance(ops, StoredOps) and not history.events:
             calls = listed_calls(ops, verdicts)
@@ -141,6 +144,8 @@ def measure(history: History, time_zero_ns: int | None = None, verdicts: Sequenc
     except HistoryError as error:
         problem = str(error)
 
+    # `table` has all calls, for the counts. The arrays of times and outcomes need exactly one row for each listed call.
+    # So a long run gets a second table, and no row is taken if the calls could not be read.
     listed_table = CallTable.of(calls) if isinstance(ops, StoredOps) else table
     rows = listed_table.part(0, len(calls))
     start_ns, end_ns = _time_range(history, time_zero_ns)
@@ -173,6 +178,7 @@ def _faults(history: History) -> list[FaultWindow]:
     imported_faults = history.facts.get("faults")
     if imported_faults is None:
         steps = [op.value for op in history.nemesis_ops if isinstance(op.value, dict)]
+        # A fault that was aimed at a role is shown with that role, as in "kill:api".
         aim_suffixes = {step.get("step"): f":{step['aim']}" for step in steps if step.get("aim")}
         return [_as_shown(history, fault, aim_suffixes.get(fault.step, "")) for fault in history.faults()]
     return [
@@ -270,6 +276,7 @@ def completed(measured: Measured, outcome: str | None = None) -> tuple[Numbers, 
     outcome: include only the operations with this outcome
     """
     step = 1 + measured.table.functions(outcome).total() // SAMPLE
+    # The lists begin with an empty array, since `np.concatenate` fails on an empty list.
     ends = [_no_numbers()]
     took = [_no_numbers()]
     for ends_ns, took_ns, outcomes in completions(measured):
@@ -292,6 +299,7 @@ def bins(measured: Measured, width_ns: int) -> list[Bin]:
     # the time before the run, and its last row for the time after it.
     counts = np.zeros((len(limits) + 1, len(OUTCOMES)), np.int64)
     for ends_ns, _, outcomes in completions(measured):
+        # `cells` has each completion's position in the flattened table: its row times the row length, plus its column.
         cells = np.searchsorted(limits, ends_ns, "right") * len(OUTCOMES) + outcomes
         counts += np.bincount(cells, minlength=counts.size).reshape(counts.shape)
 

@@ -21,6 +21,8 @@ def blamed(faults: Sequence[FaultWindow], since_ns: int, until_ns: int, *, lost:
 
     Among the restarts between the anomaly's operations, choose the one that hit the most nodes. If several did, choose
     the first for lost data, and otherwise the last. Without such a restart, choose the last fault before the anomaly.
+
+    since_ns, until_ns: the time span of the anomaly's operations. lost: whether the anomaly is a loss of data
     """
 
     def plausibility(fault: FaultWindow) -> tuple[int, bool, bool]:

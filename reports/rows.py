@@ -47,8 +47,11 @@ def time_of(anomaly: Anomaly) -> float:
 
 
 def deletions(measured: Measured, anomaly: Anomaly, ns: int) -> list[Row]:
-    """Return rows for the events in which nodes deleted the anomaly's log entry shortly before the anomaly."""
-    index = next(iter(log_indices(anomaly)), 0)
+    """Return rows for the last two events in which nodes deleted the anomaly's log entry shortly before the anomaly.
+
+    ns: the time of the anomaly
+    """
+    index = next(iter(log_indices(anomaly)), 0)  # Log indices begin at 1, so 0 means that there is none.
     if not index:
         return []
     nodes_with_entry = set()
@@ -72,6 +75,7 @@ def changes_before(
     """Return rows for the last change of each given node and each leader, if it was shortly before the anomaly.
 
     A change is a new role, a restart or a restored snapshot.
+    ns: the time of the anomaly. most: the maximum number of rows; the latest changes are kept
     """
     relevant_nodes = {*nodes, *(node for node, _ in leaders_at(measured, ns))}
     last_changes = {
@@ -110,6 +114,7 @@ def rows_of(measured: Measured, anomaly: Anomaly) -> list[Row]:
     calls = _calls(measured, anomaly)
     events: Iterable[Event] = anomaly.events
     if anomaly.kind == "stale-answer":
+        # A node has answered from an old state. Show the commit that it missed, and the changes of role.
         role_changes = [event for event in anomaly.events if _is_role(event, time_of(anomaly))]
         events = [*_missed_commit(measured, anomaly), *role_changes]
     if not calls and not anomaly.events:

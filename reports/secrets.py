@@ -229,6 +229,7 @@ def _is_false_positive(match: re.Match[str]) -> bool:
     It is also the case if the name is a part of the name of a finding or a case.
     """
     text = match.string
+    # The last group of a pattern is the secret's value. Up to 300 characters before the match are its context.
     value_group = match.lastindex or 0
     value_start = match.start(value_group)
     context_start = max(match.start() - 300, 0)

@@ -184,6 +184,7 @@ def _describe_built_in_call(call: Call) -> str:
     function = call.invoke.f
     value = call.invoke.value
     result = call.completion.value if call.completion is not None and call.type == "ok" else None
+    # A transaction is a list of micro-operations, each of which is a list. Its result also has what the reads found.
     if isinstance(value, list) and value and isinstance(value[0], list) and all(map(_is_micro, value)):
         return _describe_transaction(result or value)
 
@@ -358,7 +359,11 @@ _SENTENCES: dict[str, Callable[[dict[str, Any]], str]] = {
 
 
 def headline(validity: Validity, verdicts: Sequence[Verdict], covered: str, status: str) -> str:
-    """Summarise a run that has no anomaly in one sentence. covered: describes what the run tested; used if it passed"""
+    """Summarise a run that has no anomaly in one sentence.
+
+    covered: what the run has tested, for the sentence about a pass
+    status:  the status from run.json, such as "crashed: REASON", for a run that has no verdicts
+    """
     decisive_verdicts = [verdict for verdict in verdicts if verdict.valid is validity]
     if not verdicts:
         crash = status.partition("crashed: ")[2]

@@ -75,7 +75,11 @@ class Baseline:
         return columns_by_entry
 
     def add(self, findings: Sequence[Finding]) -> list[str]:
-        """Accept all differences of these findings. Return the names of the entries that are new or have grown."""
+        """Accept all differences of these findings. Return the names of the entries that are new or have grown.
+
+        A part is one difference of a finding. It is general if it does not depend on the action. An entry's `only`
+        lists the names of the parts that it accepts, and None there means that it accepts all.
+        """
 
         def widest_first(item: tuple[Part, bool]) -> tuple[bool, int, str]:
             part, is_general = item
@@ -117,11 +121,8 @@ class Baseline:
         for name, entry in sorted(self.entries.items()):
             text += f"\n[{_quoted(name)}]\nwhat = {_quoted(entry.what)}\nreason = {_quoted(entry.reason)}\n"
             if entry.only is not None:
-                text += (
-                    "only = [\n"
-                    + "".join(f"    {_quoted(finding_name)},\n" for finding_name in sorted(entry.only))
-                    + "]\n"
-                )
+                items = "".join(f"    {_quoted(finding_name)},\n" for finding_name in sorted(entry.only))
+                text += "only = [\n" + items + "]\n"
         path = Path(self.path).resolve()
         draft = path.with_name(f".{path.name}.{os.getpid()}")
         draft.write_text(text, "utf-8", "replace")

@@ -43,6 +43,7 @@ def diagram(messages: Sequence[Message], unit: str = "exchange", roles: Sequence
 
     roles: those of the system. They get a line even if they had no message
     """
+    # Routine messages, such as handshakes, are left out unless a fault hit them.
     hit_exchanges = {message.exchange for message in messages if message.fault}
     messages = [message for message in messages if not message.routine or message.exchange in hit_exchanges]
     if not messages:
@@ -164,9 +165,11 @@ def _arrow(message: Message, lanes: dict[str, int], y: int, *, has_request: bool
             # The request has its own arrow, so the outcome is enough here.
             _, _, text = text.rpartition(" -> ")
     elif message.side == "sent":
+        # This marks a moment between exchanges. Like "end", it gets no arrow below.
         text = "right after this message"
     when = f"{message.time_s:.3f} s"
     if message.protocol == DISK:
+        # An operation on the disk is labelled with its number instead of a time.
         when = str(message.exchange)
         text = text.removeprefix("before ")
 
@@ -184,7 +187,8 @@ def _arrow(message: Message, lanes: dict[str, int], y: int, *, has_request: bool
         ),
     ]
 
-    # The arrow of a message that a fault has stopped ends early, in a cross.
+    # The arrow of a message that a fault has stopped ends early, in a cross. A fault such as "close-idle" comes after
+    # the message, and does not stop it.
     is_cut = message.fault is not None and not message.fault.endswith("-idle")
     if message.fault:
         if is_cut:

@@ -75,10 +75,12 @@ def statements_of(trial: Trial) -> list[Statement]:
         # The application is a role that makes requests of its own.
         is_application_call = message.source == CLIENT and message.target in callers
         if is_application_call:
+            # In a trial without a race, the same call after a fault is the client's retry.
             if name in application_calls and not is_race and any(statement.fault for statement in statements):
                 in_retry = True
             application_calls.add(name)
 
+        # In a race, an exchange matters only if it was an actor's step. Otherwise it matters unless it repeats a poll.
         is_idle = message.exchange not in actor_of_exchange if is_race else message.is_repeat
         hit_message = hit_messages.get(message.exchange)
         if not hit_message and (is_application_call or is_idle or message.routine):
@@ -112,7 +114,7 @@ def _is_write(message: Message, name: str) -> bool:
 
 
 def excerpt_of(trial: Trial) -> list[Statement]:
-    """Return the statements that matter, in order. They have their lines if those were looked for."""
+    """Return the statements that matter, in order. If the trial has stored them with their source lines, use those."""
     if trial.excerpt:
         return trial.excerpt
     statements = statements_of(trial)
@@ -127,13 +129,13 @@ def excerpt_of(trial: Trial) -> list[Statement]:
             ranks.pop(statement, None)
 
     best_first = sorted(ranks, key=ranks.__getitem__)
+    # Beyond the usual number, keep only the ranks 0 and 1: the fault or conflict, and what explains it.
     essential_extras = [
         statement for statement in best_first[_USUAL_SHOWN:_MAX_SHOWN] if ranks[statement] < 2
     ]
     chosen_statements = best_first[:_USUAL_SHOWN] + essential_extras
-    return [statement for statement in statements if statement in chosen_statements] or statements[
-        -_USUAL_SHOWN:
-    ]
+    excerpt = [statement for statement in statements if statement in chosen_statements]
+    return excerpt or statements[-_USUAL_SHOWN:]
 
 
 def _ranks(trial: Trial, statements: Sequence[Statement]) -> dict[Statement, int]:
@@ -202,7 +204,11 @@ def _table_rank(trial: Trial, statement: Statement) -> int:
 
 
 def _conflict(trial: Trial, statements: Sequence[Statement]) -> _Conflict | None:
-    """Return the likeliest stale read of a race, or None."""
+    """Return the likeliest stale read of a race, or None.
+
+    A read is stale if it came before another actor's write of the same data became visible, and if the reader then
+    made a write of its own, which became visible only after the other actor had written.
+    """
     if not trial.steps:
         return None
     # The search below is cubic, so it looks only at the first writes.
@@ -289,10 +295,12 @@ def _early_job(statements: Sequence[Statement]) -> tuple[Statement, ...]:
 
 def retried(trial: Trial) -> Statement | None:
     """Return the write that was sent again after a fault, although it had taken effect."""
+    # A write that happens twice can only explain too much data after an acknowledged request.
     if trial.finding and (trial.finding.rule is not Rule.ACKNOWLEDGED or trial.finding.kind == "missing"):
         return None
     excerpt = excerpt_of(trial)
     for index, hit_statement in enumerate(excerpt):
+        # A fault such as "close-idle" hits a connection between requests, so it causes no request to be sent again.
         if not hit_statement.fault or hit_statement.fault.endswith("-idle"):
             continue
         # Without a finding, only a write whose own reply was hit is known to be the cause.
@@ -322,6 +330,7 @@ def cause_of(trial: Trial) -> tuple[str, Sequence[Statement]]:
     writes = [statement for statement in excerpt if statement.writes]
     has_died = trial.finding is not None and trial.finding.rule is Rule.ALIVE
     has_deadlock = any(statement.outcome == "deadlock" for statement in excerpt if not statement.fault)
+    # None of the usual patterns explains these failures, so no remedy is suggested.
     if has_died or has_deadlock or trial.broke_next_run:
         return "", hit_statements or writes
 

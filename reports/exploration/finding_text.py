@@ -50,7 +50,7 @@ def finding_lines(group: Sequence[Finding], trial_of: Callable[[Finding], Trial]
     lines = [*statement_lines(trial_of(finding)), ""]
     rows = _rows_to_show(finding)
     for row in rows:
-        lines += [row.said, *_value_lines(row)]
+        lines += [row.said, *_value_lines(row)]  # `said` is the sentence that describes the row's difference.
     if len(rows) < len(finding.rows):
         lines.append("(the report has more rows with these differences)")
     if finding.hint:
@@ -74,7 +74,7 @@ def finding_lines(group: Sequence[Finding], trial_of: Callable[[Finding], Trial]
         lines.append(f"  {other.sentence}   {statements_to_change[0].place or ''}")
         lines += [f"    {difference}" for difference in other.differences]
 
-    other_trials = sum(len(member.trials) for member in group) - 1
+    other_trials = sum(len(member.trials) for member in group) - 1  # One trial is shown above.
     if other_trials:
         lines.append(f"Also in {count(other_trials, 'other trial')}.")
     lines += [f"Name:   {member.name}" for member in group]

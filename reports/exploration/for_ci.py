@@ -13,6 +13,7 @@ from crosswind.reports.exploration.judgement import Judgement, case_line, verdic
 
 
 def for_ci(result: Judgement) -> SearchResult:
+    """Convert an exploration's result to the form from which the files for CI are written."""
     gaps = [*(case_line(case) for case in result.cases if case.problem), *result.gaps]
     verdict_word, headline = verdict(result)
     return SearchResult(

@@ -93,9 +93,12 @@ class Judgement(Exploration):
         return "\n".join([headline(self), *_brief_lines(self.new_findings)])
 
     def add(self, trial: Trial, command: str, known: Collection[str]) -> Finding | None:
-        """Add a trial. Return its finding if the trial shows a new defect, and None otherwise."""
+        """Add a trial. Return its finding if the trial shows a new defect, and None otherwise.
+
+        command: the command that repeats the trial. known: the names of the findings that the user has accepted
+        """
         self.trials.append(trial)
-        self.note(*trial.excused)
+        self.note(*trial.excused)  # These are the differences that were tolerated.
         finding = trial.finding
         if not finding:
             return None
@@ -104,6 +107,7 @@ class Judgement(Exploration):
             return None
         name = f"{trial.case}: {trial.name}"
         if finding.gap:
+            # `gap` says why the trial could not be judged after all. That is a gap in the coverage, and not a defect.
             self.account.leave_out(BLIND_SPOTS, name, finding.gap, Effect.UNKNOWN)
             return None
 
@@ -122,6 +126,7 @@ class Judgement(Exploration):
 
     def _merge(self, finding: Finding, known: Collection[str]) -> Finding | None:
         """Merge a finding with those of the same defect. Return it if there are none."""
+        # A finding with a `guess` of why it may be harmless is only listed for review.
         group = self.to_review if finding.guess else self.findings
         finding.is_known = self.accepts_all or self._is_accepted(finding, known)
         matches = [earlier for earlier in group if self._is_same_defect(earlier, finding)]
@@ -229,8 +234,10 @@ class Judgement(Exploration):
 
     @property
     def validity(self) -> Validity:
+        """Return NO for a new finding, UNKNOWN for an open question, VACUOUS if too little was tested, else YES."""
         if self.new_findings:
             return Validity.NO
+
         is_blocked = any(entry.is_gap and entry.effect is Effect.UNKNOWN for entry in self.account)
         if (
             not self.finished
@@ -243,6 +250,7 @@ class Judgement(Exploration):
         was_judged = any(case.trials and case.validity in (Validity.YES, Validity.NO) for case in self.cases)
         if not was_judged and self.stopped:
             return Validity.UNKNOWN
+        # A case that the user has named must test something. A recording may well contain cases that do not.
         if not was_judged or (self.idle_cases and not self.is_recorded):
             return Validity.VACUOUS
         return Validity.UNKNOWN if self.recording_problem else Validity.YES
@@ -320,7 +328,11 @@ def headline(result: Judgement) -> str:
 
 
 def advice(result: Judgement, *, names_flags: bool = True) -> list[str]:
-    """Return what has happened to the baseline, or how to accept the new differences."""
+    """Return what has happened to the baseline, or how to accept the new differences.
+
+    names_flags: whether the advice is a command line, instead of an argument for Python
+    """
+    # `result.accepted` is the baseline, if there is one. `accepts_all` is set by --accept.
     path = result.accepted.path if result.accepted else USUAL_FILE
     if result.accepts_all:
         lines = []
@@ -362,18 +374,19 @@ def found_line(finding: Finding) -> str:
 def merged(result: Judgement) -> list[str]:
     """Return sentences that say how many cases were skipped as unnecessary, and why.
 
-    Trials are not among them: `last_round` counts the assumed repeats, and the others do not apply.
+    Units that count trials are left out, since `last_round` reports the trials that were assumed to be repeats.
     """
+    # {(unit, reason): how many cases were skipped}
     sizes: dict[tuple[str, str], int] = {}
     for entry in result.account:
+        # The effect NONE means that skipping these cases does not weaken the verdict.
         if (
             entry.effect is Effect.NONE
             and entry.tried < entry.size
             and entry.unit not in (ASSUMED, ASSUMPTIONS, BLIND_SPOTS, FAULTS, PAIRS, ORDERS)
         ):
-            sizes[entry.unit, entry.reason] = (
-                sizes.get((entry.unit, entry.reason), 0) + entry.size - entry.tried
-            )
+            key = entry.unit, entry.reason
+            sizes[key] = sizes.get(key, 0) + entry.size - entry.tried
     return [f"{unit} that were not explored ({size:,}): {reason}" for (unit, reason), size in sizes.items()]
 
 
@@ -390,6 +403,7 @@ def summary(result: Judgement, *, names_flags: bool = False) -> str:
     """
     lines: list[str] = []
     for group in ([finding for finding in result.findings if not finding.is_known], result.new_to_review):
+        # Only the findings to review have a `guess`, which says why they may be harmless.
         if group and group[0].guess:
             lines += ["", "To review:"]
         lines += entry_lines(group, result.first_trial)

@@ -126,6 +126,7 @@ def overlaps(steps: Sequence[RaceStep]) -> bool:
         if step.link and (len(step.actor) == 1 or not _is_idle(step))
     ]
     last_work_at = {step.actor: index for index, step in work}
+    # A turn is a series of consecutive steps of one actor. A start or a slow reply does not count as a step here.
     moves = (
         step for step in steps if step.actor in last_work_at and not (step.is_slow or step.label == "starts")
     )

@@ -32,6 +32,8 @@ def write_report(result: Exploration, parent: Path) -> Path:
     directory.mkdir(parents=True)
     groups = grouped_failures(result)
     failed = [trial for group in groups for trial in group]
+
+    # `account` is the coverage. Each entry counts, for one unit such as faults, how many cases exist and were tried.
     untried = [entry for entry in result.account if entry.tried < entry.size and entry.unit not in _UNCOUNTED]
     # A case that is listed as an assumed repeat is listed again only if it is a gap.
     assumed_cases = {entry.case for entry in result.account if entry.unit == ASSUMED}

@@ -42,6 +42,7 @@ def _failure(trial: Trial) -> str:
 
 
 def _survival(result: Exploration) -> str:
+    """Return the headline for a race in which nothing failed: what the scenario survived, or why nothing was shown."""
     orders = result.account.count(ORDERS)
     faults = result.account.count(FAULTS)
     if result.is_replay and (result.overlapped or faults.tried):
@@ -52,6 +53,8 @@ def _survival(result: Exploration) -> str:
         return f"nothing was shown: the actors did not overlap in any order ({orders.tried:,} tried)"
 
     faults_text = f" and {faults} within them" if faults.known else ""
+    # `switches` is the requested number of forced switches. `bound` is the highest number for which all orders were
+    # tried, or negative if there is none.
     if result.bound == result.switches:
         orders_text = f"all {orders.tried:,} orders of up to {switches(result.bound)}"
     else:
@@ -64,7 +67,7 @@ def _survival(result: Exploration) -> str:
 def details(result: Exploration) -> list[str]:
     """Return lines that list the steps of the first failure. If nothing failed, return notes and advice instead."""
     failed_trials = result.having(Outcome.FAIL, Outcome.FLAKY)
-    if result.baseline.error:
+    if result.baseline.error:  # The baseline is the trial without any fault.
         failed_trials.append(result.baseline)
     if failed_trials:
         trial = failed_trials[0]
@@ -109,6 +112,7 @@ def step_lines(trial: Trial) -> list[str]:
     turn_starts = [
         index for index, step in enumerate(steps) if index == 0 or step.actor != steps[index - 1].actor
     ]
+    # Show the steps around the first 12 turns, and around the end.
     anchors = [*turn_starts[:12], len(steps)]
     actor_width = max(len(step.actor) for step in steps)
     link_width = max(len(step.link) for step in steps)

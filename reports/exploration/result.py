@@ -138,6 +138,7 @@ class Point:
     def parse(text: str) -> Point | None:
         """Parse the text that `str(point)` returns; None if the text is not a point."""
         if THEN in text:
+            # The text is a pair of faults. The second must be a single fault, without a mark for its run.
             first, second = map(Point.parse, text.split(THEN, 1))
             is_pair = first and second and not (second.then or second.first_run or second.later)
             return replace(first, then=second) if first and is_pair else None
@@ -359,7 +360,7 @@ class Exploration:
         )
 
     def record(self, trial: Trial, index: int | None = None) -> None:
-        """Add a trial, or replace the one at this index, and enter its outcome in the account."""
+        """Add a trial, or replace the one at this index, and enter its outcome in `account`, which is the coverage."""
         notes_of_faults = {message.note for message in trial.messages if message.fault and message.note}
         trial.notes += sorted(notes_of_faults - set(trial.notes))
         if index is None:
@@ -418,17 +419,20 @@ class Exploration:
 
     @property
     def validity(self) -> Validity:
+        """Return NO after a failure, and UNKNOWN if the search is unfinished or flaky. Else the coverage decides."""
         if self.failures:
             return Validity.NO
         if not self.finished or self.having(Outcome.FLAKY):
             return Validity.UNKNOWN
-        if self.switches is not None:
+        is_race = self.switches is not None
+        if is_race:
             if self.is_replay and self.account.count(FAULTS).tried:
                 return self.account.validity(FAULTS, allow_gaps=self.allow_gaps)
             if self.overlapped:
                 return self.account.validity(ORDERS, allow_gaps=self.allow_gaps)
             return Validity.UNKNOWN if self.stopped else Validity.VACUOUS
-        # One pair that CROSSWIND_TRIAL names has no trial of its first fault alone.
+        # Judge by pairs or by faults at timers if any were tried, since there may then be no trial of a single fault.
+        # That is the case if CROSSWIND_TRIAL names one pair.
         unit = next(
             (candidate for candidate in (PAIRS, AT_TIMERS) if self.account.count(candidate).tried), FAULTS
         )

@@ -38,6 +38,7 @@ def headline(result: Exploration) -> str:
 
 
 def _headline_of_faults(result: Exploration) -> str:
+    """Return the headline of an exploration of faults: what failed, or else what the scenario survived."""
     if result.failures:
         return _headline_of_failures(result)
     if result.baseline.error:
@@ -54,6 +55,7 @@ def _headline_of_faults(result: Exploration) -> str:
     if faults.tried + pairs.tried + result.account.count(AT_TIMERS).tried == 0:
         return "nothing was shown: the scenario's checks never ran under a fault"
 
+    # Each count formats itself with its unit. A unit of which no case is known is left out.
     sentence = "the scenario survived " + " and ".join(
         str(count) for count in (faults, states, pairs) if count.known
     )
@@ -66,6 +68,7 @@ def _headline_of_faults(result: Exploration) -> str:
 
 
 def _headline_of_failures(result: Exploration) -> str:
+    """Return a sentence such as "2 of 40 faults broke the scenario", with the number of those that were not checked."""
     faults = result.account.count(FAULTS)
     pairs = result.account.count(PAIRS)
     failed_pairs = sum(bool(failure.point and failure.point.then) for failure in result.failures)

@@ -27,6 +27,7 @@ def failures_in(run: Run, measured: Measured, findings: Sequence[RunFinding]) ->
     all_findings = list(findings)
     reported_ids = {id(finding.anomaly) for finding in findings}
     for verdict in run.verdicts or ():
+        # Each kind and symptom of this checker needs a finding. Add one if the run's report has none.
         by_symptom: dict[tuple[str, str], list[Anomaly]] = {}
         for anomaly in verdict.anomalies:
             symptom = name_of(verdict.checker, anomaly, (), "", "").symptom
@@ -65,6 +66,7 @@ def failure_in(run: Run, measured: Measured, finding: RunFinding) -> Failure:
     if run.history.facts.get("background"):
         nemeses.append(MAINTENANCE)
 
+    # Data that is really gone, or really back, gets a more specific kind than a read that was only stale.
     if workload == "append" and _is_gone(measured, anomaly):
         anomaly = replace(anomaly, kind="lost-append")
     if workload == "register" and _is_revived(run, measured, anomaly):
@@ -147,6 +149,7 @@ def _is_revived(run: Run, measured: Measured, anomaly: Anomaly) -> bool:
         if fault.does.restarts and is_between:
             return True
 
+    # Otherwise the last successful read of that key at that node decides.
     for call in reversed(measured.calls):
         read = call.completion
         is_good_read = call.invoke.f == "read" and call.type == "ok"

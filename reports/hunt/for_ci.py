@@ -13,6 +13,7 @@ def for_ci(summary: Summary) -> SearchResult:
     """Convert a hunt's summary to the form from which the files for CI are written."""
     findings = []
     for group in summary.findings:
+        # Each finding is described by the run that is shown for its main case. `mix` is that run's configuration.
         run = group.cases[0].shown
         name = str(group.name)
         message = failure_of(run).headline

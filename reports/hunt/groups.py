@@ -39,6 +39,7 @@ class Case:
             and workloads.intersection(workloads_in(outcome.workload_of(failure)))
         ]
         matches = [failure for failure in candidates if failure.name.symptom == original.name.symptom]
+        # Prefer a failure from the same checker as the original.
         matches.sort(key=lambda failure: failure.checker != original.checker)
         if outcome.attempt.purpose == "repeat" and original.name.symptom in ANOMALIES:
             matches += [
@@ -193,6 +194,7 @@ def _explains(shrunk: Case, other: Case) -> bool:
     """
     name = shrunk.failure.name
     other_name = other.failure.name
+    # A case is "mixed" if it has several kinds of fault. It was shrunk if its smallest run is not its first.
     if not other.is_mixed or other.smallest is not other.first or name.symptom != other_name.symptom:
         return False
     is_shrunk = shrunk.smallest is not shrunk.first or not shrunk.is_mixed
@@ -217,8 +219,9 @@ def _cases(outcomes: Sequence[Outcome]) -> list[Case]:
     # {run number: its cases}
     cases: dict[int | None, list[Case]] = {}
     for outcome in outcomes:
-        # A failure gets no case if one with the same source is already accounted for.
+        # A failure's source is its workload, its checker, and whether it is fault-free. Each source gets one case.
         covered_sources = set()
+        # `attempt.of` is the number of the run that this one repeats or shrinks, if there is one.
         if followed_case := _followed(outcome.attempt, cases.get(outcome.attempt.of, [])):
             followed_case.follow_ups.append(outcome)
             recurrence = followed_case.failure_in(outcome)

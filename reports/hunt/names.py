@@ -55,6 +55,7 @@ class Name(Struct, frozen=True):
             # The same symptom under faults may be another bug.
             if other.faults != self.faults:
                 return False
+            # In a name without faults, the place is the workload instead of a crash point.
             workloads = (workload, *workloads_in(workload))
             return any(fnmatchcase(slug(name), self.place or "*") for name in workloads)
         has_faults = all(

@@ -83,7 +83,7 @@ class Summary:
 
         A hunt passes only if it tried at least one fault, unless the user asked for no faults.
         """
-        account = self.account
+        account = self.account  # This is the coverage: what was tried and missed, by units such as faults.
         runs = count(len(self.outcomes), "run")
         extent = f"{account.count(FAULTS)} and {account.count(WORKLOADS)}"
         validity = account.validity(WORKLOADS if self.options.nemeses == (NO_FAULT,) else FAULTS)
@@ -355,7 +355,7 @@ def order(finding: Group) -> str:
     if len(injects) > 2:
         return f"in the last pair, {description}"
 
-    # Both faults are needed if, for each of them, a run with only that fault has passed.
+    # Both faults are needed if, for each of them, a run with only that fault has passed. Its ending is then "yes".
     passed_schedules = [run.attempt.schedule or () for run in case.follow_ups if run.ending == "yes"]
     faults_of_passes = [
         {step["number"] for step in schedule} & injects.keys() for schedule in passed_schedules
@@ -412,6 +412,7 @@ def text(summary: Summary) -> str:
     for finding in summary.findings:
         lines += ["", *_finding_lines(finding, directory)]
     lines += ["", *_coverage_lines(summary)]
+    # `doubts` are the runs that neither passed nor failed.
     for run in summary.doubts[:DOUBTS_TOLD]:
         lines += _field(run.ending, f"run {run.attempt.number} ({run.attempt.mix}): {run.why}")
     for suspicion in summary.suspicions:

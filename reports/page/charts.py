@@ -154,6 +154,7 @@ def _latency_chart(frame: _Frame, intervals: Sequence[Bin], extremes_ns: Numbers
     for value, is_power_of_ten in log_scale.ticks():
         y = TOP + log_scale.y(value)
         lines.append(_horizontal_line(y, "grid" if is_power_of_ten else "grid minor"))
+        # The ticks between powers of ten get a label only if the axis spans at most three such powers.
         if is_power_of_ten or log_scale.high - log_scale.low <= 3:
             labels.append(_tick(words.tick_duration(value), y, "tick" if is_power_of_ten else "tick minor"))
     picture = stretched(height, *_dots(frame, log_scale), *_percentiles(scale, log_scale, intervals), y=TOP)
@@ -216,7 +217,7 @@ def _percentile_names(scale: TimeScale, log_scale: LogScale, intervals: Sequence
     max_y = math.inf
     for per_cent in (50, 95, 99):
         y = min(TOP + log_scale.y(last_interval.percentiles[per_cent]), max_y)
-        max_y = y - 13
+        max_y = y - 13  # The next name must be at least one line of text, 13 pixels, higher.
         parts.append(
             element("text", f"p{per_cent}", x=x, dx=7, y=f"{y:.1f}", dy="0.35em", class_="line-name")
         )

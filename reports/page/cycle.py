@@ -57,6 +57,7 @@ def picture(measured: Measured, anomaly: Anomaly) -> Picture | None:
     }
 
     box = _LARGE_BOX if len(ops) <= _MAX_DESCRIBED else _SMALL_BOX
+    # Two transactions stand side by side. More form a ring, which grows by 20 pixels for each beyond the fourth.
     height = 190 if len(ops) == 2 else 300 + 20 * max(0, len(ops) - 4)
     centres = dict(zip(ops, _centres(len(ops), box, height), strict=True))
     edges = [_edge(centres[step.source], centres[step.target], step, box, height) for step in steps]
@@ -96,6 +97,7 @@ def _edge(source: _Point, target: _Point, step: Dependency, box: _Size, height: 
     dx = target.x - source.x
     dy = target.y - source.y
     length = math.hypot(dx, dy)
+    # The two arrows between boxes that stand side by side bend more, so that their labels stay apart.
     is_on_centre_line = abs(middle.y - height / 2) < 1 and abs(dy) < 1
     bend = 70 if is_on_centre_line else 26
 

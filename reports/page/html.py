@@ -173,6 +173,7 @@ def _pictures(run: Run, measured: Measured, finding: RunFinding, objects: Object
     is_user_defined = "model" in run.meta or measured.own_workload or finding.anomaly.kind == FAILED_CHECK
     anomaly = _anomaly_to_linearize(finding) if objects is not None or not is_user_defined else None
     steps = partial_order(measured, anomaly, objects) if anomaly is not None else []
+    # The steps that fit come first. Only the last MOST_STEPS of them are shown, followed by those that do not fit.
     fitting_count = sum(not step.problem for step in steps)
     left_out = max(0, fitting_count - MOST_STEPS)
     # If all operations fit, the anomaly is about more than these, and their order would explain nothing.

@@ -59,6 +59,7 @@ def list_runs(runs: Path) -> list[IndexEntry]:
 
 
 def _entry(path: Path, meta: dict[str, Any]) -> IndexEntry:
+    """Return a run's row for the index. `meta` is its run.json, in which any value may be missing or malformed."""
     plan = words.plan_of(meta)
     system = plan.get("system") or "orchestrator"
     where = f"{system} on {plan.get('cluster', '?')}" if system == "orchestrator" else str(system)

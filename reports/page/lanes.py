@@ -175,7 +175,7 @@ def _phases(measured: Measured, scale: TimeScale, bottom: float) -> Markup:
         name_at = line_at if fits_right else line_at - name_width
         row = next((row for row, row_end in enumerate(row_ends) if name_at > row_end), None)
 
-        y = MARKS_HEIGHT - 10 - 15 * (row or 0)
+        y = MARKS_HEIGHT - 10 - 15 * (row or 0)  # Row 0 is the lowest, and each row is 15 pixels high.
         inside = [
             element("title", f"{name}: {measured.at(ns)}"),
             element("line", x1=scale.x(ns), x2=scale.x(ns), y1=y - 9, y2=f"{bottom:g}"),
@@ -253,6 +253,7 @@ def _node_lanes(measured: Measured, scale: TimeScale) -> list[Lane]:
         # The roles already show when the node was down.
         spans = [span for span in fault_spans(measured, node) if span.state != "down"]
         for span, title in _with_tooltips(measured, node, spans, " by a fault"):
+            # These are pixels from the lane's top. A pause covers the foot of the role's bar; other faults go below it.
             y_range = (22, 28) if span.state == "paused" else (29, 32)
             bars.append(_bar(scale, span, y_range, span.state, title))
         lanes.append(Lane(node, 36, join(bars), "node"))
@@ -268,6 +269,7 @@ def _node_lanes(measured: Measured, scale: TimeScale) -> list[Lane]:
 
 
 def _role_bar(measured: Measured, scale: TimeScale, span: Span, terms_with_two_leaders: set[int]) -> Markup:
+    """Draw the bar for one span of a node's role. It is highlighted if another node led in the same term."""
     label = span.state
     title = span.state
     if span.term is not None:

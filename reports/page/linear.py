@@ -95,6 +95,7 @@ def partial_order(
     misfits.sort(key=lambda operation: operation.returned)
     for operation in misfits:
         problem = _problem(model, operation, state)
+        # A misfit that began only after the first misfit had returned could not have come next anyway.
         comes_later = operation.invoked > misfits[0].returned
         steps.append(
             LinearizationStep(call_row(measured, calls[operation.index]), _shown(state), problem, comes_later)

@@ -101,11 +101,13 @@ def window(measured: Measured, finding: RunFinding) -> Window | None:
         decisive_ids = {_event_id(stand_in)}
         events.insert(bisect_right(events, moment_ns, key=lambda event: event["time_ns"]), stand_in)
 
+    # Only the anomaly's first log index, if it has one, marks events as related.
     indices = log_indices(anomaly)[:1]
     groups = _grouped_by_step(_relevant_events(events, anomaly, moment_ns, indices))
     if not groups:
         return None
     lines = [_line(measured, moment_ns, group, decisive_ids, indices) for group in groups]
+    # The window also says how many earlier lines it has left out.
     lines_before = bisect_right([group[0]["time_ns"] for group in groups], moment_ns)
     shown_positions = _lines_to_show(lines, lines_before)
     shown_before = sum(position < lines_before for position in shown_positions)

@@ -90,6 +90,9 @@ def _texts(calls: Sequence[Call], *, own: bool) -> tuple[list[int], list[int], l
     """Describe the operations compactly. Return (a text index per operation, a number per operation, the texts).
 
     Most writes differ only in the number that they write, so all such writes to one object share a text.
+    A shared text is the list [text before the number, text after it]. Any other text is a string.
+
+    own: whether the workload is user-defined
     """
     # The key of a text is the text itself, or (function, object) for a text that several writes share.
     text_index_of: dict[Any, int] = {}
@@ -120,6 +123,7 @@ def _texts(calls: Sequence[Call], *, own: bool) -> tuple[list[int], list[int], l
                 # Describe a write of _SAMPLE, and split that text into the parts before and after the number.
                 sample = Call(replace(invoke, value=[object_key, _SAMPLE]), None)
                 parts = words.describe_call(sample, _MAX_CHARACTERS, own=own).split(str(_SAMPLE))
+                # There is only one part if the description was shortened before the number. That part is the text.
                 texts.append(parts if len(parts) == 2 else parts[0])
         else:
             text_key = words.describe_call(call, _MAX_CHARACTERS, own=own)

@@ -136,6 +136,7 @@ def _timestamps(run: Run, measured: Measured, log: BinaryIO) -> Iterator[tuple[i
         if zone_s is None:
             if local_elapsed_s % _ZONE_STEP_S > length_s:
                 continue  # The line is outside the run in every time zone.
+            # Time zones differ from UTC by multiples of _ZONE_STEP_S. Prefer UTC itself if the line fits there.
             zone_s = 0 if local_elapsed_s <= length_s else local_elapsed_s - local_elapsed_s % _ZONE_STEP_S
         elapsed_s = (local_elapsed_s - zone_s) % _DAY_S
         if elapsed_s <= length_s:

@@ -113,9 +113,8 @@ def _throughput(measured: Measured) -> Figure | None:
         return None
     figure, axes = _axes(measured, "Throughput")
     intervals = bins(measured, max(1_000_000_000, nice_width_ns(measured.duration_ns, 200)))
-    edges = [_seconds(measured, interval.start_ns) for interval in intervals] + [
-        _seconds(measured, intervals[-1].end_ns)
-    ]
+    edges = [_seconds(measured, interval.start_ns) for interval in intervals]
+    edges.append(_seconds(measured, intervals[-1].end_ns))
     bottoms = [0.0] * len(intervals)
     for outcome in OUTCOMES:
         tops = [
@@ -199,11 +198,12 @@ def _draw_graph(axes: Any, graph: nx.MultiDiGraph, layout: Any, cycle_edges: set
     bend = "arc3,rad=0.15"
     for edge in dict.fromkeys(graph.edges()):
         relations = ", ".join(dict.fromkeys(data["relation"] for data in graph.get_edge_data(*edge).values()))
+        # The first word of the relations chooses the colour.
         colour = _EDGE_COLOURS.get(relations.partition(" ")[0], "#5a616c")
         nx.draw_networkx_edges(
             graph,
             layout,
-            edgelist=[(*edge, 0)],
+            edgelist=[(*edge, 0)],  # 0 is the key of the first of the parallel edges.
             ax=axes,
             edge_color=colour,
             node_size=500,

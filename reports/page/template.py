@@ -33,7 +33,7 @@ def page_of(template: str, **values: Any) -> str:
     """Render a template with the given values, and return the HTML."""
     style = _asset("style.css")
     script = _asset("script.js")
-    learn()
+    learn()  # Register the environment's secrets, so that the page hides them.
     return (
         _environment()
         .get_template(template)

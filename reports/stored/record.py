@@ -170,6 +170,7 @@ class RunDirectory:
             scan.finish()
             writer.finish()
 
+        # `self.write` gives each of the two folders a temporary path. The calls are nested, since one scan fills both.
         self.write(DIGEST, lambda digest: self.write("columns", lambda columns: write(digest, columns)))
 
     def append_history(self, ops: Sequence[Op]) -> None:
@@ -271,6 +272,7 @@ def is_keyed(path: Path) -> bool:
 
 
 def _read_run(path: Path, read_ops: Callable[[Path, bool], Sequence[Op]]) -> Run:
+    """Read a run directory. `read_ops` gets its path, and whether the history may end within a line."""
     meta = _read_meta(path)
     secret_places.recall(path)
     # If the run has not ended in order, its files may end within a line.
@@ -331,6 +333,7 @@ def _skim_history(path: Path, torn: bool, *, afresh: bool) -> Sequence[Op]:
         scan = Scan(file, folder, keyed=is_keyed(path))
         with contextlib.suppress(IrregularError):
             ops = StoredOps(file, folder, scan.finish())
+            # If an intact history was not scanned to its end, it is read whole below.
             if torn or scan.bytes == file.stat().st_size:
                 _expect_length(path, len(ops))
                 # The operations need the folder, so remove it only when they are no longer used.

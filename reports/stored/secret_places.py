@@ -25,7 +25,7 @@ Place = tuple[str, int, int]
 
 def find(run: Path) -> list[Place]:
     """Return one (file, offset, length) for each known secret that occurs in a run's files."""
-    learn()
+    learn()  # Register the environment's secrets.
     missing_secrets = {value.encode(errors="backslashreplace") for value in known().values}
     places = []
     for path in (path for pattern in _SHOWN_FILES for path in sorted(run.glob(pattern))):

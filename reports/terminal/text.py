@@ -108,6 +108,7 @@ def failure(path: Path, *, colour: bool = False) -> str:
 def _finding_lines(run: Run, finding: RunFinding, room: int) -> list[str]:
     """Explain a run's first finding in about `room` lines, starting with the run's outcome."""
     if finding.crash:
+        # The description of a crash point is long, so it may exceed the usual limit.
         room += 3
     title = f"{words.OUTCOME[run.validity]}  {finding.rule}"
     anomaly_count = counted(run.verdicts or ())
@@ -184,6 +185,7 @@ def _table(rows: Sequence[Row]) -> list[str]:
     text_width = WIDTH - 3 * 2 - time_width - name_width
     cells = []
     for row in rows:
+        # Only an operation has a name, such as "#856". An event has just the node in `who`, and shows no outcome.
         outcome = f": {words.shorten(row.outcome, _OUTCOME_WIDTH)}" if row.name and row.outcome else ""
         # Without its middle, a transaction would show one key with the list of another.
         shorten = words.shorten if "; " in row.what else words.without_middle
@@ -234,6 +236,7 @@ def run_table(rows: Sequence[Mapping[str, Any]], width: int = 1000, *, colour: b
         outcome = words.OUTCOME[Validity(row["verdict"])]
         cells.append([row["run"], outcome, *counts, f"{row['duration_s']:.1f} s", str(row["report"])])
 
+    # The columns about leaders are left out if they are 0 in every run.
     shown_columns = [
         column
         for column, heading in enumerate(_HEADINGS)
