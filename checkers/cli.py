@@ -128,7 +128,7 @@ def main(argv: Sequence[str] | None = None) -> int:
         print(f"{parser.prog}: {printable(str(error))}", file=sys.stderr)
         return EXIT_BAD_INPUT
     except KeyboardInterrupt:
-        return 130
+        return 130  # A shell reports this code, 128 + SIGINT, for a program that Ctrl-C has ended.
     except BrokenPipeError:
         sys.stdout = None  # Otherwise the interpreter would write to the closed pipe again when it exits.
         return 0
@@ -265,7 +265,8 @@ def judge_options(model: str | Model, options: argparse.Namespace) -> dict[str, 
     if refusal := refused_options(judge_of(model), arguments):
         raise OptionError(refusal)
 
-    # --initial null is accepted if the model starts at null anyway, and then has no effect.
+    # _NULL stands for --initial null, since None means that the option was not given. It is accepted if the model
+    # starts at null anyway, and then has no effect.
     if arguments["initial"] is _NULL:
         starts_at_null = (
             model in _MODELS_STARTING_AT_NULL if isinstance(model, str) else model.initial is None
@@ -323,6 +324,7 @@ def _judge_file(
     try:
         with MEMORY.limited(options.memory or DEFAULT_BYTES), _seldom_collected():
             history = read_history(path, options.input, options.order, compact=True)
+            # A compact history is a table of columns. Not every judge can read one, so the others get a list.
             if not judge_of(model).takes_tables:
                 history = history.unpacked()
             verdict = with_unused(judge(history, model, **judge_arguments), options)
@@ -380,6 +382,7 @@ def _find_model(name: str | None) -> str | Model:
         raise OptionError(
             f"no model {name!r}; expected one of {', '.join(JUDGES)}, or your own as module:NAME"
         )
+    # A user's module is usually in the working directory, which an installed command does not search by itself.
     if str(Path.cwd()) not in sys.path:
         sys.path.insert(0, str(Path.cwd()))
     try:

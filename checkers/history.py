@@ -299,6 +299,7 @@ def _window(step: int, stages: dict[tuple[str, str], Op]) -> FaultWindow:
         healed_ns = healed.time_ns
 
     # The report of the heal takes precedence, because some faults can be proven only at their end.
+    # `reports[0]` is therefore the latest report. It exists whenever the injection has ended.
     reports = [op.value for op in (healed, injected) if op is not None]
     return FaultWindow(
         step=step,

@@ -143,12 +143,12 @@ def judge(
         verdict = crosswind.judge(crosswind.read_history("history.edn"), "cas-register")
         assert verdict.valid == "yes", verdict.summary
 
-    budget_s, memory_bytes: the CPU time and memory that a search may take; then the verdict is unknown and
-        says how far it got. Reading the file and compiling code cost no budget
+    budget_s, memory_bytes: the CPU time and memory that a search may take. If they run out, the verdict is unknown
+        and says how far the search got. Reading the file and compiling code do not count
     delivery: what a system states of its queue. "at-least-once" sets at_least_once and clears auto_ack.
         `log` also takes "at-most-once" and "exactly-once", for its consumer groups
 
-    Options, which a judge takes or refuses; None or False is as good as none:
+    Each model takes some of these options, and refuses the others. None or False is the same as leaving one out.
     initial:           the object's first state, where it is not the model's; of many objects, a dict with
                        that of each key
     keyed:             whether values are [key, …] of independent objects; None: as the history looks
@@ -160,9 +160,9 @@ def judge(
     linearizable:      whether every read of a set must show what had been added before it began
     negative_balances: whether a bank's account may go below zero
 
-    Where the order of a file's lines contradicts its times (History.by_time), the history is judged in both
-    orders, and the verdict is unknown unless they agree. Raises HistoryError where there is no such model,
-    where it does not take an option, or where the history is none of its kind.
+    If the order of a file's lines contradicts its times (History.by_time), the history is judged in both orders, and
+    the verdict is unknown unless they agree. Raises HistoryError if there is no such model, if the model does not
+    take an option, or if the history has operations that the model does not know.
     """
     model_judge = judge_of(model)
     if delivery == "at-least-once":
@@ -208,6 +208,8 @@ def _is_given(name: str, value: Any) -> bool:
 
 def _judge_in_given_order(model_judge: Judge, history: History, request: Request) -> Verdict:
     """Prepare and judge a history in its current order of operations, and add hints and warnings to the verdict."""
+    # Bring the history into the form that the model expects: without version numbers around a register's values, with
+    # nil marked as a real result where it is one, and with the arguments that only the completions recorded.
     unversioned = without_versions(history) if model_judge.name in ("register", "cas-register") else history
     prepared, calls_without_argument = with_arguments(with_nil_recorded(unversioned), model_judge.commands)
     try:
@@ -215,6 +217,7 @@ def _judge_in_given_order(model_judge: Judge, history: History, request: Request
     except MemoryError:
         verdict = Verdict(model_judge.name, Validity.UNKNOWN, "the memory of this machine was used up")
 
+    # The figures say how the operations fared while faults were active.
     fault_figures, warnings = under_faults(history, failed=verdict.valid is Validity.NO)
     if unversioned is not history:
         warnings.append("values are [version, value]; their versions were not judged")
@@ -233,6 +236,7 @@ def _judge_in_given_order(model_judge: Judge, history: History, request: Request
         else:
             verdict = _inconclusive(verdict, problem)
     elif verdict.valid is Validity.NO:
+        # The violation may come from a mistake in the recording, so add hints about the common ones.
         warnings += lookalikes(prepared)
         warnings += lookalike_keys(prepared, verdict.anomalies)
         warnings += _input_mistake_hints(model_judge, prepared, request, verdict)
@@ -246,6 +250,7 @@ def _judge_in_given_order(model_judge: Judge, history: History, request: Request
         warnings += after_writes(prepared)
         warnings += _missing_key_warnings(model_judge, prepared, request)
     elif model_judge.needs_values:
+        # The violation may only mean that the values are in a field that was not read.
         hint = unused_fields(history)
         if hint:
             warnings.append(hint)
@@ -277,7 +282,8 @@ def _vacuous_if_unrecorded(model_judge: Judge, history: History, verdict: Verdic
     if not model_judge.needs_values or "ok" not in history.distinct("type"):
         return verdict
 
-    # If no operation takes an argument, nil can be a true answer: nothing was there.
+    # `commands` are the model's operations that take an argument. If the history has none of them, nil can be a true
+    # answer: nothing was there.
     needs_arguments = not model_judge.commands.isdisjoint(history.distinct("f"))
     if needs_arguments and not has_values(history):
         summary = "no operation has a recorded value, so nothing could be wrong"
@@ -309,6 +315,7 @@ def _is_wrong_with_any(
 
     Return False if there are too many combinations of arguments to try.
     """
+    # An argument matters only if some operation has seen it. All other arguments act alike, so one stands for them all.
     seen_values = {}
     for call in history.calls():
         for value in _values_in(call.completion):
@@ -447,10 +454,12 @@ _COMMANDS = frozenset({"write", "put", "append", "add", "remove", "enqueue", "pu
 
 
 def _judge_linearizability(model: Model, history: History, request: Request) -> Verdict:
+    """Judge whether a history is linearizable for the model, starting from the initial state in the request, if any."""
     keyed = request.options.get("keyed")
     initial = request.options.get("initial")
     has_initial = initial is not None
     if model.name == "fenced-mutex":
+        # The model knows no reentrant locks, so nested acquires and their releases are removed first.
         history = without_reentry(history)
 
     if has_initial:
@@ -483,15 +492,18 @@ def _linearizability_judge(model: Model) -> Judge:
     """Return the Judge that checks histories for linearizability with this model."""
 
     def observes(history: History, call: Call) -> bool:
+        """Return whether the call's outcome says something about the object's state, so that it could be wrong."""
         f = call.invoke.f
         completion = call.completion
         if completion is None or call.type == "info":
             return False
         if call.type == "fail":
+            # These two failures report the state: a cas found another value, or a queue was empty.
             return completion.error in ("mismatch", "empty")
         if f in ("read", "get"):
             return is_recorded(history, completion.value)
         if model.functions:
+            # Plain updates return nothing. A fetch-add is the exception, since it returns the counter's value.
             return f not in (*_COMMANDS, DELETE) or model.name == "fetch-add"
         # The model does not list its operations, so any call with a result counts.
         return f in model.reads or completion.value != call.invoke.value
@@ -524,7 +536,10 @@ def _judge_transactions(kind: Any, history: History, request: Request) -> Verdic
 
 
 def _transaction_judge(kind: str, summary: str) -> Judge:
+    """Return the Judge for histories of transactions. `kind` is the model's name, such as "rw-register"."""
+
     def observes(_history: History, call: Call) -> bool:
+        """Return whether the transaction has committed and has a read, which is a micro-operation ["r", key, value]."""
         if call.type != "ok" or call.completion is None:
             return False
         return any(micro[0] == "r" for micro in call.completion.value)
@@ -547,7 +562,7 @@ def _judge_phantoms(history: History, request: Request) -> Verdict:
 
 
 def _judge_classic(classic: Classic, history: History, request: Request) -> Verdict:
-    """Run a classic checker. If the history has several objects, judge each one separately."""
+    """Run one of Jepsen's classic checkers, such as that of sets. Judge each object of the history separately."""
     options = dict(request.options)
     keyed = options.pop("keyed", None)
     initial = options.pop("initial", None)
@@ -578,6 +593,7 @@ def _combine(name: str, verdicts: list[tuple[Any, Verdict]]) -> Verdict:
     judged = [verdict for _, verdict in verdicts if verdict.valid is not Validity.VACUOUS]
     vacuous = [(key, verdict) for key, verdict in verdicts if verdict.valid is Validity.VACUOUS]
     valid = worst(judged) if judged else Validity.VACUOUS
+    # The summary and the anomalies come from the objects whose verdict is the worst.
     deciding = [(key, verdict) for key, verdict in verdicts if verdict.valid is valid]
 
     summary = count(len(verdicts), "object")

@@ -46,6 +46,7 @@ _MAX_SORT_S = 10.0
 def linearizability(history: History) -> Verdict:
     """Check that a run's registers and append-only lists are linearizable. Each operation's value is [key, …]."""
     calls = [call for call in history.calls() if call.invoke.f in FUNCTIONS]
+    # A key is a list if any call appends to it or reads a list from it. All other keys are registers.
     list_keys = {call.invoke.value[0] for call in calls if call.invoke.f == "append" or _is_list_read(call)}
     list_calls = [call for call in calls if call.invoke.value[0] in list_keys]
     register_calls = [call for call in calls if call.invoke.value[0] not in list_keys]
@@ -57,6 +58,7 @@ def linearizability(history: History) -> Verdict:
         if not any(map(_is_list_read, list_calls)):
             verdict = Verdict(NAME, Validity.VACUOUS, "no read of a list was answered")
         verdicts.append(verdict)
+    # A history without any calls is judged as one of registers, so that there is always a verdict.
     if register_calls or not list_calls:
         verdicts.append(linearizable(CAS_REGISTER, register_calls, limits, keyed=True))
     return verdicts[0] if len(verdicts) == 1 else _combine(verdicts)
@@ -87,13 +89,17 @@ def linearizable(
 
     For a YES, Verdict.certificate has each object's linearization, as indices of invocations.
 
-    initial: an initial state that replaces the model's. With several objects, it may be a dict with a state per key
+    keyed:             whether the values are [key, …] of independent objects; None decides that from the values
+    nil_is_unrecorded: whether a read of nil means that its result was not recorded, so that it proves nothing
+    initial:           an initial state that replaces the model's. With several objects, it may be a dict with a state
+                       for each key
 
     Raises HistoryError for calls that the model does not know, and for an initial state that it cannot have.
     """
     objects = Objects(model, calls, keyed=keyed, nil_is_unrecorded=nil_is_unrecorded)
     by_key = {key: _judge_object(model, objects, key, initial, limits) for key in objects.calls}
     results = [result for result in map(by_key.__getitem__, objects.in_order()) if result is not None]
+    # A result's `refusal` is the reason why its decision cannot be trusted, or "" if it can.
     unknown = [_with_key(result.key, result.refusal) for result in results if result.refusal]
 
     invalid = [result for result in results if result.decision.validity is Validity.NO]
@@ -106,6 +112,8 @@ def linearizable(
     # {name of the second algorithm: the number of counterexamples that it has checked}
     second_checks: Counter[str] = Counter()
     for number, result in enumerate(invalid):
+        # A core is a subset of the operations that is not linearizable by itself. A second algorithm checks it, and
+        # if that one finds an order, the two disagree and the violation is not reported.
         minimizes = number < _MAX_CORES and limits.left_s() > 0
         counterexample = _core(result.model, result.operations, result.decision, limits, small=minimizes)
         if counterexample.refuted:
@@ -170,6 +178,7 @@ def _judge_object(
     operations = objects.operations(key)
     if not operations:
         return None
+    # ALONE is the key of the only object in a history without keys.
     model = starting_at(model, initial if key is ALONE else initial_of(initial, key))
     decision, refusal = _verified_decision(model, operations, limits)
     answered = [op for op in operations if op.returned != NEVER]
@@ -179,6 +188,11 @@ def _judge_object(
         for op in answered
         if op.f in {"write", "put", "cas"} and not op.called and type(op.result) is type(op.argument)
     ]
+    # The certificate is the linearization, as indices of invocations. An order that is not trusted gives none.
+    certificate: tuple[int, ...] = ()
+    if not refusal and decision.order:
+        certificate = tuple([operations[position].index for position in decision.order])
+    # To save memory, the operations are kept only if a counterexample must be built from them.
     return _ObjectResult(
         key=key,
         model=model,
@@ -186,9 +200,7 @@ def _judge_object(
         operations=operations if decision.validity is Validity.NO else (),
         decision=replace(decision, order=None),
         refusal=refusal,
-        certificate=()
-        if refusal
-        else tuple([operations[position].index for position in decision.order or ()]),
+        certificate=certificate,
         answered=len(answered),
         functions=tuple({op.f for op in answered}),
         echoes=len(echoes),
@@ -236,6 +248,7 @@ def starting_at(model: Model, initial: Any) -> Model:
     state = frozen(initial)
     if model.name == "set":
         state = frozenset(cast("tuple[Hashable, ...]", state))
+    # In Python, True equals 1. A Typed state keeps such values apart, so it never counts as the model's own state.
     if state == model.initial and not isinstance(state, Typed):
         return model
     # Of the model's own algorithms, only `zones` can start from another state.
@@ -244,7 +257,10 @@ def starting_at(model: Model, initial: Any) -> Model:
 
 
 def _verified_decision(model: Model, operations: Sequence[Operation], limits: Limits) -> tuple[Decision, str]:
-    """Return a decision, and the reason why it cannot be trusted, if there is one."""
+    """Decide whether the operations are linearizable, and verify the order that explains a yes.
+
+    Return the decision, and the reason why it cannot be trusted. The reason is "" if it can be trusted.
+    """
     if limits.left_s() <= 0:
         reason = f"the time allowed was up before its {len(operations)} operations were looked at"
         return Decision(Validity.UNKNOWN, "none", reason=reason), reason
@@ -274,7 +290,7 @@ def _earliest_first(invalid: Sequence[_ObjectResult], each_s: float) -> list[_Ob
 
     A verdict reports only the first few objects, so only those are sorted exactly. The others follow at the end.
     """
-    # Some spare objects are sorted too, because a second judge may refute the cores.
+    # Some spare objects are sorted too, because a second algorithm may refute up to _MAX_CORES of the violations.
     needed_count = ANOMALIES_NAMED + _MAX_CORES
     # (time at which it became invalid, index in `invalid`), sorted.
     violation_times: list[tuple[float, int]] = []
@@ -316,6 +332,7 @@ def _anomaly(
     message = _with_key(result.key, message)
 
     indices = [operation.index for operation in operations]
+    # The message names operations as "#12". If it names none of them, all operations count for the time.
     named_indices = set(map(int, re.findall(r"#(\d{1,15})\b", message))).intersection(indices)
     named_calls = result.calls.named(named_indices or set(indices))
     time_ns = max((call.invoke.time_ns for call in named_calls.values()), default=None)

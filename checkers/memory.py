@@ -52,9 +52,12 @@ class _Guard:
         self._resident = _resident_bytes()
         if not resume:
             self._start = self._resident
+        # The limit covers the interpreter itself, but not more of what the process had allocated before the block.
+        # Even a tiny limit lets the block allocate as much as the interpreter needs.
         allowed_growth = _USABLE_SHARE * limit_bytes - min(self._start, _INTERPRETER_BYTES)
         self._ceiling = self._start + max(allowed_growth, _INTERPRETER_BYTES)
 
+        # A timer on the process's CPU time interrupts the block regularly. Its handler raises if memory is too high.
         old_handler = signal.signal(signal.SIGVTALRM, lambda *_: self.expect_room(0))
         signal.setitimer(signal.ITIMER_VIRTUAL, _CHECK_EVERY_S, _CHECK_EVERY_S)
         try:

@@ -24,7 +24,7 @@ def workloads_of(history: History) -> list[str]:
 
 
 def part_of(history: History, workload: str) -> History:
-    """Return one workload's part of a shared history, as if it had run alone.
+    """Return one workload's part of a history that several workloads share, as if it had run alone.
 
     The part has that workload's operations and facts, and all faults. Operations keep their indices.
     """
@@ -33,6 +33,7 @@ def part_of(history: History, workload: str) -> History:
     if workload in parts:
         return parts[workload]
 
+    # In a shared history, the name of each operation begins with a prefix that names its workload.
     prefix = prefix_of(workload)
     ops = []
     for op in history.ops:

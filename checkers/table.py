@@ -132,7 +132,7 @@ class Calls(Sequence[Call]):
 
 
 def _ends(table: Table) -> Sequence[int] | None:
-    """Compute Table.ends by pairing invocations with completions.
+    """Pair invocations with completions. Return, for the row of each invocation, the row of its completion or OPEN.
 
     Return None unless each process alternates between invocations and completions, with increasing indices.
     """
@@ -152,6 +152,7 @@ def _ends(table: Table) -> Sequence[int] | None:
         elif indices[previous_row] >= indices[row]:
             return None
         elif types[row] == "invoke":
+            # A process may invoke again only after an ok or a fail. An info ends it.
             if types[previous_row] not in ("ok", "fail"):
                 return None
             ends[row] = OPEN

@@ -155,8 +155,9 @@ def conclude(
     for validity, reasons in ((Validity.UNKNOWN, unknown), (Validity.VACUOUS, vacuous)):
         if reasons:
             evidence["reasons"] = list(reasons)
-            more = f" (and {len(reasons) - 2} more)" if len(reasons) > 2 else ""
-            return Verdict(
-                checker, validity, "; ".join(reasons[:2]) + more, evidence=evidence, warnings=tuple(warnings)
-            )
+            max_reasons_shown = 2
+            unshown_count = len(reasons) - max_reasons_shown
+            more = f" (and {unshown_count} more)" if unshown_count > 0 else ""
+            explanation = "; ".join(reasons[:max_reasons_shown]) + more
+            return Verdict(checker, validity, explanation, evidence=evidence, warnings=tuple(warnings))
     return Verdict(checker, Validity.YES, summary, evidence=evidence, warnings=tuple(warnings))

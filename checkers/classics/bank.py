@@ -177,11 +177,13 @@ def _expected(
     if accounts is None:
         accounts = history.facts.get("accounts")
     if accounts is None:
+        # Use the accounts that the transfers name and those that the first read shows.
         accounts = list(_accounts_in_use(calls, reads[:1]))
     account_names = frozenset(map(str, accounts))
 
     if total is not None:
         return _Expected(_exact(total), account_names, source=None)
+    # Nobody has given the total, so the first read that has a balance for each of its accounts defines it.
     for read in reads:
         if not read.accounts_without_balance:
             return _Expected(read.total, account_names, source=read.invoke)
@@ -242,6 +244,7 @@ def _missing_accounts(calls: list[Call]) -> Iterator[Anomaly]:
     for call in calls:
         if call.completion is None:
             continue
+        # If a transfer has missed an account, its error names that account after the text _NOT_FOUND.
         _, _, account = str(call.completion.error).partition(_NOT_FOUND)
         if not account or account not in first_reads:
             continue
@@ -259,6 +262,7 @@ def _warn_if_nothing_moved(reads: list[_Read], transfers: list[Call]) -> list[st
     """
     if not reads or any(read.balances != reads[0].balances for read in reads):
         return []
+    # Count only the transfers that ran between the first read and the last, since the reads must have shown these.
     transfer_count = sum(
         precedes(reads[0].invoke, invoke) and precedes(completion, reads[-1].invoke)
         for invoke, completion in acknowledged(transfers, "transfer")

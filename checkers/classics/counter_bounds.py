@@ -108,6 +108,8 @@ def _bounded_reads(history: History, calls: list[Call]) -> list[_Read]:
                 certain_at_start[op.index] = certain_up, certain_down
             elif op.type == "ok" and is_recorded(history, op):
                 required_up, required_down = certain_at_start[call.invoke.index]
+                # The lowest value includes only the increments that were certain when the read started, but every
+                # decrement that was possible when it ended. For the highest value, it is the other way round.
                 low = required_up + possible_down
                 high = required_down + possible_up
                 reads.append(_Read(call, whole_number(op), low, high))

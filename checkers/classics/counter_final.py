@@ -134,6 +134,7 @@ def _is_subset_sum(target: int, amounts: Sequence[int]) -> bool | None:
 
     # Make all amounts positive. Start from the sum of the negative ones: leaving one of them out then adds its size.
     target -= sum(amount for amount in amounts if amount < 0)
+    # Every sum is a multiple of the amounts' greatest common divisor, so count in that unit to keep the numbers small.
     unit = gcd(*amounts)
     if not 0 <= target <= sum(map(abs, amounts)) or target % unit:
         return False
@@ -151,6 +152,7 @@ def _is_subset_sum(target: int, amounts: Sequence[int]) -> bool | None:
             table |= table << bundle
         return bool((table >> target) & 1)
 
+    # The table of bits would be too large. Collect the sums in a set, which stays small if few sums are possible.
     sums = {0}
     work = 0
     for bundle in bundles:

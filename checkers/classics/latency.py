@@ -80,7 +80,8 @@ def latency(history: History, *, bound_ms: float, share: float = 0.99) -> Verdic
             message = (
                 f"{name} is {waited_ms:.1f} ms, over {bound_ms:g} ms; {len(slow_calls)} took longer than that"
             )
-            ops = tuple(call.invoke.index for call in slow_calls[:20])
+            max_ops_listed = 20
+            ops = tuple(call.invoke.index for call in slow_calls[:max_ops_listed])
             anomalies.append(Anomaly("too-slow", message, ops, time_ns=slow_calls[0].invoke.time_ns))
         elif at_most_ms > bound_ms:
             crashed_count = sum(call.type == "info" for call in calls_of_f)
@@ -119,6 +120,7 @@ def _rows(during: str | None, calls: Sequence[Call], duration_ns: int) -> Iterat
 
 
 def _row(f: str, outcome: OpType, during: str | None, calls: Sequence[Call], duration_ns: int) -> Latency:
+    """Return the rate and the latency quantiles of `calls`, which have the same function `f` and the same outcome."""
     latencies_ns = sorted(
         call.completion.time_ns - call.invoke.time_ns for call in calls if call.completion is not None
     )

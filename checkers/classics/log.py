@@ -158,7 +158,11 @@ class _Log:
     replayed: int = -1
 
     def note_send(self, call: Call, value: Any, offset: int | None, *, is_stored: bool) -> None:
-        """Record that a call sent or tried to send a value. `is_stored` says whether it is certainly in the log."""
+        """Record that a call sent or tried to send a value.
+
+        offset:    where the log has put the value, or None if the call did not report that
+        is_stored: whether the value is certainly in the log
+        """
         value_id = identity(value)
         self.values[value_id] = value
         if call.type == "fail":
@@ -176,6 +180,7 @@ class _Log:
             if call.completion is not None and call.type == "ok":
                 self.acknowledged[value_id] = call.completion
             if offset is not None:
+                # For each offset, keep the first operation that reported each value there. Two values are a conflict.
                 self.reports[offset].setdefault(value_id, call.invoke)
 
     def note_poll(
@@ -253,6 +258,8 @@ class _Log:
         for value_id, offset in self.stored.items():
             if value_id in self.polled or offset is None or not polls or offset > highest_offset:
                 continue
+            # A crashed poll may have received the record. That cannot explain its absence if a process has read the
+            # log from offset 0 past it (up to `self.replayed`), or if a successful poll has jumped over it.
             if has_crashed_polls and offset > self.replayed and not was_jumped_over(offset):
                 inconclusive_count += 1
             else:
@@ -279,6 +286,7 @@ class _Log:
         ]
         if not polled_ids:
             return
+        # The polled record that was sent last overtakes the most others, so it is the only one to compare with.
         last_sent_id = max(polled_ids, key=lambda value_id: order(self.sent[value_id]))
         later_send = self.sent[last_sent_id]
         poll = self.polled[last_sent_id]
@@ -308,6 +316,7 @@ class _Log:
         return is_in_gap
 
     def _lost(self, value_id: Hashable, offset: int, highest_offset: int, furthest_poll: Op) -> Anomaly:
+        """Return the anomaly for a stored record that no poll returned, though `furthest_poll` reached its offset."""
         send = self.sent[value_id]
         value = self.values[value_id]
         if value_id in self.acknowledged:
@@ -403,6 +412,7 @@ class _Log:
             skipped_offset = offsets_in_gap[0]
             other_poll = polls[skipped_offset]
             if other_poll is op:
+                # This poll did return the record, only out of order. So it has not skipped it.
                 continue
 
             if previous_op.f == "assign":
@@ -481,6 +491,7 @@ def _read_polls(
             else:
                 subscribers.discard(process)
             starts = _start_offsets(call.invoke)
+            # A position is the offset that was polled last, so it is one below the offset that must come next.
             positions[process] = {key: (offset - 1, call.invoke) for key, offset in starts.items()}
             replayed_keys[process] = {key for key, offset in starts.items() if offset == 0}
             groups.move(call.invoke)
@@ -489,6 +500,8 @@ def _read_polls(
         group = groups.of(process)
         if call.invoke.f in _RECORD_FUNCTIONS and group is not None:
             member_calls.append((group, call))
+        # Subscribers that compete for single records each get only some of them, so gaps are normal. If records may
+        # also be redelivered, an old one can come after a newer one.
         competes = groups.compete and process in subscribers
         in_order = not (competes and groups.may_redeliver)
         for poll in _polls(call):
@@ -506,6 +519,7 @@ def _read_polls(
                     gapless=not competes,
                 )
                 if records and str(key) in replayed_keys.get(process, ()):
+                    # This process has read the log from its start, so it has seen every record up to here.
                     last_offset, _ = records[-1]
                     key_log.replayed = max(key_log.replayed, last_offset)
 
@@ -621,11 +635,12 @@ def _acknowledged_sends(call: Call) -> Iterator[tuple[Any, Any, int | None]]:
     """Yield the key, value and offset of each record that an acknowledged call sent. Raises HistoryError."""
     completion = call.completion
     assert completion is not None  # The call is acknowledged.
-    # Some clients record the records only with the answer, which then stands for both.
+    # Some clients put the records only in the completion. The invocation then has no value, or a copy of the
+    # completion's, and there is nothing to compare the completion with.
     invocation_has_records = call.invoke.value not in (None, completion.value)
-    requested_sends = (
-        [[key, value] for key, value, _ in _attempted_sends(call)] if invocation_has_records else None
-    )
+    requested_sends = None
+    if invocation_has_records:
+        requested_sends = [[key, value] for key, value, _ in _attempted_sends(call)]
     for _, key, answer in _sends(completion):
         if not (is_list(answer) and len(answer) == 2 and isinstance(answer[0], int | None)):
             raise HistoryError(

@@ -83,6 +83,7 @@ def _cycles(polled: Sequence[Polled]) -> Iterator[Anomaly]:
         if end is not None:
             returns.append((end, number))
     moment_count = len(returns) + 1
+    # The graph needs one node for each transaction, since only the order of the commits matters.
     graph = Graph(len(calls), 1, moment_count)
 
     # A sender commits before its poller.
@@ -100,6 +101,7 @@ def _cycles(polled: Sequence[Polled]) -> Iterator[Anomaly]:
         else:
             graph.link(moment, moment + 1, None)
             moment += 1
+            # The step's target is not known yet (-1): it is the transaction at which a cycle leaves the chain.
             graph.link(number, moment, Precedence(number, -1, REALTIME))
 
     # The nodes that a topological sort leaves over include all cycles.
@@ -110,6 +112,11 @@ def _cycles(polled: Sequence[Polled]) -> Iterator[Anomaly]:
 
 
 def _anomaly(steps: Sequence[Precedence], calls: Sequence[Call], polled: Sequence[Polled]) -> Anomaly:
+    """Return the anomaly for a cycle of transactions, with a sentence for each of its steps.
+
+    A step's `source` and `target` are positions in `calls`. In a write-read (WR) step, the target polled a record of
+    the source, and `read` is the position of that record in `polled`. All other steps come from real time.
+    """
     cycle = []
     for step in steps:
         source = calls[step.source].invoke

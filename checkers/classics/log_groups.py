@@ -76,6 +76,11 @@ class Groups:
     """
 
     def __init__(self, delivery: str | None, *, compete: bool = False) -> None:
+        """Start without any consumer group.
+
+        delivery: what the system promises: "at-most-once", "at-least-once", "exactly-once", or None if that is unknown
+        compete:  whether a group's members compete for single records, instead of being assigned whole logs
+        """
         self.compete = compete
         self.may_redeliver = delivery != "at-most-once"
         self._no_repeats_promise = delivery if delivery in ("at-most-once", "exactly-once") else None
@@ -159,9 +164,17 @@ class Groups:
     def _skipped(
         self, label: str, group: _Group, key: str, records: Sequence[_PolledRecord]
     ) -> Iterator[Anomaly]:
-        """Yield an anomaly for each run of records that the group moved past, unless a crashed poll can explain it."""
+        """Yield an anomaly for each run of records that the group moved past, unless a crashed poll can explain it.
+
+        A run is a stretch of consecutive records that no member of the group received. A poll that crashed may have
+        taken such a run and committed its offset, without the history showing it.
+
+        label:   how messages name the group and the log
+        records: the records of the log `key` that anybody has polled, in order of offset
+        """
         received = group.received[key]
         skips, unreached_count = _find_skips(group, key, records)
+        # A group that never used this log is not expected to reach its end.
         if received or key in group.keys:
             self._unreached_count += unreached_count
 
@@ -181,8 +194,11 @@ class Groups:
             next_poll = skip.next_poll
             is_tolerated = taking_turns_until is not None and precedes(next_poll.invoke, taking_turns_until)
             if crashed_at and not is_tolerated:
-                # The poll that took the record before this run may have cut the crashed poll's run in two.
-                polls_before_run = received.get(previous_offsets.get(skip.records[0].offset, -1))
+                # Another member may have taken a record while the crashed poll was running, and so have cut the
+                # crashed poll's records into two runs. Then the same crash explains this run too.
+                no_offset = -1
+                offset_before_run = previous_offsets.get(skip.records[0].offset, no_offset)
+                polls_before_run = received.get(offset_before_run)
                 if polls_before_run:
                     is_tolerated = precedes(polls_before_run[0].invoke, crashed_at)
             if not is_tolerated and unused_crashes and precedes(unused_crashes[-1].invoke, _end(next_poll)):
@@ -254,6 +270,7 @@ def _find_skips(group: _Group, key: str, records: Sequence[_PolledRecord]) -> tu
         if are_lacking:
             open_runs.append(list(run))
             continue
+        # Only a record that was certainly received proves that the group has moved past the open runs.
         next_offset = next((record.offset for record in run if record.offset in received), None)
         if next_offset is not None:
             skips += [_Skip(open_run, next_offset, received[next_offset][0]) for open_run in open_runs]
@@ -268,6 +285,7 @@ def _reordered(label: str, received: dict[int, list[Call]], maybe_received: set[
     earliest_offset = 0
     for offset, calls in sorted(received.items(), reverse=True):
         first_invocation = min((call.invoke for call in calls), key=order)
+        # If a crashed poll may have received the record earlier, this may be a redelivery, which proves no disorder.
         if (
             earliest_poll is not None
             and offset not in maybe_received

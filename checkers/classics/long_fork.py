@@ -32,6 +32,8 @@ Group = frozenset[Hashable]
 def long_fork(history: History) -> Verdict:
     """Look for long forks among the reads that read exactly the same keys.
 
+    In a long fork, one read sees write A but not write B, and another read sees B but not A.
+
     Raises HistoryError for an operation that is not a list of "r" and "w" micro-operations.
     """
     calls = list(history.calls())
@@ -53,6 +55,7 @@ def long_fork(history: History) -> Verdict:
     anomalies: list[Anomaly] = []
     for members in judged_groups:
         anomalies += _forks(members, writes.by_key)
+    # A read must not see a (key, value) that no transaction can have written.
     for read in reads:
         for key, value in read.seen.items() - writes.possible:
             anomalies.append(_unexpected(read, key, writes.failed.get((key, value))))

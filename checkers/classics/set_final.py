@@ -31,6 +31,7 @@ def set_final(history: History) -> Verdict:
 
     # A read is a pair (invocation, completion).
     reads = answered_reads(history)
+    # The indices of the reads that the history marks as final. If it marks none, the read that ended last is final.
     final_indices = marked(history)
     if not reads:
         return conclude(NAME, "", vacuous=["the set was never read"], evidence=evidence)
@@ -47,6 +48,7 @@ def set_final(history: History) -> Verdict:
     if not final_indices and not anomalies:
         warnings += _warn_of_overlapping_read(reads, last_read, adds)
 
+    # An element is due if its add was acknowledged before the last final read started, so that the read must show it.
     due_count = sum(
         element.acknowledged is not None and precedes(element.acknowledged, last_read)
         for element in adds.values()
@@ -71,7 +73,11 @@ def set_final(history: History) -> Verdict:
 def _check_reads(
     final_reads: list[tuple[Op, Op]], adds: dict[Hashable, Added], removed_keys: Container[Hashable]
 ) -> tuple[list[Anomaly], set[Hashable]]:
-    """Return the first anomaly of each element, and the keys of all elements that the final reads show."""
+    """Return the first anomaly of each element, and the keys of all elements that the final reads show.
+
+    final_reads:  the invocation and the completion of each final read
+    removed_keys: the elements that a client may have removed. They may be present or absent, so they are not judged
+    """
     anomalies: dict[Hashable, Anomaly] = {}
     shown_keys: set[Hashable] = set()
     for read, completion in final_reads:

@@ -88,14 +88,15 @@ def set_full(history: History, *, linearizable: bool = False) -> Verdict:
         unknown.append(REMOVES)
 
     judged_count = outcome_counts["stable"] + outcome_counts["lost"]
+    vacuous = []
+    if not judged_count:
+        vacuous.append("no read started after an element was known, so none could be missing")
     return conclude(
         NAME,
         summary,
         anomalies=anomalies,
         unknown=unknown,
-        vacuous=[]
-        if judged_count
-        else ["no read started after an element was known, so none could be missing"],
+        vacuous=vacuous,
         warnings=warnings,
         evidence={
             "linearizable": linearizable,
@@ -166,6 +167,7 @@ def _fates(
     finally_absent = _last_without(adds, final_reads)
     fates = []
     for key, element in adds.items():
+        # An element without an invocation had only failed adds. It has no outcome, since it cannot be lost.
         if element.invoke is not None:
             first_proof = _first_proof(element, first_shown.get(key))
             fates.append(
@@ -224,6 +226,7 @@ def _classify(
         missed = reads[bisect_right(reads, last_sign, key=lambda read: order(read.invoke))]
         latency_end = shown
     elif finally_absent is not None and precedes(known_since, finally_absent.invoke):
+        # The last read shows the element, but another final read lacks it. So some node has lost it.
         outcome = "lost"
         missed = finally_absent
         latency_end = finally_absent
@@ -239,6 +242,7 @@ def _classify(
 
 
 def _lost(fate: _Fate) -> Anomaly:
+    """Return the anomaly for a lost element. It names the add, the last read that shows it, and one that does not."""
     assert fate.element.invoke is not None
     assert fate.missed is not None
     shown = fate.shown

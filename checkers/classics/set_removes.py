@@ -46,7 +46,13 @@ def judges_removes(history: History) -> bool:
 
 
 def removed_elements(history: History, *, linearizable: bool) -> Removed:
-    """Check the elements that may have been removed. Each such element has one remove that succeeded or crashed."""
+    """Check the elements that may have been removed. Each such element has one remove that succeeded or crashed.
+
+    linearizable: whether every read must be up to date. Otherwise only the final reads and the last read must be
+
+    The result has the anomalies, the number of removes that a later read has tested, and the elements on which the
+    final reads disagree without proving a violation.
+    """
     calls = list(history.calls())
     reads = [_Read(invoke, completion) for invoke, completion in answered_reads(history)]
     # {key of the element: (invocation of its remove, acknowledgement or None if the remove crashed)}
@@ -89,15 +95,15 @@ def removed_elements(history: History, *, linearizable: bool) -> Removed:
 
         # After a crashed remove, the final reads may show the element or not, but it must not come back.
         if acknowledgement is None and element is not None and element.acknowledged:
-            having = [read for read in showing_reads if read.invoke.index in final_indices]
-            lacking = [
+            final_reads_with = [read for read in showing_reads if read.invoke.index in final_indices]
+            final_reads_without = [
                 read
                 for read in final_reads
-                if read not in having and precedes(element.acknowledged, read.invoke)
+                if read not in final_reads_with and precedes(element.acknowledged, read.invoke)
             ]
-            if divergence := _diverged(remove, lacking, having):
+            if divergence := _diverged(remove, final_reads_without, final_reads_with):
                 anomalies.append(divergence)
-            elif having and lacking:
+            elif final_reads_with and final_reads_without:
                 undecided.append(remove.value)
 
     judged = sum(
@@ -160,6 +166,7 @@ def _missed(
     if not proofs:
         return
     present_from = min(proofs, key=order)
+    # The element was there when its remove began, and, since it is added only once, until its last showing read began.
     present_until = max([remove, *(read.invoke for read in showing_reads)], key=order)
 
     showing_indices = {read.invoke.index for read in showing_reads}

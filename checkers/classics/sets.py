@@ -68,6 +68,7 @@ def added(calls: Iterable[Call], gone: Container[Hashable]) -> dict[Hashable, Ad
             continue
         if element.invoke is None:
             element.invoke = call.invoke
+        # An element may be added several times. Keep the earliest acknowledgement: from then on, reads must show it.
         acknowledgement = call.completion if call.type == "ok" else None
         if acknowledgement is not None and (
             element.acknowledged is None or precedes(acknowledgement, element.acknowledged)

@@ -87,6 +87,8 @@ def total_queue(history: History, *, at_least_once: bool = False, auto_ack: bool
         call.invoke.f == "drain" and not _is_partial_drain(call) for call in early_crashes
     )
     must_redeliver = at_least_once and not auto_ack
+    # The takers are the crashed calls, each of which can explain one missing element. A queue that must redeliver
+    # would have delivered their elements again, so there they explain nothing.
     takers = [] if must_redeliver else [call.invoke for call in early_crashes]
 
     anomalies: list[Anomaly] = []
@@ -264,6 +266,9 @@ def _missing_too_early(
 
     This does not prove a loss, since the queue may deliver elements late. So the result is also None if the queue
     delivered any other element late.
+
+    lost_times: {key of an element: how many of its enqueues never came out}
+    takers:     the invocations of the crashed dequeues, in order. Each may have removed one element
     """
     # For each loss: (the completion that first found the queue empty without the element, its value).
     losses: list[tuple[Op, Any]] = []

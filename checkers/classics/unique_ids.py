@@ -32,14 +32,15 @@ def unique_ids(history: History) -> Verdict:
 
     generated_count = sum(map(len, invocations.values()))
     anomalies = [_duplicate(ids[key], ops) for key, ops in invocations.items() if len(ops) > 1]
+    vacuous = []
+    if generated_count < 2:
+        vacuous.append(f"{count(generated_count, 'id')} generated; at least two are needed")
     return conclude(
         NAME,
         f"{count(generated_count, 'generated id')}, all different",
         anomalies=anomalies,
         unknown=[f"{unrecorded_count} generated ids were not recorded"] if unrecorded_count else [],
-        vacuous=[]
-        if generated_count > 1
-        else [f"{count(generated_count, 'id')} generated; at least two are needed"],
+        vacuous=vacuous,
         evidence={
             "attempted": len(calls),
             "acknowledged": generated_count,

@@ -83,9 +83,8 @@ def watch(history: History) -> Verdict:
         for finding in _silences(log, call, poll_batches):
             if isinstance(finding, Anomaly):
                 anomalies.append(finding)
-            elif (
-                "stopped_early" not in history.facts
-            ):  # In a run that stopped early, faults may explain a silence.
+            elif "stopped_early" not in history.facts:
+                # In a run that stopped early, faults may explain a silence, so it is not reported there.
                 unknown.append(finding)
 
     event_count = len(delivered_positions)
@@ -97,17 +96,20 @@ def watch(history: History) -> Verdict:
     )
     if refusal_count:
         summary += f"; {count(refusal_count, 'refusal')} of compacted positions"
+    vacuous = []
+    if event_count < 2:
+        vacuous.append(f"{count(event_count, 'event')} delivered; at least two are needed")
+    warnings = []
+    # A few undelivered events at the end are normal. Warn only if they are the majority.
+    if unseen_count > event_count:
+        warnings.append(f"no watcher got {unseen_count} of {len(log.events)} events")
     return conclude(
         NAME,
         summary,
         anomalies=sorted(anomalies, key=lambda anomaly: anomaly.time_ns or 0),
         unknown=unknown,
-        vacuous=[f"{count(event_count, 'event')} delivered; at least two are needed"]
-        if event_count < 2
-        else [],
-        warnings=[f"no watcher got {unseen_count} of {len(log.events)} events"]
-        if unseen_count > event_count
-        else [],
+        vacuous=vacuous,
+        warnings=warnings,
         evidence={
             "events": len(log.events),
             "deliveries": delivery_count,
@@ -142,6 +144,7 @@ class _Log:
 
         event = _Event(position, element, call)
         publish = self.publishes.get(key)
+        # A rival is a known event that has the same element at another position, or another element at this position.
         rival = self._by_element.get(key) or self.events.get(position)
         if publish is None or precedes(_end(call), publish.invoke):
             message = f"{event.source}, but no client had published it"
@@ -219,6 +222,9 @@ def _silences(log: _Log, call: Call, batches: Sequence[dict[str, Any]]) -> Itera
     """Yield a finding for each time that a watcher waited for a known event and did not receive it.
 
     The finding is an Anomaly if it proves a violation, and otherwise a string with a reason for an unknown verdict.
+
+    batches: what one poll received. A batch has "silent_s" if it ended because nothing came for that many seconds;
+        the next batch then comes from a new subscription at the same position
     """
     for batch, next_batch in zip_longest(batches, batches[1:]):
         if "silent_s" not in batch:
@@ -234,6 +240,7 @@ def _silences(log: _Log, call: Call, batches: Sequence[dict[str, Any]]) -> Itera
                 "lost-event", f"{message}, with a new subscription after all faults", due_event.call, call
             )
         elif next_batch is None:
+            # No second subscription was tried, so the system may only have been slow.
             yield message
         elif next_batch["events"] or "compacted" in next_batch:
             yield _anomaly(

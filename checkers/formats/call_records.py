@@ -154,6 +154,7 @@ def _op_maps(record: dict[str, Any]) -> tuple[OpMap, OpMap]:
     if plain(record.get("type")) in _STATUS:
         record["status"] = record.pop("type")
 
+    # The name and the arguments may be fields of the record itself, or of an object in its field "input".
     request = record | _nested_fields(record, "input", _INPUT_FIELDS)
     f = request.get("f", request.get("type", request.get("kind")))
     if type(f) is not str:
@@ -195,6 +196,7 @@ def _outcome(f: str, argument: Any, answer: dict[str, Any]) -> dict[str, Any]:
         return {"type": "ok", "value": None}
     kind = _STATUS[plain(status)]
     has_error = bool(error) and plain(error) != "ok"
+    # An error does not prove that the operation had no effect. So it is an "info" unless its status says "fail".
     if kind != "ok" or _flag(answer, "unknown") or has_error:
         return {"type": "fail" if kind == "fail" else "info", "error": error}
 
@@ -202,7 +204,13 @@ def _outcome(f: str, argument: Any, answer: dict[str, Any]) -> dict[str, Any]:
 
 
 def _interpret_output(f: str, argument: Any, answer: dict[str, Any]) -> dict[str, Any]:
-    """Do the work of `_outcome` for an operation that has returned without an error. Raises ValueError."""
+    """Return the type and the value or error of the completion of an operation that returned without an error.
+
+    argument: the value of the operation's invocation
+    answer:   the record's fields, including those of its output
+
+    Raises ValueError if the fields leave the outcome open.
+    """
     result = answer.get("value")
     was_refused = _flag(answer, "ok") is False
     if f == "cas":
@@ -219,8 +227,11 @@ def _interpret_output(f: str, argument: Any, answer: dict[str, Any]) -> dict[str
     if f in _QUERIES and not answer.keys() & {"value", "output"}:
         raise ValueError(f"{f} has no Output; expected what it returned, or null if nothing was there")
     if f in ("fetch-add", "contains"):
+        # The models of these two need both the argument and the result.
         return {"type": "ok", "value": [argument, result]}
-    return {"type": "ok", "value": argument if f in _COMMANDS or result is None else result}
+    # As in Jepsen, the completion of an operation without a result repeats its argument.
+    has_no_result = f in _COMMANDS or result is None
+    return {"type": "ok", "value": argument if has_no_result else result}
 
 
 def _flag(answer: dict[str, Any], name: str) -> bool | None:

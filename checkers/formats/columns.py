@@ -69,6 +69,7 @@ class ColumnWriter:
 
     def add(self, ops: Sequence[Op]) -> None:
         """Append these operations to the file of each column."""
+        # The columns hold only integers, so -1 stands for the nemesis and for a missing witness.
         numbers = {
             "index": [op.index for op in ops],
             "time_ns": [op.time_ns for op in ops],
@@ -81,6 +82,7 @@ class ColumnWriter:
         for name, column in numbers.items():
             self._append(f"{name}.bin", np.array(column, _DTYPES[name]).tobytes())
 
+        # Values and errors vary in length. Their JSON texts go into one file, and where each ends goes into another.
         for name, values in (("value", [op.value for op in ops]), ("error", [op.error for op in ops])):
             texts = _json_texts(values)
             start = self._append(f"{name}.blob", b"".join(texts))
@@ -181,6 +183,7 @@ class Columns:
 
     def ops(self) -> list[Op]:
         """Return the operations as a list. Raises HistoryError if a stored value or error is not valid JSON."""
+        # In the columns, -1 stands for the nemesis and for a missing witness.
         process: list[Any] = self.process.tolist()
         for row in np.flatnonzero(self.process == -1).tolist():
             process[row] = NEMESIS
@@ -217,6 +220,7 @@ def load_columns(folder: Path) -> Columns:
     columns: dict[str, Any] = {
         name: _read_array(folder / f"{name}.bin", dtype, count) for name, dtype in _DTYPES.items()
     }
+    # These columns hold positions in a list of names. Only the node can be missing, which is stored as -1.
     for name, lowest in (("type", 0), ("f", 0), ("node", -1)):
         column = columns[name]
         if count and not (lowest <= column.min() and column.max() < len(names[name])):
@@ -224,6 +228,7 @@ def load_columns(folder: Path) -> Columns:
                 f"{folder}: the column `{name}` has a number that is not in its dictionary in columns.json"
             )
     for name in _TEXT_COLUMNS:
+        # Text n lies between offsets n and n + 1, so there is one more offset than there are operations.
         offsets = _read_array(folder / f"{name}.offsets.bin", "<i8", count + 1)
         columns[name] = Texts(folder / f"{name}.blob", offsets)
     return Columns(**columns, names=names)
@@ -235,7 +240,10 @@ def read_columns(folder: Path) -> list[Op]:
 
 
 def _read_header(path: Path) -> tuple[int, dict[str, list[str]]]:
-    """Return the number of operations and the dictionaries."""
+    """Read columns.json, and return the number of operations and the dictionaries. Raises HistoryError.
+
+    A dictionary lists the names that a column's numbers stand for, such as {"f": ["read", "write"]}.
+    """
     try:
         header = loads(content(path))
     except FileNotFoundError:

@@ -114,6 +114,7 @@ class Edn:
         valid EDN, is truncated, or has other values between the collections.
         """
         tokens = enumerate(chain.from_iterable(_pieces(self._text)))
+        # `values` maps a token to its value, or to a _Mark if it is syntax such as a bracket. `plain_keys` is a cache.
         values = Tokens()
         plain_keys: set[tuple[Any, ...]] = set()
 
@@ -123,7 +124,7 @@ class Edn:
         opener_number = 0
         # The same for each collection around it, and for the top level.
         stack: list[tuple[list[Any], _Mark, int]] = []
-        # How many brackets enclose the collections to yield. The first bracket of the file decides that.
+        # How many brackets enclose the collections to yield. It is -1 until the first bracket of the file decides it.
         yield_depth = -1
 
         number = 0
@@ -374,6 +375,7 @@ def _tag(token: str) -> _Mark:
 
 
 def _number(token: str) -> int | float | str:
+    """Parse a number. Return the token itself if no int or float can hold it exactly. Raises ValueError."""
     if len(token) > MAX_DIGITS:
         raise ValueError(f"a number has {len(token)} characters; the limit is {MAX_DIGITS}")
     if integer := _INTEGER.fullmatch(token):
@@ -383,7 +385,9 @@ def _number(token: str) -> int | float | str:
         if number in (float("inf"), float("-inf")):
             raise ValueError(f"{clipped(token)} is too large for a floating-point number")
         # The suffix M asks for exact precision, which a float has only for short numbers.
-        is_too_precise = bool(decimal[2]) and len(token) > 15
+        has_exact_suffix = bool(decimal[2])
+        float_digits = 15
+        is_too_precise = has_exact_suffix and len(token) > float_digits
         return token if is_too_precise else number
     if _KEPT_AS_TEXT.fullmatch(token):
         return token

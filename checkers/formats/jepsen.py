@@ -63,6 +63,8 @@ def read_edn(text: str, path: Path, order: Order | None = None) -> History:
 
     Porcupine's key-value logs are accepted too, and their :key becomes part of the value.
     Raises HistoryError with path:line:column.
+
+    order: whether the operations are ordered by their lines or by their times; None lets the file decide
     """
     with collector_paused():
         # Try the fast reader first. If it fails, the full parser reads the text, and gives an error's column too.
@@ -113,7 +115,9 @@ def history_of(
 ) -> History:
     """Build a history from Jepsen's op maps or Porcupine's records. Raises HistoryError with the location.
 
-    records: pairs of a number and a record. `locate` turns the number into a location in the file
+    records:   pairs of a number and a record. `locate` turns the number into a location in the file
+    nil_reads: what a read of nil means, for the history's facts. "unrecorded" says that its result was not recorded
+    order:     whether the operations are ordered by their lines or by their times; None lets the file decide
 
     A process that continues after an info gets a new process number. If the file has no invocations, as in the
     smallest of Elle's test cases, each transaction is assumed to begin right before its completion.
@@ -133,6 +137,7 @@ def history_of(
             raise HistoryError(
                 f"{locate(first_number)}: records with Call and Return are always ordered by their times; omit --order"
             )
+        # `op_maps_of` adds to this set the unknown fields of records without a value, since one of them may hold it.
         unused: set[str] = set()
         numbered_ops = op_maps_of(all_records, locate, unused)
 
@@ -168,6 +173,7 @@ def _history_of_op_maps(
             numbers.append(number)
             if record.keys() <= KNOWN_FIELDS:
                 continue
+            # `respelled` keeps the order of the fields, so this pairs each name in the file with its standard name.
             for original_name, field in zip(original, record, strict=True):
                 if field in KNOWN_FIELDS:
                     continue
@@ -185,8 +191,10 @@ def _history_of_op_maps(
         columns[_TIME_COLUMN][:] = map(times.get, range(len(maps)))
     history = _history(columns, lambda position: locate(numbers[position]), nil_reads, order)
 
+    # The fact "lines_back" describes lines whose times go backwards. Its message must say which field was the time.
     if clock_field is not None and "lines_back" in history.facts:
         history.facts["lines_back"]["first"] += f" (times are taken from the field {shown(clock_field)})"
+    # The clock's field and Jepsen's mark for final reads have been used, so they are not reported.
     unused_fields -= {clock_field, "final?"}
     if unused_fields:
         history.facts["unused_fields"] = sorted(map(str, unused_fields))
@@ -242,10 +250,13 @@ class _Operations:
     def __init__(self, maps: Columns, locate: Callable[[int], str], *, timed: bool) -> None:
         """Separate the clients' operations from those of the nemesis.
 
+        maps:  one list for each field of OpMap, with a row for each op map. The nemesis's rows are removed from them
+        locate: turns a row's position in the file into a location for an error message
         timed: whether it is an error if an operation's completion has an earlier time than its invocation
         """
         self._locate = locate
         process_names, types, *_ = maps
+        # For each row, its position in the file. The two differ once rows have been removed or inserted.
         position: Sequence[int] = range(len(process_names))
 
         nemesis_names = {
@@ -303,6 +314,8 @@ class _Operations:
 
     def pair(self) -> None:
         """Pair invocations with completions, number the processes, and copy missing fields to the completions.
+
+        Afterwards `ends[row]` is the row of an invocation's completion, or OPEN if it has none.
 
         Raises HistoryError if a process does not run exactly one operation at a time.
         """
@@ -425,6 +438,7 @@ class _Operations:
             )
         self.f[row] = self.f[invocation_row]
         if value is ABSENT:
+            # A success without a value repeats its invocation's, as a write does. Other outcomes have no result.
             self.value[row] = self.value[invocation_row] if kind == "ok" else None
 
 
@@ -453,6 +467,10 @@ class _Timeline:
     """The operations of one file, in the order of its lines or of their times."""
 
     def __init__(self, operations: _Operations, nil_reads: str | None) -> None:
+        """Convert the operations' times to nanoseconds, and collect the facts that hold for any order of them.
+
+        nil_reads: what a read of nil means in this file, such as "unrecorded"; None adds no such fact
+        """
         self._operations = operations
         self._nemesis = operations.nemesis
         self._times = operations.time
@@ -551,7 +569,7 @@ class _Timeline:
         return self._arranged([row for _, _, row in sorted(sort_keys)])
 
     def _arranged(self, arrangement: Sequence[int] | None) -> History:
-        """Build the history with its operations in the order `arrangement`, or in the order of the lines if None."""
+        """Build the history. `arrangement` lists the rows in the wanted order; None keeps the order of the lines."""
         operations = self._operations
         if not operations.process:
             return History(facts=self._facts.copy())
@@ -578,7 +596,8 @@ class _Timeline:
             is_ordered_by_time = arrangement is not None and self._has_valid_times
             facts["faults"] = faults(self._nemesis_ops(times, is_ordered_by_time))
 
-        # These files have no witnesses. A column that has only None is reused for them, to save memory.
+        # The last column, `witness` (a log index), is always None in these files. If the column of nodes has only None
+        # too, it serves as both, to save memory.
         has_no_nodes = operations.node.count(None) == len(processes)
         witnesses = operations.node if has_no_nodes else [None] * len(processes)
         table = Table((indices, times, processes, *other_columns, witnesses), operations.ends)
@@ -636,14 +655,17 @@ def _changes_what_came_before(types: Sequence[str], times: Sequence[int]) -> boo
         if types[row] in ("ok", "fail"):
             ended_count += 1
 
-    # Now go through the lines. For a completion, `ended_by_time` is its rank among the completions by time.
+    # Now count in the order of the lines. For a completion, `ended_by_time` is its rank among the completions by time.
+    # `highest_rank` is the highest such rank on the lines so far.
     ended_count = 0
     highest_rank = -1
     for row, kind in enumerate(types):
         if kind == "invoke":
             # The same operations have ended in both orders if they are equally many, and if those above this line
             # are the first ones by time.
-            if ended_by_time[row] != ended_count or highest_rank >= ended_count:
+            is_same_count = ended_by_time[row] == ended_count
+            are_first_by_time = highest_rank < ended_count
+            if not (is_same_count and are_first_by_time):
                 return True
         elif kind != "info":
             ended_count += 1

@@ -89,10 +89,14 @@ def _op_maps(texts: Sequence[bytes]) -> Columns:
 
 
 def _usual(lines: list[_Line]) -> Columns:
-    """Return the columns of OpMap for lines that have only the common fields. Raises ValueError."""
-    # A line with a key gets the value [key, value]. The addition converts msgspec.Raw to bytes.
+    """Return the columns of OpMap for lines that have only the common fields. Raises ValueError.
+
+    `shared` and `shared_values` convert each distinct item once, and let equal items share one object to save memory.
+    """
+    # A line with a key gets the value [key, value]. Adding to b"" converts msgspec.Raw to bytes.
     values = [b"[%b,%b]" % (line.key, line.value) if line.key else b"" + line.value for line in lines]
     if _COLON_BEFORE_NAME.search(b"".join(values)):
+        # This fast path does not strip colons inside values. The error makes the caller use the general reader.
         raise ValueError("a micro-operation's name may start with a colon")
     return [
         shared([line.process for line in lines], lambda name: OpMap.of({"process": name}).process),

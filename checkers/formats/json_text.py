@@ -92,6 +92,7 @@ def parse_lines(text: bytes) -> list[Any]:
 
 def parse_file(text: str, path: Path | str) -> Any:
     """Read a file that is one JSON value, of any depth. Raises HistoryError with path:line:column."""
+    # Estimate the size of the parsed value from its objects and items, to fail before the memory runs out.
     MEMORY.expect_room(len(text) + _OBJECT_BYTES * text.count("{") + _ITEM_BYTES * text.count(","))
     try:
         return msgspec.json.decode(text)
@@ -117,6 +118,7 @@ def expect_shallow(values: Iterable[Any]) -> None:
     """Raise ValueError if a value has more than MAX_DEPTH nesting levels. All values are traversed breadth-first."""
     level = values if isinstance(values, list) else list(values)
     for _ in range(MAX_DEPTH + 1):
+        # Keep only the containers of this level. Their items are the next level. Without dicts, a faster filter does.
         types = set(map(type, level))
         if dict in types:
             level = [

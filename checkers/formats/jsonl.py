@@ -97,6 +97,7 @@ def _unsorted_ranges(times: Sequence[int]) -> list[tuple[int, int]]:
     # The rows whose time is not later than that of every row before them.
     is_out_of_order = map(le, islice(times, 1, None), latest)
     for row in compress(count(1), is_out_of_order):
+        # The range starts at the first row whose time is not earlier than this row's.
         start = bisect_left(latest, times[row], 0, row)
         # Merge the new range with the earlier ones that it overlaps.
         while ranges and ranges[-1][1] > start:
@@ -107,7 +108,10 @@ def _unsorted_ranges(times: Sequence[int]) -> list[tuple[int, int]]:
 
 
 def _columns(piece: bytes) -> list[list[Any]]:
-    """Parse a chunk of lines into one list for each of the FIELDS. Raises ValueError."""
+    """Parse a chunk of lines into one list for each of the FIELDS. Raises ValueError.
+
+    `shared` and `shared_values` convert each distinct item once, and let equal items share one object to save memory.
+    """
     try:
         lines = _RAW_DECODER.decode_lines(piece)
     except msgspec.MsgspecError as error:
@@ -118,7 +122,7 @@ def _columns(piece: bytes) -> list[list[Any]]:
         shared([line.process for line in lines], _checked_process),
         [line.type for line in lines],
         shared([line.f for line in lines]),
-        # The addition converts msgspec.Raw to bytes.
+        # Adding to b"" converts msgspec.Raw to bytes.
         shared_values([b"" + line.value for line in lines], parse_checked),
         shared([line.node for line in lines]),
         shared([line.error for line in lines]),

@@ -38,6 +38,7 @@ def faults(ops: Iterable[NemesisOp]) -> list[dict[str, Any]]:
         active_faults = [fault for fault in all_faults if fault["until_ns"] is None]
         # In "stop-partition", the action is "stop" and the target is "partition".
         action, _, target = f.partition("-")
+        # Some pairs share no target in their names. _PARTNERS maps such an ending operation to the one that it ends.
         partners = [fault for fault in active_faults if fault["f"] == _PARTNERS.get(f)]
 
         if action in _ENDS or partners:

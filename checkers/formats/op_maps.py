@@ -51,6 +51,7 @@ class OpMap(NamedTuple):
             raise ValueError(
                 "expected an operation's map, such as {:process 0, :type :invoke, :f :read, :value nil}"
             )
+        # These fields are stored in 64 bits.
         for field in ("process", "index", "time"):
             number = record.get(field)
             if type(number) is int and not -(1 << 63) <= number < 1 << 62:
@@ -283,7 +284,9 @@ class _Reader:
             first_line, _, _ = piece.lstrip().partition("\n")
             self._parse_and_learn(first_line)
 
-        # Match all lines against the most frequent shape. `unmatched` has None for each line that fits.
+        # A shape is a regular expression for lines with one sequence of keys. Match all lines against the most
+        # frequent shape. `texts` then has, for each field, its text on every line. `unmatched` has None for each line
+        # that fits, and the line itself for each that does not.
         usual_shape, *rarer_shapes = sorted(self._shapes.values(), key=lambda shape: -shape.matched)
         texts, unmatched = usual_shape.find(piece)
         row_count = len(unmatched)
@@ -310,12 +313,17 @@ class _Reader:
         return columns
 
     def _parse_and_learn(self, line: str) -> OpMap:
-        """Parse one line with the full parser, and remember its keys so that similar lines can be matched quickly."""
+        """Parse one line with the full parser, and remember its keys so that similar lines can be matched quickly.
+
+        Raises ValueError if the fast reader cannot be trusted with this file, so that the full parser must read it.
+        """
         if not line.lstrip().startswith(("{", "#")):
             raise ValueError("the line does not start with a map")
         ((_, record),) = Edn(line, "").collections()
         keys = tuple(map(str, record)) if type(record) is dict else ()
 
+        # A pattern ignores unknown keys. That is wrong if one is another spelling of a known field, or if it may hold
+        # the time or the value that the line lacks.
         unknown_keys = set(keys) - _PATTERNS.keys()
         respelled_keys = {
             field for key, field in zip(keys, fields_of(keys), strict=True) if key in unknown_keys
@@ -399,6 +407,7 @@ def _parsed_as_json(texts: Sequence[str]) -> list[Any]:
 
     has_vectors = b"[" in text
     if has_vectors:
+        # The rewriting would also change text inside strings. Between quotes, every second part is a string's content.
         string_contents = b"".join(text.split(b'"')[1::2])
         if _CHANGED_BY_REWRITING.search(string_contents):
             raise ValueError("a string contains a space or a colon")

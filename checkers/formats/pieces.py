@@ -20,8 +20,9 @@ def joined(
     numbers: Sequence[int] = (),
     optional: Sequence[int] = (),
 ) -> list[Any]:
-    """Concatenate the columns of all pieces.
+    """Concatenate the columns of all pieces, and return the whole columns.
 
+    pieces:   the chunks of a file, each parsed into `width` columns
     numbers:  the indices of the columns to store as arrays, if they contain only integers
     optional: the indices of the columns that may be unused. Those that contain nothing but None share one list
     """
@@ -33,6 +34,7 @@ def joined(
                     # This is three times as fast as `extend`.
                     columns[index].frombytes(pack(f"{len(values)}q", *values))
                     continue
+                # A value is not an integer, so the column becomes a list from now on.
                 columns[index] = columns[index].tolist()
             elif index in optional and not columns[index]:
                 # An optional column stays empty until it gets its first value.
@@ -73,5 +75,6 @@ def shared_values(texts: Sequence[Any], parse: Callable[[list[Any]], list[Any]])
             # In a value such as [key, [1, 2, 3]], the long list is the last element.
             items = value[-1] if type(value[-1]) is list else value
             if _SHAREABLE_TYPES.issuperset(map(type, items)):
+                # Replace each item, in place, by the first equal object that was seen.
                 items[:] = map(first_objects.setdefault, items, items)
     return list(map(values.__getitem__, texts))

@@ -80,10 +80,11 @@ def read_history(
 
         history = crosswind.read_history("store/latest/history.edn")
 
-    format: a name in FORMATS; None: found by the content
-    order:  what tells which operation came first: the "lines" of the file or the "time" of each operation;
-            None: the lines, and History.by_time where the times contradict them
+    format:  a name in FORMATS. By default, the format is detected from the content
+    order:   what tells which operation came first: the "lines" of the file or the "time" of each operation. By
+             default the lines do, and if the times contradict them, History.by_time gives the other order
     compact: let History.ops be a Table, whose values must not be changed. That is faster, and much smaller
+
     Raises HistoryError, with line and column if possible, for a file that is missing, empty, cut short or of
     another kind, and for operations that contradict each other. Raises nothing else.
     """
@@ -123,6 +124,7 @@ def _read_in_pieces(path: Path, format: str | None, order: Order | None) -> Hist
         return next(islice(line_numbers, number, None), 0)
 
     def cannot_locate(number: int) -> str:
+        """Give up, so that the caller reads the file as a whole and can say where the error is."""
         raise ValueError("only the whole text tells where an element is")
 
     # A JSON array need not have line breaks, so it is cut anywhere.
@@ -138,6 +140,7 @@ def _read_in_pieces(path: Path, format: str | None, order: Order | None) -> Hist
     format_name = _format_of(first_piece.decode(), path, format).name
     pieces = chain([first_piece], later_pieces)
 
+    # "json-lines" is Crosswind's own format. Its reader always sorts by time, so it cannot keep the order of the lines.
     if format_name == "json-lines" and order != "lines":
         return History(read_pieces(pieces))
     if format_name == "jepsen-json":
@@ -183,6 +186,7 @@ def _read_folder(path: Path, format: str | None, order: Order | None, compact: b
         raise HistoryError(
             f"{path}: a run's operations are always ordered by time_ns, not by line; omit --order"
         )
+    # An explicit format asks for the history file, even if the folder has columns too.
     if format is None and columns_folder == path:
         return History(read_columns(path))
     if format is None and columns_folder is not None:
@@ -278,6 +282,7 @@ def _decoded(raw: bytes, path: Path) -> str:
         raise HistoryError(f"{place(path, text, nul_offset)}: not a text file: it holds NUL characters")
     if text.isspace():
         raise HistoryError(f"{path}: the file contains nothing but white space")
+    # A file without any line feed may end its lines with carriage returns.
     return text if "\n" in text else text.replace("\r", "\n")
 
 
@@ -299,6 +304,7 @@ def _format_of(text: str, path: Path, format: str | None) -> Format:
         return FORMATS[format]
     if _JSON_OBJECT.match(text):
         first_line = text.lstrip()[:_LINE_BYTES].partition("\n")[0]
+        # Crosswind's own format has one object on each line, with these two fields. Any other JSON is Jepsen's.
         is_ours = '"time_ns"' in first_line and '"index"' in first_line and first_line[0] != "["
         return FORMATS["json-lines" if is_ours else "jepsen-json"]
     if is_table(text):

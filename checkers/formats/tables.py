@@ -126,7 +126,8 @@ def _records(rows: list[tuple[int, list[str]]], path: Path, header: _Header) -> 
     if has_call_records:
         nil_if_empty.add("value")
 
-    value_of = lru_cache(1 << 16)(_value)
+    # Most cells repeat, so each distinct one is parsed only once.
+    value_of = lru_cache(maxsize=1 << 16)(_value)
     for line, cells in rows:
         record: dict[str, Any] = {}
         for field, cell in zip_longest(header.fields, cells, fillvalue=""):
@@ -136,6 +137,7 @@ def _records(rows: list[tuple[int, list[str]]], path: Path, header: _Header) -> 
                 record[field] = _text(cell) if field in text_fields else value_of(cell, decimal_commas)
             except ValueError as error:
                 raise HistoryError(f"{path}:{line}: {field} {clipped(cell)} {error}") from None
+        # An op map has no field "output". So if a row has no value, its output is taken as the value.
         if not has_call_records and record.get("output") is not None:
             record.setdefault("value", record["output"])
         if record.get("f"):
@@ -179,6 +181,8 @@ def _value(cell: str, decimal_commas: bool) -> Any:
     """Parse a CSV cell as a number, constant, JSON, EDN or string.
 
     Raises ValueError with a message that the caller appends to the cell's name and content.
+
+    decimal_commas: whether a comma in a number is a decimal point, as in "1,5"
     """
     number = cell.replace(",", ".") if decimal_commas else cell
     if integer := _INTEGER.fullmatch(number):

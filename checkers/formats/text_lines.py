@@ -70,6 +70,7 @@ class _Lines:
 
     def records(self) -> Iterator[tuple[int, dict[str, Any]]]:
         """Yield an op map for each operation's line, with the line's number."""
+        # In Jepsen's history.txt, every line is an operation. In a log, operations stand among other lines.
         is_history_txt = self._pattern is _HISTORY_LINE
         # The text of an error may continue on further lines.
         follows_error = False
@@ -80,6 +81,7 @@ class _Lines:
                 follows_error = record.get("error") is not None
                 yield number, record
             elif line and _LOG_PREFIX.startswith(line) and self._is_last_line(number):
+                # The file ends in the middle of the prefix with which a log's lines begin.
                 raise HistoryError(f"{self._path}:{number}: the line {clipped(line)} is cut short")
             elif line.strip():
                 if is_history_txt and not follows_error:
@@ -104,6 +106,7 @@ class _Lines:
         if text.startswith(":") and kind in ("info", "fail") and error is None:
             # Old clients write the error in place of the value.
             return record | {"error": text[1:]}
+        # The same texts recur on many lines, so each is parsed only once.
         if text not in self._values:
             self._values[text] = _value(text, f"{self._path}:{number}")
         value, error_after_value = self._values[text]

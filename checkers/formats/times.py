@@ -39,6 +39,7 @@ def _parsed(text: str) -> Time:
         has_fraction_or_exponent = any(number.groups())
         return float(text) if has_fraction_or_exponent else int(text)
 
+    # A time of day without a date gets an arbitrary one, since only the differences between times matter.
     iso_text = f"1970-01-01T{text}" if _TIME_OF_DAY.match(text) else text.replace("/", "-")
     try:
         moment = datetime.fromisoformat(iso_text)
@@ -87,6 +88,9 @@ def _runs_like_a_clock(clients: Mapping[int, OpMap], values: Mapping[int, Any]) 
     """Return whether the values of an unknown field look like timestamps.
 
     Every line must have one, they must never decrease within a process, and some operation must take time.
+
+    clients: {position in the file: op map} for the clients' operations
+    values:  {position in the file: the field's value there}
     """
     latest_times: dict[Any, float] = {}
     some_operation_takes_time = False

@@ -29,7 +29,10 @@ MOST_CHARACTERS = 1000
 def own_verdicts(name: str, check: Callable[[Operations], Any], history: History) -> list[Verdict]:
     """Run a user-defined check, and return its verdict and the verdicts of the models that it applied.
 
-    Each verdict has evidence["own"] set to True.
+    The check receives the run's Operations. These note whether the check looked at any of them (`seen`), which
+    operations it asked for in vain (`missing`), and the verdicts of its calls of `expect` (`verdicts`).
+
+    Each verdict has evidence["own"] set to True, which marks it as user-defined.
     """
     operations = Operations(history)
     anomalies = []
@@ -118,7 +121,7 @@ def _anomaly(error: BaseException, operations: Operations, history: History) -> 
         )
         ops += islice(matching_ops, MOST_OPS - len(ops))
 
-    # If none has a result, add a final read.
+    # If none has a result, add a final read, so that the report also shows what the system answered.
     if all(op.result is None for op in ops):
         ops += operations.final()[:1]
 
@@ -155,6 +158,7 @@ def _failed_statement(error: BaseException) -> tuple[str, dict[str, Any]]:
     for node in ast.walk(statement):
         if isinstance(node, ast.Name) and node.id != "self" and node.id in frame.f_locals:
             value = frame.f_locals[node.id]
+            # The object that holds all operations would make every one of them look involved, so it is left out.
             if not isinstance(value, Operations):
                 variables[node.id] = value
     return ast.unparse(statement), variables

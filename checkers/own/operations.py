@@ -141,7 +141,10 @@ class Operations:
         self.verdicts.append(judge(replace(self._history, ops=ops), model, **options))
 
     def _for_model(self, model_judge: Judge, f: str, call: Call, op: Operation) -> list[Op]:
-        """Convert a call's invocation and completion to the format of the model's operation `f`, and return them."""
+        """Convert a call's invocation and completion to the format of the model's operation `f`, and return them.
+
+        op: the same call, as a user's check sees it
+        """
         if self._history.facts.get("own_workload"):
             convert = model_judge.returns(f)
             recorded = convert(op.value, op.result)
@@ -155,14 +158,17 @@ class Operations:
             return [invoke]
         if completion.type != "ok":
             return [invoke, replace(completion, f=f, value=recorded.invoked)]
+        # The client's method has returned. The model may still count that as a failure, such as a cas that gave False.
         value = recorded.completed if recorded.type == "ok" else recorded.invoked
         return [invoke, replace(completion, f=f, type=recorded.type, value=value, error=recorded.error)]
 
     def _operation(self, call: Call) -> Operation:
+        """Convert a call to the Operation that a user's check sees, with times in seconds from the history's start."""
         invoke = call.invoke
         end = call.completion or call.invoke
         result = None
         if call.type == "ok":
+            # A user-defined workload records a completion's argument and result together, so the result is extracted.
             is_user_defined = self._history.facts.get("own_workload")
             result = result_of(invoke.value, end.value) if is_user_defined else end.value
 

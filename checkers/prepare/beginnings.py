@@ -42,6 +42,7 @@ def begun(model: str, history: History, initial: Any, *, keyed: bool) -> History
     The added calls have negative indices and process numbers.
     Raises HistoryError for an initial state that the model cannot have.
     """
+    # The operation that builds up the state, the type of a state, and how an error message describes that type.
     f, state_type, expected = BEGINNINGS[model]
 
     def arguments(state: Any) -> list[Any]:
@@ -117,7 +118,10 @@ def may_suggest(model: str, history: History, wrong: Sequence[int]) -> bool:
 
 
 def suggested(model: str, history: History, *, keyed: bool) -> Any:
-    """Guess the initial state from the results of the first operations. Return None if there is no guess."""
+    """Guess the initial state from the results of the first operations. Return None if there is no guess.
+
+    With `keyed`, the history has several objects, and the guess is {key: state} for those that have one.
+    """
     state_type: type | None = None
     if model in BEGINNINGS:
         _, state_type, _ = BEGINNINGS[model]
@@ -134,14 +138,17 @@ def suggested(model: str, history: History, *, keyed: bool) -> Any:
 
     calls = [call for call in history.calls() if call.type == "ok"]
     if state_type is int:
+        # A counter starts at 0 anyway, so 0 is not worth suggesting.
         return _value_before_updates(calls) or None
     if state_type is list:
         # The elements that came out without having gone in must have been there from the start.
         arguments = {identity(call.invoke.value) for call in history.calls()}
         unexplained = [value for value in _elements(calls) if identity(value) not in arguments]
         if model == "stack":
+            # A stack returns its newest element first, but its state lists the oldest first.
             unexplained.reverse()
         return unexplained or None
+    # A lock whose first successful operation is a release must have been held from the start.
     is_held_at_start = state_type is bool and bool(calls) and calls[0].invoke.f in ("release", "unlock")
     return True if is_held_at_start else None
 
@@ -156,6 +163,7 @@ def _guess_register(history: History) -> Any:
     read_end = read.completion
     assert read_end is not None  # The read has returned a value.
 
+    # Only calls that began before the read ended can have affected it.
     started_calls = takewhile(lambda call: precedes(call.invoke, read_end), history.calls())
     calls = [call for call in started_calls if call.type == "ok"]
     if any(_writes_value(call, value) for call in calls if call.invoke.f != "read"):

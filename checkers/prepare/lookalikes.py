@@ -31,6 +31,7 @@ def lookalikes(history: History) -> Iterator[str]:
     if _has_only_integers(calls, keyed):
         return
 
+    # `calls.rows` are the table's rows of the invocations, and `calls.ends[row]` is the row of the completion.
     values = calls.table.column("value")
     # The (type, value) pairs in all arguments. This is a dict to keep their order.
     written = dict.fromkeys(_scalars(_distinct_values(calls, calls.rows, keyed)))
@@ -60,9 +61,11 @@ def lookalike_keys(history: History, anomalies: Sequence[Anomaly]) -> Iterator[s
     """Yield a hint about the first key of an anomaly that looks like another key, such as "Ann" and "ann"."""
     keyed = looks_keyed(history)
     blamed_indices = {index for anomaly in anomalies for index in anomaly.ops}
-    # 1, 1.0 and true are equal in Python, so each key stands beside its type.
+    # 1, 1.0 and true are equal in Python, so each key stands beside its type. This dict is used as an ordered set.
     all_keys: dict[tuple[type, Any], None] = {}
+    # {(type, key) that occurs in an anomaly: the index of the first such invocation}
     blamed_keys: dict[tuple[type, Any], int] = {}
+    # {process: the index of its latest invocation}
     invocation_of: dict[object, int] = {}
     rows = zip(*map(history.column, ("index", "process", "type", "value")), strict=True)
     for index, process, op_type, value in rows:
@@ -134,6 +137,7 @@ def _distinct_values(calls: Calls, rows: Iterable[int], keyed: bool) -> list[Any
 
 def _has_only_integers(calls: Calls, keyed: bool) -> bool:
     """Return whether all arguments and results hold only integers and nil, which cannot be mistaken for each other."""
+    # Work in batches, which needs little memory and stops early at the first value of another type.
     for start in range(0, len(calls), _CALLS_PER_BATCH):
         batch = calls[start : start + _CALLS_PER_BATCH]
         completion_rows = [calls.ends[row] for row in _successful_rows(batch)]

@@ -64,6 +64,7 @@ def with_absences_read(history: History, *, keyed: bool) -> History | None:
             and invoke.f in (*_READS, "cas")
             and _ABSENT.search(completion.error or "")
         ):
+            # A cas on a missing key has changed nothing. It has only seen that the key is absent, as a read would.
             f = "read" if invoke.f == "cas" else invoke.f
             nil = [invoke.value[0], None] if keyed else None
             replacements[invoke.index] = replace(invoke, f=f, value=nil)
@@ -87,6 +88,7 @@ def is_recorded(history: History, read: Any) -> bool:
 
 def after_writes(history: History) -> list[str]:
     """Return a warning if reads returned nil although a write had completed before and nothing was removed."""
+    # The warning is needed only if a read of nil is ignored as "not recorded". Otherwise the checker judges such reads.
     if history.facts.get("nil_reads") != "unrecorded" or _READS.isdisjoint(history.distinct("f")):
         return []
     calls = Calls.of(history.paired)
@@ -134,8 +136,10 @@ def _first_writes(calls: Calls, keyed: bool) -> dict[Hashable, Op | None]:
     for row in calls.rows:
         value = values[row]
         key = _key(value, keyed)
+        # In a list such as [key, value] or [expected, new], the last item is what was written.
         written_value = value[-1] if isinstance(value, list) and value else value
         if fs[row] not in _WRITES or written_value is None:
+            # Any other update, and a write of nil, may have emptied the key. Then a read of nil proves nothing.
             first_writes[key] = None
         elif key not in first_writes:
             first_writes[key] = calls.table[calls.ends[row]]

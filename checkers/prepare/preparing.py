@@ -41,6 +41,7 @@ def with_arguments(history: History, commands: Collection[str]) -> tuple[History
     In one case, nil is treated as a real argument and not as a missing one: a successful call of the function has the
     argument nil, and no completion of that function supplies another argument.
     """
+    # This quick test avoids pairing the calls in the usual case, in which no client's invocation lacks its argument.
     nil_invocations = (history.ops[row] for row in nil_rows(history, "invoke", commands))
     if all(op.process == NEMESIS for op in nil_invocations):
         return history, []
@@ -148,6 +149,7 @@ def without_reentry(history: History) -> History:
     reentrant_calls = []
     for call in history.calls():
         was_refused = call.completion is not None and _second_if_pair(call.completion.value) is False
+        # The result is False or [key, False]. A refused call changes nothing.
         if was_refused:
             continue
         key = identity(call.invoke.value[0]) if is_pair(call.invoke.value) else None
@@ -233,6 +235,7 @@ def by_key(history: History) -> dict[Hashable, tuple[Any, History]]:
     final_indices = marked(history)
 
     def history_of(ops: list[Op]) -> History:
+        """Return the history of one object. Its facts list only those final reads that belong to that object."""
         facts = history.facts
         if final_indices:
             object_final_indices = [op.index for op in ops if op.index in final_indices]

@@ -46,6 +46,7 @@ def with_timeouts_open(history: History) -> tuple[History, list[str]] | None:
         error = op.value if op.error is None else op.error
         if op.type == "fail" and type(error) is str and _UNCERTAIN.search(error):
             ops.append(replace(op, process=process, type="info"))
+            # Each timeout so far has used up one new process number.
             successors[op.process] = first_free_process + len(timeout_names)
             timeout_names.append(f"{op.f} #{last_invocations.get(op.process, op).index}")
         elif process != op.process:
