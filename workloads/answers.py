@@ -140,6 +140,7 @@ def expect_returns(client: type[Any], methods: Collection[str]) -> None:
             continue  # the method is optional, or has no source of its own
         if not isinstance(function, (ast.FunctionDef, ast.AsyncFunctionDef)):
             continue
+        # A method that ends with `raise` is a stub or always refuses, so it needs no `return`.
         ends_with_raise = isinstance(function.body[-1], ast.Raise)
         returns_a_value = any(
             isinstance(node, (ast.Return, ast.Yield, ast.YieldFrom)) and node.value

@@ -57,6 +57,13 @@ class DrawnRegisters:
         keys: int | None,
         without: Collection[str] = (),
     ) -> None:
+        """Start without any register in use.
+
+        prefix:  what the keys of the registers begin with
+        make:    draws a new value to write
+        keys:    how many registers are in use at a time; None for the default
+        without: the operations that must not be drawn, such as "cas"
+        """
         # Each operation is listed as often as its weight says, so that a draw needs only a random index.
         self._weighted_operations: list[str] = []
         for f, weight in WEIGHTS.items():
@@ -64,6 +71,8 @@ class DrawnRegisters:
                 self._weighted_operations += [f] * weight
         self._new_value = make
         self.keys = KeySpace(prefix, LIVE_REGISTERS if keys is None else keys, OPERATIONS_A_REGISTER)
+        # If `misses_empty` is set, a cas on an empty register sometimes expects a new value, and so must fail.
+        # `never_written` collects those values.
         self.misses_empty = False
         self.never_written = Numbers()
         self._registers: dict[str, _Register] = {}
@@ -102,6 +111,8 @@ class DrawnRegisters:
         if f == "write":
             return f, [key, new_value]
 
+        # The operation is a cas. It mostly expects the latest value, so that it can succeed. Otherwise it expects an
+        # older value, or on an empty register one that was never written, so that a wrong success would show.
         latest_value = recent_values[-1]
         if self.misses_empty and latest_value is None and rng.random() < EXPECTS_A_VALUE:
             expected = self._new_value(rng)

@@ -51,6 +51,7 @@ class Locks(Workload):
         if f == "release" and client not in self._holders:
             raise Fail("this client does not hold the lock")
         if f == "acquire" and client in self._holders:
+            # Now and then the holder stands still, so that a lock with a timeout expires without its knowledge.
             if next(self._repeated_acquires) % STILL_EVERY == 0:
                 await asyncio.sleep(STILL_S)
             raise Fail("this client already holds the lock")

@@ -93,6 +93,7 @@ class Logs(Workload):
     competing_consumers = False
 
     def __init__(self, keys: int | None = None, without: Collection[str] = ()) -> None:
+        """Start with empty logs. `without` names the optional methods that the client lacks; `keys` is not used."""
         self._optional_methods = self.optional - set(without)
         if "begin" in self._optional_methods and "commit" not in self._optional_methods:
             raise ShapeError("Client has `begin` but no `commit`; transactions of the workload log need both")
@@ -109,6 +110,7 @@ class Logs(Workload):
         self._group_values: set[int] = set()
 
     def draw(self, rng: Random, *, reads_only: bool = False) -> Operation:
+        """Draw an operation: a list of sends and polls, or a single one if the client has no transactions."""
         length = rng.randint(1, MAX_STEPS) if "begin" in self._optional_methods else 1
         steps = []
         for _ in range(length):
@@ -177,6 +179,8 @@ class Logs(Workload):
             await self._abort(client, consumer, has_records=has_records)
             raise Fail(ABORTED)
 
+        # `origin.load` is true of the consumers that generate the load, and false of those of the final reads.
+        # A rebalance between a poll and its commit is what makes a group lose or repeat records.
         has_group_records = has_records and consumer.is_member
         if has_group_records and consumer.origin.load:
             await self._rebalance_at_times()
@@ -195,6 +199,8 @@ class Logs(Workload):
             await self._update_consumer(client, consumer, has_records=has_records)
         if not has_records and len(poll_results) == len(results):
             raise Fail(NO_RECORD)  # an empty poll must not count as proof that the system serves
+
+        # Remember the acknowledged offsets, so that consumers can be assigned to recent ones.
         for result in results:
             if result[0] == "send":
                 _, partition, (offset, _value) = result
@@ -209,6 +215,7 @@ class Logs(Workload):
         """
         if not self.competing_consumers:
             return
+        # A record that a consumer outside the group has polled is thereby known to be stored.
         polled_values = self._group_values if consumer.is_member else self._stored_values
         for result in results:
             match result:
@@ -237,7 +244,8 @@ class Logs(Workload):
         except (Fail, ShapeError):
             raise
         except client.uncertain as error:
-            # Steps that are never committed have no effect, no matter how their requests ended.
+            # `client.uncertain` are the errors that leave a request's outcome unknown. But steps that are never
+            # committed have no effect. Closing the client ensures that, so the operation has certainly failed.
             needs_commit = "begin" in self._optional_methods or (
                 "commit" in self._optional_methods and steps == [["poll"]]
             )
@@ -304,6 +312,7 @@ class Logs(Workload):
         assign_from_start = "assign", {str(key): 0 for key in PARTITIONS}
         poll_to_markers = partial(self._poll_to_markers, asyncio.get_running_loop().time)
         drains = [
+            # The second argument is the name that messages use for the consumer.
             partial(poll_to_markers, assign_from_start, "a consumer from offset 0", sends_markers=first)
         ]
         if first and "subscribe" in self._optional_methods:
@@ -323,7 +332,11 @@ class Logs(Workload):
 
         Raises Stalled if no new record arrives for `catch_up_s` seconds.
 
-        setup: the assign or subscribe operation that gives the client its partitions
+        The generator yields operations as (name, steps). It is sent their results, or None for one that failed.
+
+        now_s:         returns the current time
+        setup:         the assign or subscribe operation that gives the client its partitions
+        sends_markers: whether to send the markers too. They are sent again if nothing arrives for a while
         """
         yield setup
         open_partitions = set(PARTITIONS)
@@ -335,13 +348,16 @@ class Logs(Workload):
                 for partition in sorted(open_partitions):
                     results = yield "send", [self._new_send(partition)]
                     if results:
+                        # The only result is ["send", partition, [offset, value]].
                         _, _, (_, marker) = results[0]
                         self._markers[partition] = marker
                 marker_timer_s = now_s()
 
             poll_started_s = now_s()
             results = yield "poll", [["poll"]]
-            _, records_by_partition = results[0] if results else (None, {})
+            records_by_partition = {}
+            if results:
+                _, records_by_partition = results[0]
             for partition in sorted(open_partitions):
                 for offset, value in records_by_partition.get(str(partition), ()):
                     if offset > highest_offsets[partition]:
@@ -404,7 +420,10 @@ def _parse_offset(answer: Any) -> int | None:
 
 
 def _parse_records(answer: Any) -> Records:
-    """Convert the result of a client's `poll` into {partition: [[offset, value], …]}."""
+    """Convert the result of a client's `poll` into {partition: [[offset, value], …]}. Raises ShapeError.
+
+    The client may return a list of (partition, offset, value), or {partition: [(offset, value), …]}, or None.
+    """
     records: Records = {}
     try:
         rows = answer or ()

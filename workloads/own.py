@@ -30,6 +30,11 @@ class OwnWorkload(Workload):
     operations = ("",)  # "" stands for any operation
 
     def __init__(self, name: str, own: Any, methods: Collection[str]) -> None:
+        """Wrap a workload that the user has written.
+
+        own:     the user's object. It has `draw`, and may have the other attributes that are looked up here
+        methods: the names of the methods of the user's Client
+        """
         self.name = name
         self.own = own
         self.methods = frozenset(methods)
@@ -46,10 +51,12 @@ class OwnWorkload(Workload):
         self._methods_with_client = {
             method for method in ("draw", "final_reads") if _takes_client(getattr(own, method, None))
         }
+        # If the user's workload keeps state for each client, each client gets a session that is passed to its methods.
         has_client_state = self._methods_with_client or self._on_new_client or self._on_answer
         self._sessions = Sessions(self._new_session) if has_client_state else None
         self._client_count = 0
 
+        # The user may name one local operation as a string, or several in a collection.
         local = getattr(own, "local_operations", ())
         self.local = (local,) if isinstance(local, str) else tuple(local)
 
@@ -79,6 +86,7 @@ class OwnWorkload(Workload):
         return plain(value)
 
     async def call(self, client: Any, f: str, value: Value) -> Value:
+        """Call the client's method `f`, and return the value to record. A tuple is passed as several arguments."""
         recorded = plain(value)  # a copy, made before the client can change the value
         arguments: tuple[Value, ...]
         if value is None:
@@ -88,6 +96,8 @@ class OwnWorkload(Workload):
         else:
             arguments = (value,)
 
+        # Track whether the client holds a lock that it must release before it is closed. `_releases` maps each
+        # acquiring method to its releasing method. An acquire that returned False was refused.
         if f in self._releases.values():
             self._pending_releases.pop(client, None)
         result = plain(await client.operation(f)(*arguments))
@@ -121,6 +131,7 @@ class OwnWorkload(Workload):
         reads = self.own.final_reads(client=self._sessions[client])
         result = None
         if not isinstance(reads, Generator):
+            # A plain collection is wrapped in a generator, which accepts `send` and ignores the results.
             reads = (read for read in self._checked_reads(reads))
         while True:
             try:

@@ -26,6 +26,7 @@ def padded(number: int, most_bytes: int) -> str:
 def unpadded(value: Value, most_bytes: int) -> Value:
     """Return the number that a padded text stands for.
 
+    A padded text begins with the number's digits and an "x". Its length follows from the number and `most_bytes`.
     If the text is damaged, return a description of the damage. No client wrote that value, so checkers report it.
     """
     if value is None:

@@ -89,6 +89,10 @@ class Phantoms(Workload):
         self._block_count = LIVE_BLOCKS
 
     def draw(self, rng: Random, *, reads_only: bool = False) -> Operation:
+        """Draw a transaction that reads a range of rows, and then reads again or writes within that range.
+
+        A block is a stretch of row numbers. Each transaction stays in one, so that transactions often conflict.
+        """
         block = rng.choice(list(self._live_blocks.values()))
         bounds = block.draw_range(rng)
         read = ["r", bounds, None]
@@ -96,6 +100,7 @@ class Phantoms(Workload):
             second_bounds = rng.choice((bounds, block.draw_range(rng)))
             return "txn", [read, ["r", second_bounds, None]]
 
+        # One writing transaction in three has two writes.
         write_count = rng.choice((1, 1, 2))
         micro_ops = [read]
         for _ in range(write_count):
@@ -103,6 +108,7 @@ class Phantoms(Workload):
         if rng.random() < READ_AGAIN_SHARE:
             micro_ops.append(read)
 
+        # Retire a block that is used up, and start a new one, so that the results of reads stay short.
         if block.writes >= WRITES_A_BLOCK or len(block.used_numbers) >= NUMBERS_A_BLOCK:
             del self._live_blocks[block.first // BLOCK]
             self._live_blocks[self._block_count] = _Block(self._block_count * BLOCK)
@@ -110,6 +116,10 @@ class Phantoms(Workload):
         return "txn", micro_ops
 
     async def call(self, client: Any, f: str, value: Value) -> Value:
+        """Run a transaction, and keep track of which rows exist.
+
+        A micro-operation is ["r", [low, high], None] or [kind, row, new row], where kind is insert, delete or move.
+        """
         # Each transaction begins with a read. If its block is retired, a throwaway block takes the updates below.
         _, (low, _high), _ = value[0]
         block = self._live_blocks.get(low // BLOCK) or _Block(0)
@@ -123,6 +133,7 @@ class Phantoms(Workload):
             block.rows += [row for kind, row, _ in writes if kind != "insert"]
             raise
 
+        # `draw` has taken the deleted and moved rows out of the block already. The new rows exist only now.
         for kind, row, new_row in writes:
             if kind == "insert":
                 block.rows.append(row)

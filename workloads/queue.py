@@ -60,6 +60,7 @@ class Queues(Workload):
         drained: list[Value] = []
         client_errors: tuple[type[Exception], ...] = (Fail, *client.uncertain)
         try:
+            # The elements are numbered, so `_last_element` is their count. The limit stops a queue that never empties.
             while len(drained) <= MAX_DELIVERIES * self._last_element:
                 element = await self._dequeue(client)
                 if element is None:

@@ -86,6 +86,7 @@ class Registers(Keyed, Deleting):
             raise
 
     async def _call(self, client: Any, f: str, value: Value) -> Value:
+        """Run a read, write, delete or cas, whose value is [key, argument], and return the value to record."""
         key, argument = value
         if f == "read":
             read_value = one("read", await client.read(key))

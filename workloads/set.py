@@ -103,6 +103,8 @@ class Sets(Deleting):
         return value
 
     async def _read(self, client: Any) -> list[Value]:
+        """Return the set's members, and note some of them as elements that this client may remove later."""
+        # Drawing this read took its cost, the size of the set, from `_read_budget`.
         cost = len(self._added)
         try:
             members = many("members", await client.members())

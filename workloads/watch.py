@@ -76,6 +76,11 @@ class Watches(Workload):
         return None if isinstance(value, float) else value  # the answer shows where a jump led
 
     async def call(self, client: Any, f: str, value: Value) -> Value:
+        """Run a publish or a poll. A poll returns its batches: the events that it got from each subscription.
+
+        A poll's value says where it reads. REPLAY reads the whole log with a new subscription. CATCH_UP reads to the
+        end with the client's own subscription. Any other value polls once, and is the `jump` of `_watcher`.
+        """
         batches: Batches = []
         client_errors: tuple[type[Exception], ...] = (Fail, *client.uncertain)
         try:
@@ -152,6 +157,7 @@ class Watches(Workload):
                 watcher.subscribed = True
             events = _parse_events(await client.poll())
         except Compacted as refusal:
+            # The system has deleted the events before `refusal.oldest`, so the watcher must go on from there.
             if refusal.oldest <= watcher.position:
                 raise Fail(
                     f"position {watcher.position} was refused as compacted, although only {refusal}"
