@@ -56,6 +56,7 @@ class Shell:
             buffer = io.BytesIO()
             with tarfile.open(fileobj=buffer, mode="w") as archive:
                 archive.add(source.resolve(), ".")
+            # The scripts get the target as $1, and the data on their standard input.
             script = 'mkdir -p -- "$1" && tar -xof - -C "$1"'
             data = buffer.getvalue()
         else:
@@ -87,6 +88,7 @@ class Shell:
             target.mkdir(parents=True, exist_ok=True)
             for entry in archive:
                 name = PurePosixPath(entry.name)
+                # Extract only files, and only those that stay inside the target, whatever the node has sent.
                 is_inside = not name.is_absolute() and ".." not in name.parts
                 if not (is_inside and (entry.isfile() or entry.islnk())):
                     continue

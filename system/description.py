@@ -113,8 +113,9 @@ class Description:
             if value is not None:
                 attributes[name] = value
 
-        # A SQL client brings maintenance actions that change the schema. An included system does not list them itself,
-        # since a user's subclass may have a client without them.
+        # A SQL client brings maintenance actions that change the schema. They are added here, and not listed by the
+        # systems that Crosswind includes, since a user's subclass of one may have a client without them. A user's
+        # system that lists its own maintenance actions keeps exactly those.
         if _is_sql(attributes.get("Client")):
             is_included = _class_of(system).__module__.startswith("crosswind.system.")
             if is_included or "maintenance" not in attributes:
@@ -286,7 +287,7 @@ def _misspelled(
     *,
     methods_only: bool = False,
 ) -> list[str]:
-    """Return the spelling warnings for one class or object.
+    """Return a warning for each attribute of a class or object whose name looks like a typo of one in `known_names`.
 
     title:        the name of `source` in the warnings
     helper_names: the methods that the class refers to by name in a string. They are not reported
@@ -309,6 +310,7 @@ def _misspelled(
                 continue
             unused_names = (known for known in known_names if known not in defined_names)
             intended_name = _intended_name(name, value, unused_names, methods_only=methods_only)
+            # An attribute that the class's own code uses is a helper, however close its name is to a known one.
             if intended_name and not is_used(name, classes):
                 warnings.append(f"{title}.{name} {UNKNOWN}; did you mean {intended_name}?")
     return list(dict.fromkeys(warnings))

@@ -83,6 +83,7 @@ class Etcd(System):
     }
 
     def start(self, node: Node, nodes: Sequence[Node]) -> list[object]:
+        """Return the command of one member. A node that joins a running cluster must say that the cluster exists."""
         cluster = ",".join(f"{other.name}={peer_url(other)}" for other in nodes)
         program = PROGRAMS.get(node.version, "etcd")
         command: list[object] = [
@@ -97,6 +98,7 @@ class Etcd(System):
             f"--initial-cluster-state={'existing' if node.joins else 'new'}",
             f"--snapshot-count={self.snapshot_entries}",
         ]
+        # Limit the entries that are kept for slow followers too, if this version has a flag for that.
         if flags := catch_up_flags(program):
             command.append(f"{flags[0]}={self.snapshot_entries}")
         return command
@@ -266,9 +268,11 @@ class Etcd(System):
                 try:
                     entries = self.get(keys)
                 except OSError as error:
+                    # Nothing was written yet, so the operation has certainly failed.
                     raise Fail(f"before writing: {error}") from None
                 old_values = {key: value for key, (value, _) in entries.items()}
                 new_values = change(old_values)
+                # The write happens only if no key's revision has changed since it was read.
                 guards = {
                     key: {"target": "MOD", "mod_revision": revision} for key, (_, revision) in entries.items()
                 }
@@ -308,6 +312,7 @@ class Watch:
     """A watch on the keys under `watch/`. A thread reads the response stream, which has one JSON message per line."""
 
     def __init__(self, address: Address, revision: int) -> None:
+        """Start to watch from `revision` on. A thread puts the server's answers into a queue for `take`."""
         self._answers: SimpleQueue[dict[str, Any]] = SimpleQueue()
         self._error: Exception | None = None
         # "0" is the character after "/", so this range has all keys that begin with "watch/".
@@ -320,6 +325,7 @@ class Watch:
         except BaseException:
             connection.close()
             raise
+        # A watch may be silent for any time, so its reads get no timeout.
         self._socket.settimeout(None)
         # Keepalives reveal a connection whose other end was lost in a fault. It must not look like a stalled watch.
         self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
@@ -405,6 +411,7 @@ def post(connection: http.client.HTTPConnection, path: str, request: dict[str, A
         return answer
     message = answer.get("message") or answer.get("error") or f"HTTP {response.status}"
     if message in REFUSED:
+        # etcd gives these errors only for a request that had no effect.
         raise Fail(message)
     raise ConnectionError(message)  # such as "etcdserver: request timed out": it may still happen
 

@@ -39,6 +39,7 @@ class Kafka(System):
     ready = "Kafka Server started"
 
     def start(self, node: Node, nodes: Sequence[Node]) -> Start:
+        """Return how to start a node that is both broker and controller. A write needs a majority of the replicas."""
         replicas = min(3, len(nodes))
         settings = {
             "node.id": broker_id(node),
@@ -89,6 +90,7 @@ class Kafka(System):
         producing: Mapping[str, object] = {"acks": "all", "enable.idempotence": True}
 
         def __init__(self, node: Node, nodes: Sequence[Node]) -> None:
+            """Create a producer with short timeouts. The consumer is created when it is first needed."""
             self.library = library("confluent_kafka")
             self.settings = {
                 "bootstrap.servers": ",".join(other.address["kafka"] for other in nodes),

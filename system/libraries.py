@@ -22,7 +22,9 @@ def library(name: str) -> Any:
 
 @cache
 def _package(name: str) -> Any:
+    """Import the package `name`, even if a user's file of the same name, such as redis.py, hides it."""
     first_spec = find_spec(name)
+    # Only a package has `submodule_search_locations`. If nothing was found, the import raises the usual error.
     if first_spec is None or first_spec.submodule_search_locations:
         return import_module(name)
 

@@ -77,7 +77,10 @@ class Reference(str):
 
 
 def word_of(thing: Any) -> str:
-    """Return the name, such as `file.py:Name`, of a class, function or instance. Return a string unchanged."""
+    """Return the name, such as `file.py:Name`, of a class, function or instance. Return a string unchanged.
+
+    The name is a Reference: a string that also holds the object, so that `load` can return it in this process.
+    """
     if isinstance(thing, str):
         return thing
     if isinstance(thing, Path):
@@ -91,6 +94,8 @@ def word_of(thing: Any) -> str:
 
     reference = Reference(f"{shown_path}:{definition.__name__}")
     reference.thing = thing
+    # Another process can load the object by this name only if the module defines it at its top level, and if it is not
+    # an instance that differs from a new one.
     is_top_level = getattr(module, definition.__name__, None) is definition and file.is_file()
     reference.loadable = is_top_level and (thing is definition or _is_like_new_instance(thing))
     return reference
@@ -126,7 +131,9 @@ def load(word: str, kind: Kind = SYSTEM) -> Any:
     file, _, name = word.partition(":")
     where = f"--{kind.flag}={word}"
     if isinstance(word, Reference):
+        # A Reference holds its object already, so nothing needs to be imported.
         if not kind.fits(word.thing):
+            # `kind.expected` lists what such a class must have. Its first item is enough here.
             expected = kind.expected.partition(",")[0]
             raise LoadError(
                 f"{name} is not a {kind.flag}: expected a class with {expected}{_hint(kind, word.thing)}"
@@ -135,6 +142,7 @@ def load(word: str, kind: Kind = SYSTEM) -> Any:
 
     if kind is SYSTEM and file in SYSTEMS:
         return _find_in_module(import_module(f"crosswind.system.{file}"), name, kind, where)
+    # `is_own` says whether the word names a user's Python file.
     if not is_own(word):
         alternatives = (
             f"there are: {', '.join((ORCHESTRATOR, *SYSTEMS))}, or" if kind is SYSTEM else "expected"
@@ -191,6 +199,7 @@ def _find_in_module(module: ModuleType, name: str, kind: Kind, where: str) -> An
         )
     if not candidates:
         raise LoadError(f"{where}: no class in it has {kind.expected}{_hint(kind, *definitions.values())}")
+    # Of several systems in a file, the first is the default. For other kinds the user must choose.
     if kind is not SYSTEM and len(candidates) > 1:
         raise LoadError(
             f"{where}: several classes fit; add a colon and one of these names: {', '.join(candidates)}"

@@ -35,11 +35,12 @@ class MongoDb(System):
         self.admins: dict[str, Any] = {}
 
     def start(self, node: Node, nodes: Sequence[Node]) -> list[str]:
+        """Return the command of one member of the replica set, with a small oplog and cache."""
         size_flags = [
             "--oplogSize=64",
             "--wiredTigerCacheSizeGB=0.25",
-            "--syncdelay=2",
-        ]  # a checkpoint every 2 s
+            "--syncdelay=2",  # a checkpoint every 2 s
+        ]
         # By default a node waits for 15 s after SIGTERM.
         quick_shutdown_flag = "--setParameter=shutdownTimeoutMillisForSignaledShutdown=1000"
         return [
@@ -53,6 +54,8 @@ class MongoDb(System):
         ]
 
     def prepare(self, nodes: Sequence[Node]) -> None:
+        """Create the replica set unless it exists. Raises ConnectionError until it has a primary and secondaries."""
+        # A node reports the name of its replica set only once the set has been initiated.
         if "setName" not in self.command(nodes[0], "hello"):
             config = {
                 "_id": "main",

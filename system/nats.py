@@ -57,6 +57,7 @@ class Nats(System):
     maintenance = ("roll_block", "step_down")
 
     def start(self, node: Node, nodes: Sequence[Node]) -> Start:
+        """Return how to start a server with JetStream, which has a route to each other node."""
         routes = ", ".join(f"nats://{other.address['cluster']}" for other in nodes if other is not node)
         configuration = f"""
             server_name: {node.name}
@@ -103,6 +104,7 @@ class Nats(System):
             client.request(f"$JS.API.STREAM.LEADER.STEPDOWN.{STREAM}", "")
 
     def prepare(self, nodes: Sequence[Node]) -> None:
+        """Create the stream, with a replica on each node. It keeps only the last message of each subject."""
         client = self.Client(nodes[0], nodes)
         try:
             client.api(
@@ -341,6 +343,10 @@ class Consumer:
     """
 
     def __init__(self, connection: Connection, start: int) -> None:
+        """Subscribe to a new inbox, for the messages from the stream position `start` on.
+
+        `config` describes the JetStream consumer that delivers to that inbox. The caller must create it.
+        """
         self._connection = connection
         self._first_position = start
         self._messages: SimpleQueue[Any] = SimpleQueue()
@@ -360,7 +366,10 @@ class Consumer:
         }
 
     def take(self) -> list[tuple[int, bytes]]:
-        """Return (stream sequence number, body) for each message that has arrived."""
+        """Return (stream sequence number, body) for each message that has arrived.
+
+        Raises ConnectionError if a message was lost on its way, or if three heartbeats in a row are missing.
+        """
         events: list[tuple[int, bytes]] = []
         with suppress(Empty):
             while True:

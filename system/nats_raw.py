@@ -28,7 +28,7 @@ class Requests:
         return self.socket.makefile("rb")
 
     def answer(self) -> bytes:
-        """Return the next message's body."""
+        """Return the next message's body. Answer the server's pings while waiting for it."""
         for line in self.file:
             operation, *arguments = line.split()
             if operation == b"PING":
@@ -42,6 +42,7 @@ class Requests:
                 message = self.file.read(size + 2)
                 if len(message) < size + 2:
                     break
+                # The status 503 means "no responders": no server has received the request, so it had no effect.
                 if message.startswith(b"NATS/1.0 503"):
                     raise Fail("no server handles requests to JetStream")
                 header_size = int(arguments[-2]) if operation == b"HMSG" else 0

@@ -40,6 +40,7 @@ class Database:
         self.settings = settings
 
     def start(self, node: Node, nodes: Sequence[Node]) -> Start:
+        """Return how to start Patroni, which runs the node's PostgreSQL. Its file is JSON, which is valid YAML."""
         cluster_settings = {
             "ttl": TTL_S,
             "loop_wait": 2,

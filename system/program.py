@@ -80,16 +80,18 @@ class Program:
         self.can_downgrade = can_downgrade
         if ready is not None:  # otherwise keep the method `ready`, if a subclass has one
             self.ready = ready
+        # The placeholder {here} is the folder of the file that has called this constructor.
         caller_file = sys._getframe(1).f_globals.get("__file__", "-")
         self.here = Path(caller_file).resolve().parent
 
     def start(self, node: Node, nodes: Sequence[Node]) -> Start:
-        """Return the command of one node. Raises PlaceholderError."""
+        """Return the command of one node, with its placeholders filled in. Raises PlaceholderError."""
         values = self._values(node, nodes)
 
         def replacement(match: re.Match[str]) -> str:
             placeholder = match[0]
             escaped_name, name = match.groups()
+            # Doubled braces, as in {{name}}, stand for literal ones.
             if escaped_name:
                 return "{" + escaped_name + "}"
             if name not in values:

@@ -118,7 +118,15 @@ class Journaled(PySyncObj):
 def serve(
     me: str, others: str, bind: str, listen: str, journal: str, snapshot_entries: str = "", library: str = ""
 ) -> None:
-    """Run a node. Every operation, reads too, goes through the log."""
+    """Run a node. Every operation, reads too, goes through the log.
+
+    me, others:       the Raft addresses of this node and of its peers, the latter joined by commas
+    bind:             the address on which Raft listens
+    listen:           the address for clients. They send [method, *arguments] as lines of JSON
+    journal:          the file of the log; "" keeps it in memory
+    snapshot_entries: after how many entries the log is compacted; "" keeps the default
+    library:          a folder with the version of PySyncObj to use; "" uses the installed one
+    """
     if library:
         sys.path.insert(0, library)
     from pysyncobj import FAIL_REASON, SyncObj, SyncObjConf, SyncObjConsumer, SyncObjException, replicated

@@ -42,6 +42,7 @@ class RabbitMq(System):
     catch_up_s = 40
 
     def start(self, node: Node, nodes: Sequence[Node]) -> Start:
+        """Return how to start a broker that joins the other nodes, and keeps all its files in the node's directory."""
         config = [
             "loopback_users = none",
             "net_ticktime = 4",  # the default is 60 s

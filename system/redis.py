@@ -131,6 +131,7 @@ class Redis(_Maintained):
         Also create the accounts of `bank`, unless they exist.
         """
         peers_by_sentinel = [ask(node.address["sentinel"], "SENTINEL", "SENTINELS", "main") for node in nodes]
+        # A master answers ROLE with ["master", its offset, its replicas].
         _, _, replicas = ask(nodes[0].address["redis"], "ROLE")
         peer_count = len(nodes) - 1
         if len(replicas) != peer_count or any(len(peers) != peer_count for peers in peers_by_sentinel):
@@ -357,6 +358,7 @@ class Connection:
     def __init__(self, address: Address) -> None:
         redis = library("redis")
         # Do not send the library's name and version: that costs two round trips for each connection.
+        # The options for that depend on the version of redis-py. They are set to None below.
         identity_options = ["driver_info"] if hasattr(redis, "DriverInfo") else ["lib_name", "lib_version"]
         self.redis = redis.Connection(
             host=address.host,
@@ -382,9 +384,8 @@ class Connection:
             answer = self.redis.read_response()
         if isinstance(answer, list):
             for part in answer:
-                if isinstance(
-                    part, Exception
-                ):  # this is no Fail, because Redis does not undo the other commands
+                if isinstance(part, Exception):
+                    # This is not a Fail, because Redis does not undo the other commands.
                     raise ConnectionError(f"one command of a transaction failed: {part}")
         return answer
 
@@ -414,6 +415,7 @@ class Connection:
             try:
                 return [self.answer() for _ in range(int(rest))]
             except Fail as error:
+                # The transaction's other commands have taken effect, so this is not a definite failure.
                 raise ConnectionError(f"one command of a transaction failed: {error}") from None
         if kind == b"$":  # a bulk string, or nil
             return None if rest == "-1" else self.text(int(rest))

@@ -42,6 +42,7 @@ def is_close(name: str, known: str) -> bool:
     """Return whether a name looks like a typo of a known one. Case, underscores and units of time are ignored."""
     if name in _ORDINARY_WORDS:
         return False
+    # A known name such as timeout_s is also matched by the same name with another unit, such as timeout_ms.
     known_without_unit = known.removesuffix("_s").replace("_", "")
     if known.endswith("_s") and _UNIT.sub("", name.lower()).replace("_", "") == known_without_unit:
         return True

@@ -65,7 +65,8 @@ def apply_operations(operations: list[list[Any]], old: Values) -> tuple[list[lis
     results: list[list[Any]] = []
     changed_lists: Values = {}
     for kind, key, element in operations:
-        elements = changed_lists[key] if key in changed_lists else old[key] or []
+        # A key that was never written has the value None in `old`, and counts as an empty list.
+        elements = changed_lists[key] if key in changed_lists else (old[key] or [])
         if kind == "append":
             changed_lists[key] = [*elements, element]
             results.append([kind, key, element])

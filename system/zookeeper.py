@@ -131,6 +131,7 @@ class Zookeeper(System):
         _has_deletions = False
 
         def __init__(self, node: Node, nodes: Sequence[Node]) -> None:
+            """Open a session at this node alone. The client never reconnects by itself."""
             from kazoo.client import KazooClient
 
             if "not currently serving" in state(node):  # kazoo would notice only at its timeout
@@ -216,6 +217,7 @@ class Zookeeper(System):
                 try:
                     entries = {key: self.get(key) for key in keys}
                 except OSError as error:
+                    # Nothing was written yet, so the operation has certainly failed.
                     raise Fail(f"before writing: {error}") from None
                 old_values = {key: value for key, (value, _) in entries.items()}
                 new_values = change(old_values)
@@ -330,6 +332,8 @@ async def relay(listen: Address, public: Mapping[str, str]) -> None:
 
     For elections, ZooKeeper servers always advertise their listen address, and this cannot be configured.
     But network faults affect only the traffic to the public address.
+
+    public: {a server's listen host: its public host}
     """
 
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:

@@ -82,6 +82,7 @@ class Requests:
 
     def send(self, message: bytes) -> None:
         """Send a request with its header."""
+        # The client has either a plain socket of its own, or a connection of the library kazoo.
         if "socket" in vars(self):
             self.socket.sendall(text(message))
             return
@@ -117,13 +118,18 @@ class Requests:
             self.kazoo._call = self._through_methods
 
     def _through_methods(self, request: Any, pending: Any) -> None:
-        """Send one of kazoo's requests with `together` or `request`, and put the result into `pending`."""
+        """Send one of kazoo's requests through this client's methods, which a user's subclass may have overridden.
+
+        A transaction (MULTI) goes through `together`, and any other request through `request`. The outcome is put into
+        `pending`, on which kazoo waits.
+        """
         from kazoo.exceptions import BadVersionError
 
         refusal = BadVersionError()  # the client treats all refusals alike
         if request.type == MULTI:
             steps = [(step.type, bytes(step.serialize())) for step in request.operations]
             result = self.together(steps) or refusal
+            # kazoo expects a result for each step of a transaction.
             pending.set([result] * len(steps))
             return
         answer = self.request(request.type, bytes(request.serialize()))

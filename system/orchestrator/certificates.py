@@ -43,6 +43,7 @@ def create(directory: Path) -> None:
 
 
 def _create(directory: Path) -> None:
+    """Create an authority, and write for each role a key, a certificate and a copy of the authority's certificate."""
     # The authority's key has no name on the disk, so that it is gone with this process, however that ends.
     with TemporaryFile() as ca_key, TemporaryFile() as ca_certificate:
         _issue("authority", ca_key, ca_certificate, "basicConstraints=critical,CA:TRUE,pathlen:0")

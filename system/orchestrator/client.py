@@ -111,6 +111,13 @@ class Client:
         converse: Callable[[str, str], Conversation] | None = None,
         tls: Tls | None = None,
     ) -> None:
+        """Prepare a connection to each node. Nothing is sent yet.
+
+        addresses: {node: its gRPC address}
+        pinned:    the only node that gets requests; None follows the leader
+        retry:     whether to send a command again if its outcome is unknown
+        converse:  creates the connection to a node from its name and address; by default over gRPC
+        """
         if not addresses or (pinned is not None and pinned not in addresses):
             known = ", ".join(addresses) or "none"
             raise ValueError(f"pinned is {pinned!r}; expected one of the nodes with an address: {known}")
@@ -137,6 +144,7 @@ class Client:
         """
         message = pb.OpenSessionRequest(cluster_id=self._cluster_id, client_id=self._client_id)
         end_s = _now_s() + deadline_s
+        # The rotation picks the node to ask. `turn` moves on to the leader, if one is named, or else to the next node.
         rotation = self._new_rotation()
         last_error = "no attempt was made"
         while _now_s() < end_s:
@@ -193,6 +201,7 @@ class Client:
         try:
             return await self._resolve(method, command, deadline_s)
         except Refused as refused:
+            # The command has taken effect, so this must not be reported as a refusal.
             message_text = (
                 f"{answer.node} answered with index {answer.index}, but refused when asked again: {refused}"
             )
@@ -220,11 +229,14 @@ class Client:
 
     async def _resolve(self, method: str, message: Any, deadline_s: float) -> Answer:
         """Send the message and return the answer. Try another node only if the attempt definitely had no effect."""
+        # The rotation picks the node to ask. `turn` moves on to the leader, if one is named, or else to the next node.
         rotation = self._new_rotation()
         while True:
             try:
                 response = await self._attempt(rotation.node, method, message, deadline_s)
             except AttemptUnresolvedError as error:
+                # This node may be down, so the next request starts at another. `doubtful` builds the exception for an
+                # unknown outcome.
                 self._next_node = self._pinned or rotation.after()
                 raise self.doubtful(str(error), rotation.node) from None
             except AttemptRefusedError as error:

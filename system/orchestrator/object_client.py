@@ -64,6 +64,11 @@ class ObjectClient:
         attempt_timeout_s: float = 2.0,
         tls: Tls | None = None,
     ) -> None:
+        """Prepare a connection to each worker.
+
+        pinned: the only worker that gets requests. Without it, `client_id` picks the worker that is asked first
+        prefix: what the keys of this client's objects begin with
+        """
         if not addresses or (pinned is not None and pinned not in addresses):
             known = ", ".join(addresses) or "none"
             raise ValueError(f"pinned is {pinned!r}; expected one of the workers with an address: {known}")
@@ -91,6 +96,7 @@ class ObjectClient:
         now_s = asyncio.get_running_loop().time
         deadline_s = now_s() + ATTEMPTS * self._attempt_timeout_s
         rotation = NodeRotation(tuple(self._conversations), self._next_worker)
+        # The next request starts at the following worker, so that the requests spread over all of them.
         self._next_worker = self._pinned or rotation.after()
         message = self._message(request)
         while True:

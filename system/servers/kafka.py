@@ -88,6 +88,7 @@ class Kafka:
 
     def __init__(self, *topics: str, port: int = 9092, home: str | Path = "", **settings: object) -> None:
         for topic in topics:
+            # This is Kafka's rule: up to 249 letters, digits, dots, dashes and underscores, but not "." or "..".
             if not isinstance(topic, str) or not re.fullmatch(r"(?!\.\.?$)[\w.-]{1,249}", topic, re.ASCII):
                 raise ValueError(
                     f'Kafka got the topic {topic!r}; expected names, such as Kafka("orders", "mails")'
@@ -166,7 +167,8 @@ def partitions(node: Node, topic: str, *, create: bool = False) -> dict[int, Par
     topic_list = _INT32.pack(1) + _string(topic)
     reply = _request(node, _METADATA, version=4, body=topic_list + bytes([create]))
 
-    # The topic comes last: no error, its name, whether it is internal, and the number of its partitions.
+    # Skip the list of brokers by searching for the topic, which comes last. Its header is: the error code 0 in two
+    # bytes, its name, one byte for whether it is internal, and four bytes for the number of its partitions.
     topic_header = re.match(rb".*\0\0" + re.escape(_string(topic)) + rb"[\0\1].{4}", reply, re.DOTALL)
     if topic_header is None:
         return {}

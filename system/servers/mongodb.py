@@ -84,7 +84,10 @@ def _run_command(node: Node, **command: object) -> dict[str, Any]:
         socket.create_connection((node.host, node.port), ANSWER_S) as server,
         server.makefile("rb") as replies,
     ):
-        server.sendall(_HEADER.pack(_HEADER.size + len(body), 1, 0, _OP_MSG) + body)
+        request_id = 1
+        response_to = 0
+        server.sendall(_HEADER.pack(_HEADER.size + len(body), request_id, response_to, _OP_MSG) + body)
+        # A message begins with its length in four bytes, which includes these four.
         length_field = replies.read(4)
         size = int.from_bytes(length_field, "little")
         if not size:

@@ -52,6 +52,7 @@ class MySQL:
         self.requires = {str(self._server): _REMEDY}
 
     def start(self, node: Node, nodes: Sequence[Node]) -> Start:
+        """Return how to start MariaDB or MySQL, and how to create its data directory before the first start."""
         listen = node.listen["sql"]
         server = self._server.resolve()
         is_mariadb = server.name.startswith("mariadb")
@@ -64,8 +65,8 @@ class MySQL:
             "pid_file": "mysql.pid",
             "secure_file_priv": node.directory,
             "skip_name_resolve": "ON",
-            "max_connect_errors": 2**32
-            - 1,  # otherwise the server blocks a host whose logins faults have cut
+            # Faults cut logins, and the server would block a host after too many of those.
+            "max_connect_errors": 2**32 - 1,
             "performance_schema": "OFF",
             "character_set_server": "utf8mb4",
             "innodb_buffer_pool_size": "32M",
@@ -86,6 +87,7 @@ class MySQL:
         # user's settings may lead out of the data directory, and a subclass may write other settings.
         has_path_setting = any("/" in str(value) for value in self.settings.values())
         if type(self).start is MySQL.start and not has_path_setting:
+            # What identifies the cached copy must leave out all that differs from node to node.
             per_node_names = ("datadir", "tmpdir", "bind_address", "port", "secure_file_priv")
             shared_settings = {name: value for name, value in settings.items() if name not in per_node_names}
             shared_arguments = [argument for argument in setup if argument != config_flag]

@@ -49,6 +49,7 @@ class Postgres:
         self.requires = {str(self._initdb): "apt install postgresql"}
 
     def start(self, node: Node, nodes: Sequence[Node]) -> Start:
+        """Return how to start PostgreSQL, and how to create its data directory before the first start."""
         listen = node.listen["sql"]
         settings = {
             "listen_addresses": listen.host,

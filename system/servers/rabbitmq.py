@@ -49,6 +49,7 @@ class RabbitMQ:
         self.requires = {str(self._server): _REMEDY}
 
     def start(self, node: Node, nodes: Sequence[Node]) -> Start:
+        """Return how to start the broker. Its settings, data and logs are all in the node's directory."""
         settings = {"listeners.tcp.1": node.listen["amqp"], "loopback_users": "none"} | self.settings
         env = {
             # The server's folder comes first, so that it finds the Erlang that is installed beside it.

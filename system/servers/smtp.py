@@ -24,16 +24,18 @@ class Smtp:
 
 
 async def _serve(host: str, port: int) -> None:
+    """Run an SMTP server that accepts every login and every mail, and keeps none."""
     from aiosmtpd.smtp import SMTP, AuthResult
 
     def session() -> SMTP:
         return SMTP(
-            object(),
+            object(),  # A handler without any methods accepts everything.
             hostname="localhost",
             enable_SMTPUTF8=True,
             auth_require_tls=False,
             authenticator=lambda *_: AuthResult(success=True),
-            timeout=24 * 3600,  # a pooled connection is idle while other requests have their trials
+            timeout=24
+            * 3600,  # An application's pooled connection may be idle for long while others are tested.
         )
 
     SMTP.line_length_limit = 1 << 20  # usual servers accept longer lines than the standard allows

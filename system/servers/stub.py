@@ -75,13 +75,16 @@ class _Handler(SimpleHTTPRequestHandler):
         form_fields = []
         if "x-www-form-urlencoded" in self.headers.get("Content-Type", ""):
             form_fields = parse_qsl(text)
-        is_form = form_fields and len(dict(form_fields)) == text.count("&") + 1 and text[0] not in "[{"
+        has_only_distinct_fields = len(dict(form_fields)) == text.count("&") + 1
+        looks_like_json = text.startswith(("[", "{"))
+        is_form = form_fields and has_only_distinct_fields and not looks_like_json
         call = {"call": f"{self.command} {self.path}", "body": dict(form_fields) if is_form else text}
 
         # The idempotency key may be in a header, in the query, in the form, or at any depth of a JSON body.
         _, _, query = self.path.partition("?")
         named_values = [*self.headers.items(), *parse_qsl(query), *form_fields]
         with suppress(ValueError, RecursionError):
+            # The parser passes each object's (name, value) pairs to the hook, which collects them.
             json.loads(text, object_pairs_hook=named_values.extend)
         key = next((value for name, value in named_values if _normalised(name) == self.key_name), None)
         if key:

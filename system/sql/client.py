@@ -140,8 +140,10 @@ class SqlClient(SqlConnection):
         return self._run_micros(operations, self.read, {"w": self.write})
 
     def range_txn(self, operations: list[list[Any]]) -> list[list[Any]]:
+        """Run reads of ranges, inserts, deletes and moves of rows in one transaction, and return their results."""
         statements = self._varied
         table = self._sql_schema.rows
+        # The rows that this transaction has read. `move` treats a missing row differently if it is among them.
         seen_rows: set[int] = set()
 
         def select(bounds: list[int]) -> list[int]:

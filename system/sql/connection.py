@@ -36,6 +36,7 @@ class SqlConnection:
     _changed = 0  # the rows that the last statement changed
 
     def __init__(self, node: Node, nodes: Sequence[Node]) -> None:
+        """Connect, turn on autocommit, and set the session's isolation level. Raises ConnectionError."""
         try:
             self.db = self.connect(node, nodes)
             if not hasattr(self.db, "cursor"):
@@ -68,6 +69,7 @@ class SqlConnection:
 
         Raises Fail if it has had no lasting effect, and ConnectionError if that is unknown.
         """
+        # Note the statement with its values filled in, so that a report can show what was sent.
         self._note(statement % tuple(map(repr, values)) if values else statement)
         try:
             with contextlib.closing(self.db.cursor()) as cursor:

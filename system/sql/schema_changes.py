@@ -26,11 +26,15 @@ SCHEMA_CHANGES: dict[str, Callable[[Dialect], tuple[str, ...]]] = {
 def change_schema(
     client_class: type[SqlClient], action: str, node: Node, nodes: Sequence[Node], rng: Random
 ) -> str:
-    """Carry out an action, and return the statement that succeeded. Raises Fail or ConnectionError."""
+    """Change the schema of a random table that is in use, and return the statement that succeeded.
+
+    An action, such as adding an index, has several statements that are tried in turn. Raises Fail or ConnectionError.
+    """
     dialect = DIALECTS[client_class.dialect.lower()]
     errors = []
     with contextlib.closing(client_class(node, nodes)) as client:
-        # All later statements on a table queue up behind a change that waits for its lock.
+        # All later statements on a table queue up behind a change that waits for its lock. So limit that wait, if the
+        # database allows it.
         with contextlib.suppress(Fail, UnsupportedSqlError):
             client.execute(dialect.lock_timeout)
 

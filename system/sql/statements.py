@@ -39,6 +39,7 @@ class Statements:
 
     def step(self, action: Callable[..., Any], *arguments: object) -> Any:
         """Carry out one step of a transaction, perhaps within a savepoint, and perhaps pause after it."""
+        # `_uses` draws at random whether a variation applies, so two calls may give different answers.
         has_savepoint = self._uses(SAVEPOINTS)
         if has_savepoint:
             self._send("SAVEPOINT step")
@@ -114,9 +115,11 @@ class Statements:
     def move(self, table: Table, row: int, to: int | None, seen: Collection[int]) -> None:
         """Give a row another number, or delete it if `to` is None.
 
-        seen: the rows that the transaction has read. Nobody else removes this row, so no old snapshot explains that
-              one of these is missing. The transaction then goes on, and the checkers find its write lost
+        Raises Fail if the row is missing, unless it is in `seen`, the rows that the transaction has read. Only this
+        transaction removes the row, so it cannot rightly vanish after it was read. The transaction then goes on, so
+        that the checkers find its write lost.
         """
+        # A row's number is in the secondary key `sk`, and also in the primary key `id` if that identifies the rows.
         where = f"WHERE {self._row_column} = %s"
         if to is None:
             was_found = self._changes_a_row(f"DELETE FROM {table} {where}", row)

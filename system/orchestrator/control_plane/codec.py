@@ -83,6 +83,7 @@ def append_to_wire(message: AppendEntries, cluster_id: str) -> raft_pb2.AppendEn
 
 
 def append_from_wire(wire: raft_pb2.AppendEntriesRequest) -> AppendEntries:
+    """Convert a gRPC request to AppendEntries. Raises BadMessageError if its numbers or entries are not valid."""
     _check_numbers(wire.term, wire.prev_log_index, wire.prev_log_term, wire.leader_commit, wire.round)
     entries = []
     for index, entry in enumerate(wire.entries, start=wire.prev_log_index + 1):

@@ -83,10 +83,11 @@ def config_from_env(env: Mapping[str, str]) -> Config:
     )
     if config.node_id in config.peers:
         raise SettingError(f"PEERS contains this node itself ({config.node_id}); list only the other voters")
-    if config.heartbeat_ms >= config.election_timeout_ms[0]:
+    min_election_timeout_ms, _ = config.election_timeout_ms
+    if config.heartbeat_ms >= min_election_timeout_ms:
         raise SettingError(
             f"RAFT_HEARTBEAT_MS={config.heartbeat_ms}: expected less than the shortest election timeout "
-            f"({config.election_timeout_ms[0]} ms), or followers would start elections without need"
+            f"({min_election_timeout_ms} ms), or followers would start elections without need"
         )
     return config
 

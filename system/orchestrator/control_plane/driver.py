@@ -38,12 +38,13 @@ class Driver:
         on_flush: Callable[[RaftNode, int], None],
         now_ns: Callable[[], int] = time.monotonic_ns,
     ) -> None:
+        """Create a driver without a replica; `attach` gives it one. The class describes the arguments."""
         self._die = die
         self._on_commit = on_commit
         self._on_flush = on_flush
         self._now_ns = now_ns
         self._flush_handle: asyncio.Handle | None = None
-        # Commands and reads that wait for others. Each is a function that gets the time.
+        # Commands and reads that wait briefly to be batched with others. Each is a function that gets the time.
         self._lingering: list[Callable[[int], None]] = []
         self._timer: asyncio.TimerHandle | None = None
         self._timer_ns = 0

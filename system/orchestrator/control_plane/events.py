@@ -38,6 +38,10 @@ class EventFile:
         enabled: bool = True,
         recent_bytes: int | None = None,
     ) -> None:
+        """Create the event file of this boot. Its number is one above that of the newest file in the directory.
+
+        recent_bytes: if given, only about this much of the newest events is kept, and not the files of all boots
+        """
         self._enabled = enabled
         self._recent_bytes = recent_bytes
         earlier_files = sorted(directory.glob("events-*.jsonl"), key=_boot_of)
@@ -46,6 +50,7 @@ class EventFile:
         self._path = directory / f"events-{self.boot:04d}.jsonl"
         self._fd = _create(self._path)
         if recent_bytes is not None:
+            # Each file overwrites the one before it, so that only the previous boot's events remain.
             for path in earlier_files:
                 path.replace(directory / LAST)
         # The fields of the `boot` event that the replica does not know.

@@ -63,6 +63,7 @@ def main() -> int:
     process: NodeProcess | None = None
     try:
         config = config_from_env(os.environ)
+        # The logger gets a function, since the process that knows the term is created only further down.
         logs.configure(
             config.node_id, config.log_level, lambda: {"term": process.term() if process else None}
         )
@@ -94,6 +95,7 @@ class NodeProcess:
     """A complete control-plane node: one replica and all the components that it needs."""
 
     def __init__(self, config: Config, wal: Wal, events: EventFile) -> None:
+        """Create the parts of a node and connect them. Nothing runs before `run`."""
         self._config = config
         self._wal = wal
         self._events = events
@@ -167,7 +169,9 @@ class NodeProcess:
 
 
 def _replica(config: Config, wal: Wal, transport: GrpcTransport, events: EventFile) -> Replica:
+    """Create the replica from the settings and from the state that the write-ahead log has recovered."""
     low_ns, high_ns = (bound * MS for bound in config.election_timeout_ms)
+    # With a seed, the election timeouts are reproducible, but still differ for each node and each boot.
     seed = f"{config.seed}/election-timeout/{config.node_id}/{events.boot}"
     rng = SystemRandom() if config.seed is None else Random(seed)
     return Replica(
@@ -197,6 +201,7 @@ class _AddressError(Exception):
 
 
 async def _grpc_server(raft: GrpcTransport, service: Service, tls: Tls | None) -> grpc.aio.Server:
+    """Create a gRPC server with the node's three services, and a health service that reports each as serving."""
     server = make_server(tls)
     raft_pb2_grpc.add_RaftServiceServicer_to_server(raft, server)  # type: ignore[no-untyped-call]
     orchestrator_pb2_grpc.add_OrchestratorServiceServicer_to_server(service, server)  # type: ignore[no-untyped-call]

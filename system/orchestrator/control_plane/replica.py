@@ -136,9 +136,11 @@ class Replica:
         self._transport = transport
         self._events = events
         self._on_transition = on_transition
+        # Outputs of the Raft node that wait until the WAL records they depend on are durable.
         self._held_messages: list[Outgoing] = []
         self._held_events: list[Event] = []
         self._committed: deque[Committed | Install] = deque()
+        # Requests that wait for their outcome: commands by their log index, and reads by their id.
         self._commands: dict[int, _PendingCommand] = {}
         self._reads: dict[int, _PendingRead] = {}
         # (read index, read id) of confirmed reads whose read index is not applied yet, in order of index.
@@ -271,6 +273,7 @@ class Replica:
         self._disk.write(records, mark)
 
     def _note_boot(self, recovered: Recovered) -> None:
+        """Write the recovered term, log and snapshot to the event log, and load the snapshot into the machine."""
         log = recovered.log
         state = recovered.state
         self._events.write(
@@ -295,6 +298,8 @@ class Replica:
 
     def _note_events(self) -> None:
         """Write the buffered events to the event log. Keep an event buffered until its WAL records are durable."""
+        # WAL records are numbered. `durable_mark` is the last one that is synced, and `event.after` is the last one
+        # that the event depends on.
         durable_mark = self.node.durable_mark
         events = self._held_events
         self._held_events = []
@@ -319,6 +324,8 @@ class Replica:
 
     def _apply_committed(self, now_ns: int) -> None:
         """Apply committed entries and install received snapshots, each only after its WAL records are durable."""
+        # WAL records are numbered. `durable_mark` is the last one that is synced, and a step's `after` is the last one
+        # that the step depends on.
         durable_mark = self.node.durable_mark
         entries: list[LogEntry] = []
         while self._committed and self._committed[0].after <= durable_mark:
@@ -373,6 +380,7 @@ class Replica:
         self._disk.save(index, term, encode)
 
     def _apply(self, entry: LogEntry) -> None:
+        """Apply a committed entry to the state machine, and answer the client that waits for its index, if any."""
         applied = self.machine.apply(entry)
         self.applied_index = entry.index
         self.applied_term = entry.term
@@ -405,6 +413,7 @@ class Replica:
     def _give_up_lost_tenure(self) -> None:
         """Fail the requests that are still pending from a term in which this node has lost its leadership."""
         node = self.node
+        # A tenure is the term in which this node leads. It is None while the node does not lead.
         tenure = node.current_term if node.state is State.LEADER else None
         # Even if the tenure looks unchanged, a node that does not lead may still have requests. They belong to a tenure
         # that began and ended since the last flush.

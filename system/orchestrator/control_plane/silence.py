@@ -40,6 +40,10 @@ class ReplicatedRegistry(Registry):
     def __init__(
         self, replica: Replica, offline_after_s: float, now_s: Callable[[], float] = time.monotonic
     ) -> None:
+        """Start to count each worker's silence, which is the time since its last heartbeat.
+
+        The leader proposes these times as reports to the log, so that its successor can go on counting from them.
+        """
         super().__init__(replica, offline_after_s, now_s)
         self._interval_s = offline_after_s / MISSED_HEARTBEATS
         # A leader that did nothing for this long was paused.
@@ -98,6 +102,7 @@ class ReplicatedRegistry(Registry):
         self._forget_earlier_terms()
         now_s = self._now_s()
 
+        # The tenure is the term in which this node is an up-to-date leader, or None if it is not.
         # Unless this node has counted in the same term before, it continues from the last applied report.
         tenure = self._replica.node.current_term if self._replica.is_current else None
         takes_over = tenure is None or tenure != self._tenure
@@ -107,7 +112,8 @@ class ReplicatedRegistry(Registry):
             self._proposed_s = {}
             self._silent_s = {name: silent_ms / 1000 for name, silent_ms in self._applied.items()}
 
-        # Time in which no leader could receive heartbeats must not make a worker count as offline.
+        # Time in which no leader could receive heartbeats must not make a worker count as offline. So after such a
+        # time, the silence stays one heartbeat interval below the limit, which gives the worker a chance to report.
         elapsed_s = now_s - self._counted_s
         was_listening = not takes_over and elapsed_s <= self._stalled_s
         max_silent_s = self.offline_after_s

@@ -31,6 +31,7 @@ def write_snapshot(directory: Path, snapshot: Snapshot, *, cluster: str, node: s
         "digest": snapshot.digest,
     }
     header["crc32"] = _checksum(header)
+    # Write a draft and rename it, so that a crash leaves either the old snapshot or the whole new one.
     path = directory / NAME
     draft = path.with_suffix(".new")
     with draft.open("wb") as file:
@@ -50,6 +51,7 @@ def read_snapshot(directory: Path, *, cluster: str, node: str) -> Snapshot | Non
     except FileNotFoundError:
         return None
 
+    # The first line is a JSON header, and the rest is the data. A WalError gets the line and the byte offset.
     try:
         header = json.loads(header_line)
         snapshot = Snapshot(header["index"], header["term"], data)
@@ -57,7 +59,7 @@ def read_snapshot(directory: Path, *, cluster: str, node: str) -> Snapshot | Non
         identity = {name: header[name] for name in expected_identity}
         checksum = header.pop("crc32", None)  # older files have none
         if header.keys() != {*expected_identity, "index", "term", "digest"}:
-            raise KeyError
+            raise KeyError  # An unknown or missing field is reported below, like any other malformed header.
     except (ValueError, TypeError, KeyError):
         raise WalError(path, 1, 0, "this is not the header of a snapshot") from None
 

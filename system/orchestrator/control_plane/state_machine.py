@@ -104,6 +104,7 @@ class StateMachine:
         workers = tuple(self.workers.items())
         sessions = self._session_rows()
         ticks = self.ticks
+        # This needs no copy, because `silent_ms` is only ever replaced as a whole.
         silences = self.silent_ms.items()
 
         def rows() -> Iterator[tuple[Any, ...]]:
@@ -214,6 +215,7 @@ class StateMachine:
         return Applied(index, "applied", result)
 
     def _execute(self, index: int, command: dict[str, Any]) -> dict[str, Any]:
+        """Carry out an append, put or cas from the log entry `index`, and return its result. Raises _MalformedError."""
         op = command.get("op")
         key = _text(command, "key")
         value = _text(command, "value")

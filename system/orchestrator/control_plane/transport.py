@@ -75,6 +75,7 @@ class GrpcTransport(raft_pb2_grpc.RaftServiceServicer):
             await link.close()
 
     def send(self, to: str, message: Message) -> None:
+        """Send a message without waiting. A request goes out over our link; a reply goes back on the peer's call."""
         match message:
             case AppendEntries():
                 self._links[to].outbox.put(message)
@@ -94,6 +95,7 @@ class GrpcTransport(raft_pb2_grpc.RaftServiceServicer):
     async def RequestVote(  # noqa: N802 - the name in the proto
         self, request: raft_pb2.RequestVoteRequest, context: grpc.aio.ServicerContext[Any, Any]
     ) -> raft_pb2.RequestVoteResponse:
+        """Deliver a candidate's request to the Raft node, and return the reply that the node passes to `send`."""
         await self._check_sender(request.cluster_id, request.candidate_id, context)
         try:
             message = codec.vote_from_wire(request)
@@ -116,6 +118,7 @@ class GrpcTransport(raft_pb2_grpc.RaftServiceServicer):
     async def AppendEntries(  # noqa: N802 - the name in the proto
         self, _requests: object, context: grpc.aio.ServicerContext[Any, Any]
     ) -> None:
+        """Serve a leader's stream: deliver each request to the Raft node, while a task writes the replies back."""
         answers: Outbox[AppendEntriesReply] = Outbox(OUTBOX_LIMIT)
         writer = self.background.spawn(_write_answers(context, answers))
         try:
@@ -132,12 +135,14 @@ class GrpcTransport(raft_pb2_grpc.RaftServiceServicer):
                 self._deliver(message.leader_id, message)
         finally:
             writer.cancel()
+            # The leader may have opened a newer stream meanwhile, so remove only the entries of this one.
             for peer in [peer for peer, stream in self._streams.items() if stream is answers]:
                 del self._streams[peer]
 
     async def InstallSnapshot(  # noqa: N802 - the name in the proto
         self, _requests: object, context: grpc.aio.ServicerContext[Any, Any]
     ) -> raft_pb2.InstallSnapshotResponse:
+        """Collect the pieces of a snapshot from a stream, and deliver it. The first piece also describes it."""
         first = await context.read()
         if not isinstance(first, raft_pb2.InstallSnapshotRequest):
             await self._refuse(context, "the stream of a snapshot is empty")

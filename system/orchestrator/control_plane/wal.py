@@ -44,6 +44,7 @@ class Wal:
     """
 
     def __init__(self, directory: Path, *, cluster: str, node: str) -> None:
+        """Lock the directory, recover the log and the snapshot, and open the log for writing. Raises WalError."""
         self._cluster = cluster
         self._node = node
         directory.mkdir(parents=True, exist_ok=True)
@@ -55,6 +56,7 @@ class Wal:
 
             path = directory / "wal.jsonl"
             self._path = path
+            # A separate file records how much of the log was synced. A log that is shorter has lost data.
             promised_bytes = _read_synced(directory)
             data = path.read_bytes() if path.exists() else None
             snapshot = read_snapshot(directory, cluster=cluster, node=node)
@@ -64,11 +66,11 @@ class Wal:
                 replayed = replay(path, path.read_bytes(), cluster, node)
 
             self._fd = _open_log(path)
-            cleanup.callback(
-                lambda: os.close(self._fd)
-            )  # a lambda, because `_replace` changes the descriptor
+            # The callback is a lambda, because `_replace` changes the descriptor.
+            cleanup.callback(lambda: os.close(self._fd))
             self._build_on(replayed)
             self._synced = cleanup.enter_context(_map_synced(directory))
+            # If the node crashed while it installed a snapshot, the log is obsolete, and is replaced below.
             rewrite = settle(path, replayed.recovered, snapshot)
             self._opened = cleanup.pop_all()
 

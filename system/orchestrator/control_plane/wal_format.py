@@ -80,6 +80,7 @@ def replay(path: PurePath, data: bytes, cluster: str, node: str) -> Replay:
         raise WalError(path, 1, 0, "the header is missing or incomplete, which no crash can cause")
     _check_header(path, lines[0], cluster, node)
 
+    # Each line after the header is a frame, which holds the records of one write. Frame n is on line n + 1.
     recovered = Recovered()
     offset = len(lines[0]) + 1
     for number, line in enumerate(lines[1:], start=1):
@@ -187,6 +188,7 @@ def _record_to_json(record: Record) -> dict[str, Any]:
 
 
 def _record_from_json(fields: Any) -> Record:
+    """Convert parsed JSON back to a record. Raises ValueError if it is none."""
     match fields:
         case {"type": "term", "term": int(term), "voted_for": str() | None as voted_for}:
             return HardState(term, voted_for)

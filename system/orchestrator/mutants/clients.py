@@ -38,6 +38,7 @@ def _boot_without_answers(self: Replica, recovered: Recovered) -> None:
             session.sequence = -1
             session.result = None
 
+    # The entries up to `last_index` are replayed after the restart, and would bring the answers back.
     def apply_and_forget(entry: LogEntry) -> Applied:
         applied = apply(entry)
         if entry.index <= last_index:

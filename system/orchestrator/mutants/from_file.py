@@ -45,7 +45,8 @@ def load(reference: str) -> Mutant:
         )
     mutant = mutants[variable]
 
-    # Check now that the methods to replace exist.
+    # A mutant names the method that it replaces in a real process (`place`), and perhaps another in the simulator.
+    # Check now that these methods exist.
     for place in (mutant.place, mutant.simulated):
         try:
             if place is not None:

@@ -53,13 +53,16 @@ class Following(Roles):
             self.commit_index = snapshot.index
             self.outputs.committed.append(Install(snapshot, self.mark))
         fields = {"index": snapshot.index, "term": snapshot.term, "digest": snapshot.digest}
-        self.outputs.events.append(
-            Event("snapshot", fields | {"restored": is_restored}, self.mark if is_restored else 0)
-        )
+        # `mark` numbers the last WAL record. The event of a restore must wait until the restarted log is durable.
+        # Otherwise it waits for no record, which is the mark 0.
+        required_mark = self.mark if is_restored else 0
+        self.outputs.events.append(Event("snapshot", fields | {"restored": is_restored}, required_mark))
 
-        # Compact only the entries that are in the snapshot, durable and committed, and keep a tail of those.
+        # Compact only the entries that are in the snapshot, durable and committed. Keep a tail of those, so that a
+        # follower that is slightly behind needs no snapshot.
         last_removable_index = min(snapshot.index, self.durable_index, self.commit_index)
-        index = self.log.before_tail(last_removable_index, self.config.snapshot_entries // 10, TAIL_BYTES)
+        tail_entries = self.config.snapshot_entries // 10
+        index = self.log.before_tail(last_removable_index, tail_entries, TAIL_BYTES)
         if index > self.log.base_index:
             self.compact(index)
 
@@ -144,6 +147,7 @@ class Following(Roles):
         If the message is from an older term, the reply does not echo its `round`. The sender may be leader again when
         the reply arrives, and would then take the echoed round as a confirmation of newer reads.
         """
+        # The term 0 says that this log has no entry at that index. The leader then goes on from the end of this log.
         conflict_term = self.log.term_at(message.prev_log_index) or 0
         first_conflict_index = self.log.first_index_of(conflict_term) if conflict_term else None
         return AppendEntriesReply(

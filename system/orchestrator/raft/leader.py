@@ -160,7 +160,9 @@ class Leading(Following):
             return index
         max_kept_entries = max(self.config.snapshot_entries, LEAST_FOR_SNAPSHOT)
         before_longest_tail = self.log.before_tail(self.log.last_index, max_kept_entries, FOR_SNAPSHOT_BYTES)
-        return min(index, max(min(snapshot_indices), before_longest_tail))
+        # Keep what the slowest of these followers needs, but no more than the longest allowed tail.
+        limit_for_followers = max(min(snapshot_indices), before_longest_tail)
+        return min(index, limit_for_followers)
 
     def advance_commit(self) -> None:
         if self.commit_index == self.log.last_index:
@@ -228,6 +230,7 @@ class Leading(Following):
         return message.conflict_index
 
     def _send_append(self, peer: str, progress: Progress, entries: tuple[LogEntry, ...]) -> None:
+        """Send a follower the entries that begin at its `next_index`. Without entries, this is a heartbeat."""
         prev_log_index = progress.next_index - 1
         prev_log_term = self.log.term_at(prev_log_index)
         if prev_log_term is None:

@@ -60,11 +60,12 @@ class Ledger:
         self.current_term = term
         self.voted_for = voted_for
         self._record(HardState(term, voted_for))
+        # Note which WAL record holds this term and vote, since messages that rely on them must wait until it is synced.
         self.state_mark = self.mark
         if new_term:
             self.note("term", term=term)
         if voted_for is not None:
-            self.note("vote", **{"term": term, "for": voted_for})
+            self.note("vote", **{"term": term, "for": voted_for})  # `for` is a keyword, so it needs the dict.
 
     def append(self, entry: LogEntry) -> None:
         self.log.append(entry)

@@ -75,6 +75,7 @@ class RaftNode(Election):
     def on_message(self, now_ns: int, src: str, message: Message) -> None:
         """Handle a peer's message. Raises MessageRefusedError if no voter of this cluster can have sent it."""
         self._check(src, message)
+        # A pre-vote only asks about a future term, so it must not make this node adopt that term.
         if message.term > self.current_term and not _is_hypothetical(message):
             self.become_follower(now_ns, message.term)
         if isinstance(message, AppendEntries):
@@ -82,6 +83,7 @@ class RaftNode(Election):
         elif isinstance(message, AppendEntriesReply):
             self.on_append_entries_reply(now_ns, src, message)
             if self.state is State.LEADER:
+                # The reply may complete the majority that confirms this leader for the waiting reads.
                 self.release_reads()
         elif isinstance(message, RequestVote):
             self.on_request_vote(now_ns, src, message)
@@ -101,6 +103,7 @@ class RaftNode(Election):
         return outputs
 
     def _check(self, src: str, message: Message) -> None:
+        """Raise MessageRefusedError if the sender is no voter, or if the message's terms or indices are impossible."""
         if src not in self.peers:
             raise MessageRefusedError(
                 f"message from {src!r}; expected one of {', '.join(self.peers) or 'no other voter'}"

@@ -66,6 +66,7 @@ class Agent:
                 await asyncio.sleep(delay_s)
             else:
                 break
+        # Use the leader's interval if it names one (0 means none) and that is shorter than the configured one.
         self._interval_s = self._config.heartbeat_interval_s
         if response.heartbeat_interval_s > 0:
             self._interval_s = min(self._interval_s, response.heartbeat_interval_s)

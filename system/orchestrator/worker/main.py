@@ -39,6 +39,7 @@ def main(env: Mapping[str, str]) -> int:
         print(f"crosswind.system.orchestrator.worker: {error}", file=sys.stderr)
         return 2
     except asyncio.CancelledError:
+        # A signal stops the worker by cancelling its main task.
         log.info("Stopped")
     return 0
 
@@ -64,6 +65,7 @@ def _random(config: Config) -> Random:
 
 @asynccontextmanager
 async def _grpc_server(config: Config) -> AsyncIterator[None]:
+    """Serve tasks over gRPC while the block runs. Raises SettingError if the address cannot be used."""
     server = make_server(config.tls)
     store = ObjectStore(config.store_endpoint)
     service = TaskService(config.cluster_id, store)
@@ -88,6 +90,8 @@ async def _grpc_server(config: Config) -> AsyncIterator[None]:
 
 @asynccontextmanager
 async def _http_server(config: Config, agent: Agent, registry: Registry) -> AsyncIterator[None]:
+    """Serve GET /health while the block runs. Raises SettingError if the address cannot be used."""
+
     async def answer_health(_: web.Request) -> web.Response:
         return web.json_response(
             {"worker": config.worker_id, "registered": agent.registered, "leader": registry.leader}

@@ -37,6 +37,7 @@ class TaskService(TaskServiceServicer):
     async def RunTask(  # noqa: N802 - gRPC's name
         self, request: worker_pb2.RunTaskRequest, context: Context
     ) -> worker_pb2.RunTaskResponse:
+        """Run a task on the object store and return its result. An error aborts the call with a gRPC status."""
         if problem := self._why_invalid(request):
             await context.abort(grpc.StatusCode.INVALID_ARGUMENT, problem)
         task = self._tasks[request.task]

@@ -11,9 +11,11 @@ from crosswind.system.orchestrator.worker.tasks.task import Task
 
 
 async def _put(store: ObjectStore, arguments: Mapping[str, str]) -> dict[str, str]:
-    """Return the new object's etag; an empty result if the condition did not hold.
+    """Write an object, and return {"etag": its ETag}. Return {} if the write's condition did not hold.
 
-    number, size_bytes: decimal, as in object_content.py
+    Besides `bucket` and `key`, the arguments are:
+
+    number, size_bytes: two decimal numbers, from which the object's content is generated
     if_match:           write only if the object has this ETag, given with its quotes
     if_none_match:      "*": write only if there is no such object
     """
