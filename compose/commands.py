@@ -43,6 +43,7 @@ def up() -> None:
     if images.stale():
         images.build()
     ports = chosen_ports(settings())
+    # A cluster that runs already holds its ports itself, so they need to be free only otherwise.
     if not _is_up():
         require_free(ports)
 
@@ -53,6 +54,7 @@ def up() -> None:
     print(f"nine containers healthy after {time.monotonic() - started_s:.1f} s")
     print(f"  {'object store':<24}{store.serving(ports['MINIO_PORT'], images.NAMES['minio'])}")
     for variable, (_, service) in PORTS.items():
+        # The variables of the control plane's nodes begin with CP_.
         path = "/cluster-state" if variable.startswith("CP_") else ""
         print(f"  {service:<24}http://127.0.0.1:{ports[variable]}{path}")
 

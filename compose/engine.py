@@ -37,6 +37,7 @@ def succeeds(*arguments: str, timeout_s: float | None = None) -> bool:
 def _run(
     arguments: tuple[str, ...], env: dict[str, str] | None, timeout_s: float | None
 ) -> subprocess.CompletedProcess[str]:
+    """Run `docker` with these arguments. A timeout is returned as a failure. Raises Trouble if docker is missing."""
     try:
         return subprocess.run(
             ["docker", *arguments],

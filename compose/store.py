@@ -105,6 +105,7 @@ def serving(port: int, image: str) -> str:
             server = connection.getresponse().getheader("Server", "unnamed")
     except (OSError, http.client.HTTPException) as error:  # the engine may be on another machine
         return f"unknown, since port {port} of this machine does not answer: {error}"
+    # This is the version of MinIO in the image, or "" if the image has none.
     version = _version(image)
     if not server.startswith("SeaweedFS"):
         return f"{server} {version}".strip()

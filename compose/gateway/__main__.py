@@ -37,6 +37,7 @@ def main() -> int:
 def run(config: Config) -> None:
     """Set up the network, and forward packets until an exception. Raises SetupError and OSError."""
     # Route the traffic between clouds into TUN devices. A network is identified by the second octet of its address.
+    # A leg is the gateway's interface in one network. Published ports arrive through one more network, the edge.
     octets = list(CLOUDS.values())
     if config.published:
         octets.append(EDGE)

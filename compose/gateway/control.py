@@ -179,7 +179,7 @@ def main(arguments: Sequence[str]) -> int:
         else:
             pump(path, sys.stdin.fileno(), sys.stdout.fileno())
     except KeyboardInterrupt:
-        return 130
+        return 130  # A shell reports this code, 128 + SIGINT, for a program that Ctrl-C has ended.
     except OSError as error:
         print(f"the gateway does not answer at {path}: {error.strerror or error}", file=sys.stderr)
         return 1

@@ -90,6 +90,7 @@ class Delayer:
                 self._hold(crossing, packet)
 
     def _hold(self, crossing: Crossing, packet: bytes) -> None:
+        """Decide the packet's fate on its link, count that, and queue its copies until they are due."""
         link = self._links.get(packet[_ADDRESSES], crossing.link)
         now_ns = time.monotonic_ns()
         fate = link.shape.fate(now_ns, len(packet))

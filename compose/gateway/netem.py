@@ -27,6 +27,7 @@ def choose(backend: str, one_way_ns: Mapping[str, int]) -> str:
         for device, delay_ns in one_way_ns.items():
             run(command(device, delay_ns))
     except SetupError:
+        # The kernel lacks netem. With "auto", the gateway's own process adds the latency instead.
         if backend == "netem":
             raise
         return "tun"

@@ -74,6 +74,8 @@ def forbid_forwarding(published: Sequence[Published], edge: Leg | None) -> None:
     if edge is None:
         return
     # The engine's DNS keeps rules of its own in POSTROUTING, so it cannot be flushed as the other chains are.
+    # Masquerade the connections to published ports, so that their replies come back through the gateway. The rule is
+    # added (-A) only if a check (-C) does not find it.
     masquerade_rule = [
         "POSTROUTING",
         "!",
@@ -96,6 +98,7 @@ def firewall(published: Sequence[Published], edge: Leg | None) -> str:
     Published ports are open only on the interface `edge`. Traffic from a cloud to such a port would bypass the delay.
     """
     lines = ["*filter", ":FORWARD DROP [0:0]", "-F FORWARD"]
+    # In iptables, a "+" at the end of a device's name is a wildcard.
     lines += [f"-A FORWARD {direction} {DEVICE}-+ -j ACCEPT" for direction in ("-i", "-o")]
     if edge is None:
         return "\n".join([*lines, "COMMIT", ""])

@@ -77,7 +77,10 @@ class Shape:
         self._apply_settings()
 
     def fate(self, now_ns: int, size_bytes: int) -> Fate:
-        """Decide what happens to the packet that arrives now. Called for each packet of a pair in order."""
+        """Decide when the packet that arrives now is due, and whether it is dropped, duplicated or corrupted.
+
+        This must be called for each packet of the link, in order of arrival. `_in_force` has the active faults.
+        """
         if not self._in_force and not self._jitter_ns:
             return Fate(self._in_order(now_ns + self._delay_ns))
         if self._happens("loss"):
@@ -103,6 +106,7 @@ class Shape:
         else:
             due_ns = self._in_order(due_ns)
             overtaken = self._count_overtaken(now_ns, due_ns)
+        # `corrupt` is a number in [0, 1) that selects the bit to flip, or None for an intact packet.
         return Fate(
             due_ns,
             copies=2 if self._happens("duplicate") else 1,
