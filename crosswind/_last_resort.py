@@ -16,6 +16,7 @@ if TYPE_CHECKING:
 class _Finder:
     @staticmethod
     def find_spec(name: str, path: object = None, target: object = None) -> "ModuleSpec | None":
+        """Let the old imports `checkers` and `harness` find our packages, unless another module has the name."""
         if name not in ("checkers", "harness"):
             return None
         # This finder is the last resort, so it also gives way to those that were added after it, such as the finder

@@ -21,8 +21,10 @@ async def until(
 ) -> T:
     """Call `ask` until `is_done` accepts its answer, or the time is up. Return the last answer.
 
+    `ask` may be a plain function or a coroutine function. It is called every `every_s` seconds, for up to `within_s`.
     The time is that of the running loop, so that it is virtual in the simulator.
-    what: what is waited for, for the log
+
+    what: a description of what is waited for, for the log
     """
     now_s = asyncio.get_running_loop().time
     deadline_s = now_s() + within_s
