@@ -95,6 +95,7 @@ class Bench:
             await asyncio.gather(*client_tasks)
         killed_s = await kill_task
 
+        # The winner's metrics are cumulative histograms, so the difference is what this one election has added.
         election_before, silence_before = before[winner]
         election_after, silence_after = await self._elections(winner)
         election = election_after.since(election_before)
@@ -114,6 +115,7 @@ class Bench:
                 for node, status in zip(self._cluster.nodes, statuses, strict=True)
             }
             leaders = set(leader_by_node.values())
+            # All must name the same leader, and that must be a node, not None or "no answer".
             if len(leaders) == 1 and leaders <= leader_by_node.keys():
                 return str(leaders.pop())
             if time.monotonic() > deadline_s:
@@ -123,13 +125,17 @@ class Bench:
             await asyncio.sleep(0.05)
 
     async def _load(self, clients: list[Carrier], load_s: float) -> list[float] | None:
-        """Return the latencies; None if a node refused an append, since then the leader has changed."""
+        """Append at the total rate RATE for `load_s` seconds, and return the latencies.
+
+        Return None if an append did not succeed, since then the leader has changed.
+        """
         latencies_s: list[float] = []
         period_s = len(clients) / RATE
         started_s = time.monotonic()
 
         async def append(number: int, client: Carrier) -> bool:
             for turn in range(round(load_s / period_s)):
+                # The clients take turns, so that their appends are evenly spaced.
                 due_s = started_s + number / RATE + turn * period_s
                 await asyncio.sleep(max(0.0, due_s - time.monotonic()))
                 sent_s = time.monotonic()
@@ -200,6 +206,7 @@ async def measure(name: str, round_trip_ms: float, seed: int, sizes: Sizes) -> S
         bench = Bench(cluster)
         try:
             await cluster.start()
+            # These are the latencies of replication as the clients saw them, and as the nodes' metrics report them.
             clients_s, nodes_s = await bench.replication(sizes.load_s)
             kills: list[Kill] = []
             while len(kills) < sizes.kills:

@@ -107,6 +107,7 @@ def write(path: Path, text: str) -> None:
 
 
 def _cluster(measured: Measured) -> list[str]:
+    """Return the Markdown lines of one cluster: its tables of replication and elections, and its histograms."""
     name = measured.cluster.capitalize()
     settings = measured.settings
     quantiles = [f"p{100 * q:g}" for q in QUANTILES]

@@ -42,7 +42,12 @@ def clusters_s() -> list[float]:
 
 
 def trials_s(faults: str, only: str) -> list[float]:
-    """Return how much longer each passing trial takes than two runs of its scenario, with the fault and after it."""
+    """Explore the shop, and return what each trial costs beyond running its scenario.
+
+    A trial runs the scenario twice, with the fault and after it, so the time of two fault-free runs is subtracted.
+
+    only: a regular expression that selects the trials
+    """
     scenario_times_s: list[float] = []
 
     def order(app: App, key: str) -> None:
@@ -72,9 +77,12 @@ def show(what: str, seconds: list[float], target_s: float | None = None) -> bool
 
 
 def main() -> int:
+    """Time clusters and trials of a Compose file, and return 1 if a target is missed."""
     os.environ.update(
         {f"{image.upper()}_IMAGE": stand_in(image) for image in ("postgres", "redis", "python")}, FIXED="True"
     )
+    # Holders are the pause containers that own the services' networks. They are kept from one cluster to the next,
+    # and removed when the block ends.
     with tempfile.TemporaryDirectory() as reports, chdir(reports), holders.keeping():
         first_s, *fresh_s = clusters_s()
         lost_s = trials_s("lose-request,lose-reply,close", "client -> api|api -> db: INSERT")

@@ -61,9 +61,11 @@ async def faults(cluster: DockerCluster) -> float:
     follower = next(node for node in cluster.nodes if node != leader)
     links = [(a, b) for a in cluster.nodes for b in cluster.nodes if a != b]
     firewall = running.firewall
+    # For comparison, set the same rules through the Docker engine. Both firewalls share one record of what is in force.
     engine_firewall = ThroughTheEngine(running.engine, compose.homes(running.slot.number), running.container)
     engine_firewall._conditions = firewall._conditions
 
+    # "Rules only" times just the firewall's change. "Seen" includes the wait for evidence that the fault took effect.
     cut_ms = await measure(
         ("partition, rules only", lambda: firewall.cut(links)),
         ("mend, rules only", lambda: firewall.mend(links)),

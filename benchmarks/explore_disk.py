@@ -68,9 +68,10 @@ def measure_in(checkout: Path, journal: str, faults: str) -> dict[str, float]:
 
 
 def main(others: list[str]) -> int:
+    """Compare this checkout with the checkouts in `others`. Return 1 if it takes more than TARGET times as long."""
     print(f"{os.cpu_count()} cores, load {os.getloadavg()[0]:.1f}")
     checkouts = [Path(__file__).resolve().parents[1], *(Path(other).resolve() for other in others)]
-    ratios = [0.0]
+    ratios = [0.0]  # The 0 gives `max` a value if there is no other checkout.
     for journal in ("delete", "wal"):
         for faults in ("kill,power-off,io-error", "power-off"):
             results = [measure_in(checkout, journal, faults) for checkout in checkouts]

@@ -65,15 +65,17 @@ async def failovers(
     rng: Random,
     before_kill: Callable[[], Awaitable[None]],
 ) -> list[float]:
-    """Kill the leader of a running cluster n times; return how long each failover took, ms.
+    """Kill the leader of a running cluster `n` times, and return how long each failover took, in ms.
 
-    events: returns the event log of a node's newest boot. before_kill: is awaited before each kill
+    events:      returns the event log of a node's newest boot
+    before_kill: is awaited before each kill
     """
     now_ns = cluster.now_ns if isinstance(cluster, SimCluster) else cluster.clock().now_ns
     took_ms = []
     for _ in range(n):
         await settled(cluster)
         await before_kill()
+        # Kill at a random point between two heartbeats, as a real crash would.
         await asyncio.sleep(rng.uniform(0.0, HEARTBEAT_S))
         leader = await settled(cluster)
         others = [node for node in cluster.nodes if node != leader]
@@ -192,7 +194,10 @@ class Comparison:
 
 
 def report(inputs: Inputs, compared: Comparison, conditions: Conditions, load: float) -> str:
-    """Return the table. load: the machine's load average after the measurement"""
+    """Return a table of the probes' samples, and of the failovers on the local cluster and in the simulator.
+
+    load: the machine's load average after the measurement
+    """
     probe_samples = {
         "sync, until the event loop knows": inputs.sync_ms,
         "  of that, fdatasync": inputs.fdatasync_ms,
@@ -258,6 +263,7 @@ def main() -> int:
         return 2
     load = os.getloadavg()[0]
 
+    # The simulator gets the delays that the probes have measured, so that the two should agree.
     simulated_ms: list[float] = []
     for seed in range(options.seed, options.seed + SIMULATED_TIMES):
         simulated_ms += on_simulator(options.n, seed, inputs.knobs())

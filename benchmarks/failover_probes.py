@@ -61,6 +61,7 @@ class Probes:
     """Takes samples with a log, connections and timers like the nodes' own. The caller closes it."""
 
     def __init__(self, cluster: LocalCluster, directory: Path, rng: Random) -> None:
+        """Connect to the cluster's nodes, and open a write-ahead log in `directory` to time this disk's syncs."""
         self.inputs = Inputs()
         self._rng = rng
         self._cluster_id = cluster.cluster_id

@@ -35,6 +35,7 @@ class Histogram:
         if not cumulative_by_bound:
             raise KeyError(name)
         bounds, cumulative = zip(*sorted(cumulative_by_bound.items()), strict=True)
+        # Prometheus counts cumulatively, so a bucket's own count is the difference from the bucket before it.
         counts = (b - a for a, b in zip((0, *cumulative), cumulative, strict=False))
         return cls(bounds, tuple(counts), total)
 

@@ -139,6 +139,7 @@ async def real_network() -> AsyncIterator[Cut]:
         their_mac = mac_address(THEIR_DEVICE, inside=True)
 
         async def cut(is_cut: bool) -> None:
+            # Frames for a MAC address that nobody has are dropped silently, as on a broken network.
             set_neighbour(THEIR_IP, UNUSED_MAC if is_cut else their_mac, OUR_DEVICE, inside=False)
             set_neighbour(OUR_IP, UNUSED_MAC if is_cut else our_mac, THEIR_DEVICE, inside=True)
 
@@ -159,6 +160,7 @@ async def server(address: str, *prefix: str) -> AsyncIterator[None]:
 
 
 async def main() -> None:
+    """Measure the recovery after a cut on a real network, and then through Crosswind's link proxy."""
     print("real network that drops packets:")
     address = f"{THEIR_IP}:15051"
     async with real_network() as cut, server(address, "ip", "netns", "exec", NAMESPACE):
@@ -179,6 +181,7 @@ async def main() -> None:
 
         async def cut_proxy(is_cut: bool) -> None:
             if is_cut:
+                # The request is not awaited, so that its answer does not lengthen the cut.
                 cutting = asyncio.create_task(supervision.ask("cut", links=links, kind="packets"))
                 await asyncio.sleep(0)
                 cutting.add_done_callback(lambda task: task.result())

@@ -44,6 +44,7 @@ class Feed:
     """
 
     def __init__(self, directory: Path) -> None:
+        """Start a cluster of one node on a real log, and let it elect itself. The time stands still after that."""
         self._wal = Wal(directory, cluster=CLUSTER, node=NODE)
         self._durable_mark = 0
         self._saved_snapshot: Snapshot | None = None
@@ -60,9 +61,9 @@ class Feed:
         self.replica = Replica(
             config,
             self._wal.recovered,
-            self,
-            self,
-            self,
+            disk=self,
+            transport=self,
+            events=self,
             machine=StateMachine(),
             draw_election_timeout_ns=lambda: NOW_NS,
             now_ns=0,

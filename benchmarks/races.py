@@ -69,6 +69,7 @@ def start_worker(app: PlainApp) -> None:
 
 
 def cases() -> dict[str, Case]:
+    """Return each example of a race, with its broken version, its correct twin, and the text of its failure."""
     sys.path.append(str(EXAMPLES))
     coupon, cache, job = (importlib.import_module(f"test_{name}") for name in ("coupon", "cache", "job"))
     return {
@@ -112,14 +113,14 @@ def time_exploration(system: Any, scenario: Scenario, failure_text: str = "") ->
             result = failed.result
     assert bool(result.failures) == bool(failure_text), "the race was not found"
     trials = len(result.trials)
-    # The first run only warms up.
+    # The first run only warms up, so the trials are the runs 1 to `trials`.
     trials_began_s, _ = runs[1]
     _, trials_ended_s = runs[trials]
     return trials, trials_ended_s - trials_began_s
 
 
 def stress_summary(case: Case, for_s: float) -> str:
-    """Return what stress finds in this time."""
+    """Repeat the broken scenario for `for_s` seconds without forcing any order, and describe how often it failed."""
     common = importlib.import_module("common")
     first_failure = "no failure"
     with plain_app() as app:

@@ -62,6 +62,8 @@ def install(name: str, options: argparse.Namespace) -> Path:
 
 def explore(crosswind: Path, folder: Path, log: Path, options: argparse.Namespace) -> Measured | None:
     """Explore an application without a network, and log its output with times. Return None if it has no result."""
+    # The exploration runs in a new network namespace that has only loopback. A user other than root needs a user
+    # namespace for that.
     as_user = ["--map-current-user", "--keep-caps"] if os.geteuid() else []
     offline = ["unshare", "--net", *as_user, "sh", "-c", 'ip link set lo up && exec "$@"', "-"]
     command = [
@@ -76,6 +78,7 @@ def explore(crosswind: Path, folder: Path, log: Path, options: argparse.Namespac
         "e2e.sh",
     ]
     began_s = time.monotonic()
+    # {the line that reports a race: the seconds from the end of the recording until it first appeared}
     races = dict[str, float]()
     report = None
     with (
@@ -92,6 +95,7 @@ def explore(crosswind: Path, folder: Path, log: Path, options: argparse.Namespac
                 races.setdefault(line, time.monotonic() - began_s)
             elif line.startswith("Report: "):
                 report = (folder / line.removeprefix("Report: ").strip()).with_name("exploration.json")
+    # The exit codes 0 and 1 are a pass and a failure. Any other means that there is no verdict.
     if report is None or process.returncode not in (0, 1):
         return None
     return Measured(races, json.loads(report.read_text()))
@@ -105,7 +109,10 @@ def cost_of(cases: list[dict[str, Any]]) -> str:
 
 
 def show(name: str, side: str, run: Measured) -> bool:
-    """Print one line, and return whether the application's races came in time."""
+    """Print one line of figures, and return whether the application's known races were found in time.
+
+    side: "old" or "new", the checkout that has made the run
+    """
     race_pattern = TRUE_RACES.get(name, "")
     race_times_s = [at_s for sentence, at_s in run.races.items() if re.search(race_pattern, sentence)]
     first_s = min(race_times_s, default=None)

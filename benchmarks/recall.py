@@ -84,6 +84,7 @@ def alarms_of(outcomes: Sequence[Outcome], directory: Path) -> list[Alarm]:
         dropped = has_dropped(directory / outcome.directory)
         for failure in outcome.failures:
             symptom = failure.name.symptom
+            # `attempt.of` is the number of the run that this one repeats or shrinks, or None.
             at_s = times_s.get((attempt.of, symptom, dropped), outcome.at_s)
             times_s[attempt.number, symptom, dropped] = at_s
             alarms.append(Alarm(failure, outcome.workload_of(failure), attempt.mix.nodes, at_s, dropped))
@@ -93,7 +94,11 @@ def alarms_of(outcomes: Sequence[Outcome], directory: Path) -> list[Alarm]:
 def search(
     part: str, side: str, seed: int, env: Mapping[str, str], folder: Path, limit_s: float
 ) -> HuntResult:
-    """Hunt in a folder that keeps the runs. The hunt of a version ends when all its bugs are found."""
+    """Run one hunt in a folder that keeps its runs. The hunt of a version ends when all its known bugs are found.
+
+    part: a version of a system, or BREADTH for the hunt that measures how much is tried on etcd
+    side: whether today's hunt runs, or that of the earlier release
+    """
     shutil.rmtree(folder, ignore_errors=True)
     folder.mkdir(parents=True)
     directory = folder / HUNTS / LATEST
@@ -101,7 +106,9 @@ def search(
 
     def outcomes() -> list[Outcome]:
         with contextlib.suppress(RecordError):
-            return read(directory)[1]
+            _, recorded_outcomes = read(directory)
+            return recorded_outcomes
+        # The hunt has not written its journal yet.
         return []
 
     def has_found_all() -> bool:
@@ -165,6 +172,7 @@ def hunt_until(
         process.send_signal(signal.SIGINT)
     if _INTERRUPTED.is_set():
         raise KeyboardInterrupt
+    # The codes 0 to 3 are verdicts, and None means that the hunt was interrupted here.
     if code not in (None, 0, 1, 2, 3):
         raise InstallError(f"it ended with code {code}; see {folder / 'output.log'}")
     return code, statistics.mean(loads)

@@ -75,6 +75,7 @@ def table(
         rows.append(_median_row(comparisons))
     paragraphs = ["\n".join(f"| {' | '.join(cells)} |" for cells in rows)]
 
+    # The time to find a bug is infinite if the hunt did not find it.
     found_now = {comparison.bug for comparison in comparisons if comparison.now_s < math.inf}
     found_only_before = {comparison.bug for comparison in comparisons} - found_now
     loads = [search.load for search in searches]

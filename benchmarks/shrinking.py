@@ -46,6 +46,7 @@ def percentile_95(values: list[float]) -> float:
 
 
 def main() -> None:
+    """Shrink failing runs of each planted bug, and print how many faults remain and what the shrinking costs."""
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0] if __doc__ else None)
     parser.add_argument("--repeats", type=int, default=3, help="failing runs for each bug (default 3)")
     options = parser.parse_args()

@@ -42,6 +42,10 @@ async def start_s(ssh: str) -> float:
 
 
 def main(ssh: str = "") -> int:
+    """Time the start of three machines over SSH. Return 1 if the median misses the target.
+
+    ssh: the machines to use. By default, a test bed of three is set up on this machine
+    """
     with ExitStack() as stack:
         if not ssh:
             if reason := refusal():

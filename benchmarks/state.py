@@ -68,7 +68,7 @@ def filled(store: Store, rows: int) -> Iterator[Cases]:
         def runner(statements: str) -> Callable[[], object]:
             return lambda: [db.cursor().execute(statement) for statement in statements.split(";")]
 
-        # The second is MariaDB's.
+        # A table of the numbers from 1 to `rows`, in the SQL of PostgreSQL or of MariaDB.
         numbers = f"generate_series(1, {rows}) n" if is_postgres else f"(select seq n from seq_1_to_{rows}) t"
         runner(_TABLES.format(numbers=numbers))()
         yield {case: (runner(statements), count) for case, (statements, count) in _CASES.items()}

@@ -24,6 +24,7 @@ APPENDS = 400
 
 
 async def main(directory: Path) -> None:
+    """Compare the latency of appends with and without TLS. The two clusters take turns, so both see the same load."""
     certificates.create(directory / "certificates")
     took_ms: dict[str, list[float]] = {"without TLS": [], "with TLS": []}
     clients: dict[str, Any] = {}

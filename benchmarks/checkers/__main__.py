@@ -42,6 +42,7 @@ LONG_S = 5.0
 
 
 def main() -> int:
+    """Time our checker, with and without numba, and Porcupine on each history. Return 1 if their verdicts differ."""
     parser = argparse.ArgumentParser(prog="python -m benchmarks.checkers", description=__doc__)
     parser.add_argument(
         "--cache", type=Path, default=ROOT / "build" / "histories", help="folder of the histories"
@@ -84,6 +85,7 @@ def main() -> int:
     lines.append(f"\nMeasured on {datetime.now(UTC):%Y-%m-%d}: {machine}; load {load:.1f} at the start.")
     print(lines[-1])
     if options.write:
+        # Replace the page's old table, from its header to the end of the sentence about the machine.
         page = re.sub(
             r"(?s)\| history \|.*? at the start\.", "\n".join(lines), PAGE.read_text("utf-8"), count=1
         )
@@ -101,6 +103,7 @@ def _histories(max_operations: int, cache: Path) -> list[tuple[Source, int, str,
                 if size <= max_operations:
                     path = recorder.submit(history, source, size, cache).result()
                     histories.append((source, size, "", path))
+        # Add a copy of each history of the first source in which values repeat, since that is harder to judge.
         for source, size, _, path in list(histories):
             if source == SOURCES[0]:
                 copy = recorder.submit(with_few_values, path).result()

@@ -57,7 +57,7 @@ def crosswind(model: str, path: Path, *, compiled: bool) -> Measured:
 
 def _measure(command: Sequence[str], verdicts: Mapping[int, str]) -> Measured:
     """Run a command, and kill it at the memory limit. `verdicts` maps its exit codes; others raise RuntimeError."""
-    # An installed package has its bytecode.
+    # Let Python cache its bytecode, as an installed package would have it, so that compiling is not measured.
     environment = os.environ | {"PYTHONDONTWRITEBYTECODE": ""}
     began_s = time.perf_counter()
     with subprocess.Popen(command, stdout=subprocess.DEVNULL, env=environment) as process:

@@ -21,7 +21,10 @@ CallSpec = tuple[str, Any, Any]
 
 
 def _round(model: str, key: int, n: int) -> list[CallSpec]:
-    """Return the nth change of a key, from 1, and an operation that observes it."""
+    """Return the calls of round `n` (from 1) on a key: a change, and an operation that observes it.
+
+    Each call is (its name, the value of its invocation, the value of its completion).
+    """
 
     def change(f: str, value: Any) -> CallSpec:
         return f, [key, value], [key, value]
@@ -41,9 +44,9 @@ def _round(model: str, key: int, n: int) -> list[CallSpec]:
         fork_key = pair_start + offset
         is_written = offset <= n % 2 and fork_key != 0
         fork.append(("r", [fork_key, None], [fork_key, 1 if is_written else None]))
-    position = (
-        key // CONCURRENT_KEYS * ROUNDS + n
-    ) * CONCURRENT_KEYS + key % CONCURRENT_KEYS  # a position that grows with time
+    # Some models need a position that is unique among all keys and grows with time. CONCURRENT_KEYS keys run at once.
+    batch_number, lane = divmod(key, CONCURRENT_KEYS)
+    position = (batch_number * ROUNDS + n) * CONCURRENT_KEYS + lane
 
     # Models that have the same operations share an entry.
     rounds: dict[str, list[CallSpec]] = {
@@ -99,6 +102,7 @@ def main() -> None:
     parser.add_argument("--models", nargs="+", choices=JUDGES, default=list(JUDGES))
     options = parser.parse_args()
     if options.plain:
+        # This makes `import numba` raise ImportError.
         sys.modules["numba"] = None  # type: ignore[assignment]
     print(f"{'operations':16}" + "".join(f"{2 * ROUNDS * keys:16,}" for keys in options.keys))
     for model in options.models:

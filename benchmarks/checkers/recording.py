@@ -136,5 +136,6 @@ def _record(source: Source, folder: Path) -> Path:
                         return path
         finally:
             process.send_signal(signal.SIGINT)
+    # The run has ended too early. The last line of its output says why.
     reason = log.read_text().strip().rpartition("\n")[2]
     raise RuntimeError(f"{source.name} ended after {invoked:,} operations: {reason}")

@@ -24,7 +24,10 @@ TRIAL = re.compile(r"^\[(\d+)/\d+\]", re.MULTILINE)
 def explore(python: Path, name: str, mode: str, until_s: float) -> tuple[float | None, str]:
     """Explore a program, and return its time and its output. Raises TimeoutError at `until_s`.
 
-    The time runs until a bug's first failure, or until a twin has passed. It is None if that did not happen.
+    In the mode "bug", the time runs until the first failure. In the mode "twin", the program's correct version is
+    explored, and the time runs until it has passed. The time is None if that did not happen.
+
+    until_s: the deadline, on the clock time.monotonic
     """
     with tempfile.TemporaryDirectory() as directory:
         # Not the repository itself, or the older Python would import this checkout's crosswind.
@@ -100,6 +103,7 @@ def wait_s(python: Path) -> float:
 
 
 def main() -> int:
+    """Time explorations with this checkout, and perhaps an older one. Return 1 if any result was wrong."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("older", type=Path, nargs="?", help="a checkout with a .venv, to compare with")
     parser.add_argument("--only", nargs="+", choices=PROGRAMS, default=PROGRAMS)

@@ -139,6 +139,7 @@ def print_waits(runs: Sequence[ScenarioRun]) -> None:
 
 
 def main(name: str, mode: str) -> None:
+    """Explore one program: its correct version in the mode "twin", and otherwise the one with the bug."""
     fixed = mode == "twin"
     runs: list[ScenarioRun] = []
 
@@ -150,6 +151,7 @@ def main(name: str, mode: str) -> None:
             runs.append(ScenarioRun(app, began_s, time.monotonic()))
 
     options: dict[str, Any] = {"faults": "all"} if fixed else {}
+    # This file also runs under older releases, which have no `jobs`.
     if fixed and "jobs" in inspect.signature(crosswind.explore).parameters:
         options["jobs"] = "auto"
     system: Any = SimpleNamespace(roles=roles_of(name, fixed))

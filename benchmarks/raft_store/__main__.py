@@ -73,11 +73,17 @@ def hunt(bug: str, seed: int, limit_s: float) -> tuple[bool, list[object]]:
 def first_failure(
     flags: list[str], env: dict[str, str], folder: Path, *, has_bug: bool
 ) -> tuple[bool, list[object]]:
-    """Hunt until a run fails. Return whether the hunt ended as it should, and its figures."""
+    """Hunt until a run fails. Return whether the hunt ended as it should, and its cells for the table.
+
+    It should find a failure if `has_bug` is set, and pass otherwise. The cells are the finding, the time until then,
+    the number of faults, and the machine's mean load.
+    """
 
     def outcomes() -> list[Outcome]:
         with contextlib.suppress(RecordError):
-            return read(folder / HUNTS / LATEST)[1]
+            _, recorded_outcomes = read(folder / HUNTS / LATEST)
+            return recorded_outcomes
+        # The hunt has not written its journal yet.
         return []
 
     def first_failed() -> Outcome | None:
@@ -98,7 +104,10 @@ def first_failure(
 
 
 def directed(bug: str, seed: int) -> tuple[bool, list[object]]:
-    """Return whether the run for a bug fails with it and passes without it, and its row."""
+    """Make the run that is aimed at a bug, once with the bug and once on the correct store.
+
+    Return whether the first failed and the second passed, and the row for the table.
+    """
     verdicts = []
     cells = []
     for store in (bug, CORRECT):

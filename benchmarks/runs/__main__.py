@@ -39,8 +39,12 @@ def registers(length_s: float, folder: Path) -> Run:
 
 
 def rows(scale: float, folder: Path) -> Iterator[Row]:
-    """Take each measurement, and yield its row of the table. `scale` shrinks the numbers of operations."""
-    # The three take turns, since a shared machine changes its speed from minute to minute.
+    """Take each measurement, and yield its row: (what is measured, the result, the target, whether it is met).
+
+    scale: a factor that shrinks the numbers of operations
+    """
+    # Measure a run of 12 s, a bare loop of 4 s, and that loop on one core. They take turns, since a shared machine
+    # changes its speed from minute to minute.
     rates = [
         (registers(12, folder).rate, bare.rate(4, folder), bare.rate(4, folder, pinned=True))
         for _ in range(math.ceil(ROUNDS * scale))
@@ -55,6 +59,7 @@ def rows(scale: float, folder: Path) -> Iterator[Row]:
         "0.5",
         rate >= 0.5 * bare_rate,
     )
+    # `registers` takes a duration, so the wanted number of operations is divided by the measured rate.
     medium_run = registers(400_000 * scale * SPARE / rate, folder)
     yield (
         "from the end of the load to verdict and report",
@@ -91,6 +96,7 @@ def client_processes(folder: Path) -> Row:
 
 
 def sets(folder: Path) -> Row:
+    """Return the row on the rate, memory and disk use of a run of sets, and of one 10 times as long."""
     short_run, long_run = (
         passing(f"--workload=set --rate=400 --time-limit={length_s}", folder) for length_s in (6, 60)
     )
@@ -112,6 +118,7 @@ def judging(source_run: Run, operations: int, folder: Path) -> Iterator[Row]:
     file = folder / "history.edn"
     old_checkout = folder / "earlier"
     with (source_run.path / "history.jsonl").open() as lines, file.open("w") as edn:
+        # Each operation has two lines: its invocation and its completion.
         edn.writelines(map(as_edn, islice(lines, 2 * operations)))
     subprocess.run(["git", "archive", "-o", folder / "earlier.tar", EARLIER], check=True)
     shutil.unpack_archive(folder / "earlier.tar", old_checkout)

@@ -25,7 +25,10 @@ class Client(Redis.Client):
 
 
 def rate(length_s: float, folder: Path, *, pinned: bool = False) -> float:
-    """Start one Redis server on loopback, and return the operations a second. pinned: all threads on one core"""
+    """Start one Redis server on loopback, and return how many operations a second plain threads get out of it.
+
+    pinned: whether all threads run on one core
+    """
     cores = {max(os.sched_getaffinity(0))} if pinned else os.sched_getaffinity(0)
     with socket.create_server(("127.0.0.1", 0)) as free:
         port = free.getsockname()[1]

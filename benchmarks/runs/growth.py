@@ -48,6 +48,7 @@ def main() -> None:
         folder = options.keep or Path(scratch)
 
         def both(workload: str) -> list[str]:
+            """Return a workload's row, in which each cell shows a figure of the short run and of the long one."""
             short, long = (figures(workload, length_s, options.nemesis, folder) for length_s in LENGTHS_S)
             return [f"`{workload}`", *map("{} → {}".format, short, long)]
 

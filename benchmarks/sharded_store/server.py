@@ -36,6 +36,7 @@ class Shard:
     """A node's durable state. Each change is a record in its log."""
 
     def __init__(self, bug: str) -> None:
+        """Recover the shard from its log. `bug` names the planted bug, if any."""
         self.bug = bug
         self.versions: dict[str, list[Any]] = {}  # {key: [timestamp, value], the oldest first}
         self.keys: list[str] = []
@@ -56,6 +57,7 @@ class Shard:
         self.file.truncate(size)
         os.fsync(self.file)
         sync_directory()
+        # A prepared transaction locks its keys. With this bug, those from before the restart lock nothing.
         self.unlocked = set(self.prepared) if bug == "forgets-locks" else set()
 
     def log(self, *record: Any) -> None:
@@ -89,6 +91,7 @@ class Shard:
     def checkpoint(self) -> None:
         """Drop old versions, and replace the log by the present state."""
         self.versions = {key: versions[-1:] for key, versions in self.versions.items()}
+        # Each key has one version left, [timestamp, value]. A snapshot older than the newest of them may lack one.
         self.horizon = max((versions[0][0] for versions in self.versions.values()), default=0)
         state = {name: vars(self)[name] for name in ("versions", "prepared", "decided", "horizon", "ceiling")}
         if self.bug == "forgets-decisions":
@@ -100,6 +103,7 @@ class Shard:
             Path("log.new").replace(LOG)
             sync_directory()
         except OSError:
+            # After a failed write the log's state is unknown, so crash and recover from the disk.
             os._exit(1)
 
     def within(self, spans: Spans) -> list[str]:
@@ -197,6 +201,7 @@ class Node:
     async def on_coordinate(self, steps: list[Any]) -> Any:
         """Run a transaction on a snapshot, commit its writes in two phases, and return each step's result."""
         name = os.urandom(8).hex()
+        # The last node is the oracle, which hands out timestamps. A span is a range of keys that the steps touch.
         oracle = len(self.addresses) - 1
         spans_by_node = self.spans_by_node(steps)
         self.active.add(name)
@@ -293,7 +298,11 @@ class Node:
 
 
 def evaluate(rows: dict[str, Any], operation: str, key: str, value: Any) -> Any:
-    """Apply one step of a transaction to its rows, and return the step's result."""
+    """Apply one step of a transaction to its rows, and return the step's result.
+
+    A "scan" reads the keys from `key` to `value`. A "take" is a write that needs an existing row, and an "add" must
+    not make a balance negative. Raises RefusedError otherwise.
+    """
     old: Any = rows.get(key)
     if operation == "scan":
         return [row for row_key, row in rows.items() if key <= row_key <= value and row is not None]
