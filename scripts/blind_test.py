@@ -22,6 +22,7 @@ from crosswind.system.orchestrator.mutants import MUTANTS
 
 
 def main() -> None:
+    """Write reports of failing runs of planted bugs without their names, and the answers into key.txt."""
     parser = argparse.ArgumentParser(description=(__doc__ or "").partition("\n")[0])
     parser.add_argument("--seed", type=int, help="draws the bugs (default: a new one, printed)")
     parser.add_argument("--bugs", type=int, default=10, help="how many (default 10)")

@@ -167,6 +167,7 @@ def play(disk: Disk | Ext4, history: list[Call]) -> Outcome:
     disk.sync()
 
     errnos: list[int | None] = []
+    # For each file: its content at its last sync, followed by its content after each later call.
     versions_by_inode: dict[int, list[bytes]] = {}
     for call in history:
         try:
@@ -241,6 +242,7 @@ def _run(*command: str) -> None:
 
 
 def main() -> int:
+    """Compare our disk with a real ext4 on random histories. Print the first that differs, shortened, and return 1."""
     parser = argparse.ArgumentParser()
     parser.add_argument("--histories", type=int, default=500)
     parser.add_argument("--seed", type=int, default=0, help="of the first history; the next has the next")

@@ -48,6 +48,7 @@ def api_page() -> str:
 def on_files(files: Files, config: MkDocsConfig) -> Files:
     """Return the theme's files, the pages, the files that they link to, and the API reference."""
     pages = [*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md")]
+    # Collect the targets of Markdown links "](path)" that are not URLs, without their "#anchor".
     linked_paths = {
         Path(os.path.normpath(page.parent / link))
         for page in pages

@@ -36,6 +36,7 @@ def install(directory: Path, platform: str | None, timeout_s: float) -> None:
 
 
 def _create(client: str, prefix: Path, platform: str | None, timeout_s: float) -> None:
+    """Create a conda environment with MinIO at `prefix`, using the program `client`. Raises Unavailable."""
     env = {**os.environ, "CONDA_REGISTER_ENVS": "false"}
     if platform is not None:
         env["CONDA_SUBDIR"] = platform

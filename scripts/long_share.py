@@ -38,6 +38,7 @@ def run(test: str, within_s: float) -> int | None:
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
+    """Run long tests in an order that the commit decides, until the time is up. Return 1 if one fails."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("commit")
     parser.add_argument("--start-s", type=float, default=30, help="start no further test after this time")
@@ -47,7 +48,9 @@ def main(arguments: Sequence[str] | None = None) -> int:
     signal.signal(signal.SIGINT, signal.default_int_handler)
 
     collection = subprocess.run([*PYTEST, "--collect-only"], stdout=subprocess.PIPE, text=True, check=False)
-    tests = [line for line in collection.stdout.partition("\n\n")[0].splitlines() if "::" in line]
+    # pytest lists the tests' ids first. A blank line separates them from its summary.
+    listing, _, _ = collection.stdout.partition("\n\n")
+    tests = [line for line in listing.splitlines() if "::" in line]
     if collection.returncode or not tests:
         print(f"{collection.stdout}the long tests could not be listed")
         return 1

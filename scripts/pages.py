@@ -87,13 +87,17 @@ def add(source: Path, name: str) -> Path:
     history_text = "".join(_json_line(op) for op in ops)
     folder.mkdir(parents=True)
 
+    # The page shows the run as a pytest command, so the recorded command's first word is replaced.
     command = "pytest " + run.meta["command"].partition(" ")[2]
     plan = run.meta["plan"]
     if "--schedule=" in command:  # the command then finds that file here
         shutil.copy(source / SCHEDULE, folder)
         relative_folder = str(folder.relative_to(DOCS.parent))
         command = re.sub(r"(?<=--schedule=)\S+", relative_folder, command)
-        plan["schedule"] = relative_folder if plan.get("schedule") else plan.get("schedule")
+        if plan.get("schedule"):
+            plan["schedule"] = relative_folder
+        else:
+            plan.setdefault("schedule", None)
 
     (folder / "history.jsonl").write_text(history_text)
     meta = {key: run.meta[key] for key in ("status", "id", "seed", "plan", "time_zero", "facts")}
@@ -132,7 +136,7 @@ def _relevant_ops(run: Run, anomaly_indices: frozenset[int]) -> Iterator[Op]:
             if call in anomaly_calls or call.type == "info" or elements & _elements(call)
         ]
 
-    # If a workload has keys, the value of each operation begins with its key.
+    # Only the workloads without a named model have keys. The value of each of their operations begins with its key.
     has_keys = not WORKLOADS[workload].model
     keys = {call.invoke.value[0] for call in anomaly_calls} if has_keys else set()
     needless_reads = () if workload == "log" else READ_OPERATIONS

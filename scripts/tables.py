@@ -51,7 +51,7 @@ def _markdown_row(row: Sequence[str]) -> str:
 
 
 def flags(name: str) -> Iterator[Sequence[str]]:
-    """Yield the flags of a command, as its --help explains them."""
+    """Yield a table's header and then a row for each flag of the command `name`, as its --help explains them."""
     [command] = [command for command in COMMANDS if command.name == name]
     parser = argparse.ArgumentParser(add_help=False)
     add_arguments = getattr(import_module(command.module), command.add)
@@ -64,6 +64,7 @@ def flags(name: str) -> Iterator[Sequence[str]]:
                 flag = next(option for option in action.option_strings if option.startswith("--"))
                 placeholder = f" {action.metavar}" if action.metavar else ""
                 help_text = (action.help or "").replace("%%", "%")
+                # Long lists of choices in a help text are cut short.
                 yield f"`{flag}{placeholder}`", _LIST.sub(r"\1…", help_text)
 
 

@@ -97,6 +97,7 @@ def draw(name: str) -> None:
     box = 0, 0, frames[-1].width, screen.cursor.y * CELL_HEIGHT + 2 * MARGIN
     frames = [frame.crop(box) for frame in frames]
     if name.endswith(".gif"):
+        # A frame shows for as long as it really did, but at most 1 s. The last one shows for 10 s.
         pauses_ms = [1000 * min(later_s - earlier_s, 1) for earlier_s, later_s in itertools.pairwise(times_s)]
         frames[0].save(
             DOCS / name, save_all=True, append_images=frames[1:], duration=[*pauses_ms, 10_000], loop=0
