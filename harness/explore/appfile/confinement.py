@@ -221,9 +221,11 @@ class Confinement:
                 port, socket_names = _USUAL_ADDRESSES[store.store]
                 address = addresses[name]
                 # A client that is given only a host takes its port from PGPORT or MYSQL_TCP_PORT.
-                redirects |= dict.fromkeys(
-                    (port, *socket_names, address.port, f".s.PGSQL.{address.port}"), address
-                )
+                redirects |= dict.fromkeys((port, address.port), address)
+                # A store that was killed calls its old socket file, to learn whether another server uses it. If a
+                # proxy answered that call, the store would refuse to start. So only other programs are redirected.
+                if role not in file.stores:
+                    redirects |= dict.fromkeys((*socket_names, f".s.PGSQL.{address.port}"), address)
 
         # Some ports are not redirected: those that a Compose file publishes, and for a service also its own port, where
         # it may have a helper, and the recorder's port, which it knows from the key `front`.
