@@ -5,19 +5,25 @@ from __future__ import annotations
 import argparse
 import shlex
 import signal
+import sys
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
+from crosswind._bugs import tell
 from crosswind.checkers.cli import OptionError, duration_s
+from crosswind.clusters.errors import ClusterError, HelperFailed
 from crosswind.harness.cli import ci
 from crosswind.harness.cli.flags import add_jobs, add_seed, add_time_limit
 from crosswind.harness.commands import pasteable
+from crosswind.harness.errors import PlanError
 from crosswind.harness.explore.appfile.file import AppFile, read
 from crosswind.harness.explore.appfile.search import describe, explore_file
 from crosswind.harness.explore.judgement.actions import Case
 from crosswind.harness.scripted import AT_EXCHANGE
 from crosswind.reports.exploration.for_ci import for_ci
+from crosswind.reports.exploration.judgement import Judgement
+from crosswind.reports.secrets import hide
 
 # A single trial depends on these flags, so the command that repeats it keeps them.
 _REPEATED = ("faults", "switches", "depth", "seed", "network", "decrypt")
@@ -173,6 +179,8 @@ def run(flags: argparse.Namespace) -> int:
         name: value for name, value in vars(flags).items() if name not in _HANDLED_HERE and value is not None
     }
     options["folder"] = app_file.here
+    started_results: list[Judgement] = []
+    options["on_start"] = started_results.append
     # An empty command stands for a recording in the browser, and None for no recording.
     command_to_record = [] if flags.record else command
 
@@ -183,11 +191,29 @@ def run(flags: argparse.Namespace) -> int:
     previous_handler = signal.signal(signal.SIGTERM, signal.default_int_handler)
     try:
         with ci.publishing(flags) as publish:
-            result = explore_file(app_file, flags.names, command_to_record, repeat_command, options)
+            try:
+                result = explore_file(app_file, flags.names, command_to_record, repeat_command, options)
+            except Exception as error:
+                # An error must not hide a confirmed finding. With --accept, however, a finding is no failure.
+                has_findings = any(started.new_findings for started in started_results)
+                if not has_findings or flags.accept:
+                    raise
+                _print_error(error)
+                result = started_results[0]
             publish(for_ci(result))
         return result.exit_code
     finally:
         signal.signal(signal.SIGTERM, previous_handler)
+
+
+def _print_error(error: Exception) -> None:
+    """Print the message that the error would have had if it had ended the command."""
+    if isinstance(error, BrokenPipeError):  # The reader of the output has left, as `head` does.
+        return
+    if isinstance(error, PlanError | ClusterError) and not isinstance(error, HelperFailed):
+        print(hide(f"crosswind: {error}"), file=sys.stderr)
+    else:
+        tell(error)
 
 
 def _overridden_by_flags(app_file: AppFile, flags: argparse.Namespace) -> AppFile:

@@ -73,6 +73,7 @@ def explore_cases(
     seed: int | None = None,
     watch: Watch = SideEffects,
     folder: Path | None = None,
+    on_start: Callable[[Judgement], None] | None = None,
     **options: Any,
 ) -> Judgement:
     """Explore cases for the command line, and print the summary. options: the fields of `Options`"""
@@ -88,6 +89,7 @@ def explore_cases(
         watch=watch,
         folder=folder,
         names_flags=True,
+        on_start=on_start,
     )
     print(summary(result, names_flags=True), flush=True)
     return result
@@ -105,6 +107,7 @@ def search_cases(
     watch: Watch = SideEffects,
     folder: Path | None = None,
     names_flags: bool = False,
+    on_start: Callable[[Judgement], None] | None = None,
 ) -> Judgement:
     """Explore the cases, write the report, and return the result. Raises PlanError and ClusterError.
 
@@ -114,6 +117,7 @@ def search_cases(
     command: returns the shell command that explores one case again
     folder:  the user's project, if the actions are commands or recorded requests
     names_flags: whether the summary after Ctrl-C names flags instead of arguments
+    on_start: gets the result before the search fills it, so that the caller has the findings even after an error
     """
     trial, limits = options.trial, limits_of(options.fail_fast, options.time_limit_s, _GRACE_S)
     described, allowed_links = local_system(system), links_of(options.allow_gaps)
@@ -138,6 +142,8 @@ def search_cases(
         shard=options.shard, requires_first_round=options.require_first_round and not trial, is_replay=bool(trial),
     )  # fmt: skip
     open_baseline(result, rules)
+    if on_start:
+        on_start(result)
     # One trial belongs to one kind of case, and so does a list of faults that is only "race".
     sizes = [2] if is_order or not names else [1] if trial else [1, 2]
     job_count = _job_count(options, described, is_recorded=callable(cases))
