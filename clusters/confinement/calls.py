@@ -128,12 +128,18 @@ class HeldCall:
         return self.read(1, max(0, min(length, _MAX_SOCKADDR_BYTES)))
 
     def file(self, indices: PathArguments, *, follows: bool) -> Path:
-        """Return the real path of the file that the call names. follows: whether a final link is followed"""
+        """Return the real path of the file that the call names.
+
+        indices: which of the call's arguments hold the base descriptor and the path
+        follows: whether a symbolic link at the end of the path is followed
+        """
         base = AT_FDCWD if indices.base is None else self.integer(indices.base)
         name = ""
         if indices.path is not None and self.arguments[indices.path]:
             name = os.fsdecode(self.read(indices.path, _PATH_MAX).partition(b"\0")[0])
-        if name.startswith("/proc/self/fd/") and Path(name).name.isdigit():  # as in the C library's lchmod
+        # The C library names a descriptor by such a path, as in lchmod. Here "self" would be the warden, and not the
+        # caller, so the path is turned back into the descriptor.
+        if name.startswith("/proc/self/fd/") and Path(name).name.isdigit():
             base = int(Path(name).name)
             name = ""
 
@@ -183,9 +189,9 @@ class HeldCall:
             ):
                 borrowed_fd = libc("syscall", _PIDFD_GETFD, process, fd, 0)
 
-        with socket.socket(
-            socket.AF_INET if family == socket.AF_UNIX else family, fileno=borrowed_fd
-        ) as sock:
+        own_family = socket.AF_INET if family == socket.AF_UNIX else family
+        # This wraps the borrowed descriptor. If there is none, it creates a new socket.
+        with socket.socket(own_family, fileno=borrowed_fd) as sock:
             if family == socket.AF_INET6:
                 host = f"::ffff:{host}"
                 with contextlib.suppress(OSError):  # it is connected already

@@ -27,11 +27,16 @@ _NO_MOVES = (
 class Sandbox:
     """One view and its warden, which last at most as long as this process. Raises ClusterError.
 
-    projects, others, may_write, sockets: see `Folders`
+    projects:  the folders that hold the application. Programs change only a private version of them
+    others:    more folders of which programs get a private version
+    may_write: the folders that programs may really change
+    sockets:   the Unix sockets that programs may call
     log:       gets a line of JSON for each outside server that a program calls
-    write_log: see `RefusedWrites`
+    write_log: gets a line of JSON for each write that only the confinement has prevented
     strangers: children of this process that are not ours, as after `redis-server & exec crosswind`
-    lacks:     see `Warden`. users: the path of the view's user namespace, if it has one
+
+    lacks: {"overlay", "landlock" or "seccomp": why this machine does not offer it}
+    users: the path of the view's user namespace, if it has one
     """
 
     def __init__(
@@ -130,6 +135,7 @@ class Sandbox:
                 connection.recv(16)  # the warden hangs up when it has killed the command
                 return None
         except (OSError, ValueError) as error:
+            # A warden that has ended sends nothing, and `int` then raises ValueError.
             reason = self.close() or (error if isinstance(error, OSError) else "it was killed")
             raise ClusterError(f"the process that confines the programs has ended: {reason}") from None
 

@@ -32,9 +32,8 @@ _INSTALLER_SETTING = re.compile(
     r"(?i)((https?|all)_proxy|goproxy|(pip|pipenv|uv|poetry|pdm|conda|npm_config|yarn|corepack|bun_config|bundle"
     r"|composer|cargo|maven)_[^=]*(proxy|index|registr|mirror|repo|links|pypi|channel)[^=]*)=(?P<value>.*)"
 )
-_URL = re.compile(
-    r"(?:([\w+]+)://)?(?:[^\s/]*@)?([\w.-]+|\[[\w:]+\])(?::(\d+))?[^\s,|]*"
-)  # scheme, host, port
+# The groups are the scheme, the host and the port.
+_URL = re.compile(r"(?:([\w+]+)://)?(?:[^\s/]*@)?([\w.-]+|\[[\w:]+\])(?::(\d+))?[^\s,|]*")
 # The fields of a `struct sockaddr`.
 _FAMILY = slice(0, 2)
 _UNIX_PATH = slice(2, None)
@@ -96,18 +95,20 @@ class Connections:
     def decide(self, call: HeldCall, policy: Policy) -> int | None:
         """Return the answer to a `connect`: None to let it go on, 0 if it is done, or an errno.
 
-        Raises OSError, which is the answer too.
+        If this raises OSError, the warden fails the call with that error's number.
         """
         try:
             address = call.socket_address().ljust(2, b"\0")
             protocol = os.getxattr(f"{call.caller}/fd/{call.integer(0)}", "system.sockprotoname")
         except PermissionError:
+            # The warden may not inspect this program, so the call is refused, and noted without an address.
             self._note(policy.name, "", False)
             raise
 
         family = int.from_bytes(address[_FAMILY], sys.byteorder)
         if family == socket.AF_UNIX:
             return self._decide_unix(call, policy, os.fsdecode(address[_UNIX_PATH]))
+        # Of the other sockets, only those of TCP are decided.
         if family not in (socket.AF_INET, socket.AF_INET6) or protocol.startswith((b"UDP", b"PING", b"RAW")):
             return None
         host = socket.inet_ntop(family, address[_IPV4_HOST if family == socket.AF_INET else _IPV6_HOST])
@@ -116,16 +117,19 @@ class Connections:
         return self._decide_tcp(call, policy, family, host, int.from_bytes(address[_PORT]))
 
     def _decide_tcp(self, call: HeldCall, policy: Policy, family: int, host: str, port: int) -> int | None:
-        """Decide a TCP connection. The result is that of `decide`."""
-        # Calls to the cluster's own roles go on, and calls to their usual local ports are led to them.
+        """Decide a TCP connection. Return None to let it go on, 0 if it is done, or an errno."""
+        # A role is a store or a service that Crosswind has started. Calls to a role's address go on, and so does DNS.
         if f"{host}:{port}" in policy.leads.values() or port == _DNS_PORT:
             return None
         source = host if host.startswith("127.") or host == "::1" else _source_for(host)
-        is_this_machine = source == host
+        is_this_machine = source == host  # A machine calls an address of its own from that same address.
+        # A call to a role's usual local port, such as localhost:5432, is led to the role. Crosswind's own addresses,
+        # which begin with NETWORK, are called as they are.
         if is_this_machine and not host.startswith(f"{NETWORK}.") and str(port) in policy.leads:
             return call.connect_to(policy.leads[str(port)], family)
 
-        # With --network=hosts, each service has a network of its own, without a way out.
+        # A recorded program runs only once, so nothing is refused. With --network=hosts, each service has a network
+        # of its own, without a way out, so its calls go on too.
         if policy.is_recorded or not Path(call.caller, "ns/net").samefile("/proc/self/ns/net"):
             return None
         if is_this_machine and self._are_own(_tcp_listeners(host, port)):
@@ -142,13 +146,18 @@ class Connections:
         if is_this_machine:
             could_reach_server = self._are_foreign(_tcp_listeners(host, port))
         else:
-            could_reach_server = bool(source) or ":" not in host
+            is_ipv4 = ":" not in host
+            could_reach_server = bool(source) or is_ipv4
         if could_reach_server:
             self._note(policy.name, address_text((canonical(host), port)), is_allowed)
         return None if is_allowed else errno.ECONNREFUSED
 
     def _decide_unix(self, call: HeldCall, policy: Policy, name: str) -> int | None:
-        """Decide a connection to a Unix socket. The result is that of `decide`."""
+        """Decide a connection to a Unix socket. Return None to let it go on, 0 if it is done, or an errno.
+
+        A socket of the exploration or of the machine's own services may be called. A socket that stands for a role
+        (a store or a service that Crosswind has started) leads to that role. Any other needs the user's consent.
+        """
         role_address = None  # the "ip:port" of the role that this socket stands for, if any
         if name.startswith("\0"):  # an abstract socket, which has no file
             name = name.rstrip("\0").replace("\0", "@")
@@ -161,6 +170,7 @@ class Connections:
             try:
                 path, status = call.find(path)
             except OSError:
+                # The socket's file does not exist. That does not matter if the call is led to a role.
                 if not role_address:
                     raise
                 return call.connect_to(role_address, socket.AF_UNIX)
@@ -175,6 +185,7 @@ class Connections:
         if role_address:
             return call.connect_to(role_address, socket.AF_UNIX)
         is_allowed = policy.is_recorded or name in policy.may_reach
+        # A new socket without a listener reaches no server, so a call to it is not noted.
         if listeners or not is_new:
             self._note(policy.name, name, is_allowed)
         return None if is_allowed else errno.ECONNREFUSED

@@ -72,7 +72,11 @@ class Copier:
                 self._copy_entry(entry, whole=whole, is_private=is_private)
 
     def _copy_entry(self, entry: os.DirEntry[str], *, whole: bool, is_private: bool) -> None:
-        """Put a copy of a folder's entry into the tree, or a link to the real one."""
+        """Put a copy of a folder's entry into the tree, or a link to the real one.
+
+        whole:      whether the entry is copied even if it is large
+        is_private: whether the entry lies in a folder that programs may change. Other entries are only linked
+        """
         path = Path(entry)
         copy = below(self._tree, entry.path)
         if entry.is_symlink():
@@ -89,9 +93,8 @@ class Copier:
             self.copy(path, whole=whole or path in self._folders.projects)
             return
 
-        is_copied = (
-            is_private and (entry.is_dir() or entry.is_file()) and (whole or self._reserve_if_small(entry))
-        )
+        is_copyable = is_private and (entry.is_dir() or entry.is_file())
+        is_copied = is_copyable and (whole or self._reserve_if_small(entry))
         if not is_copied:
             copy.symlink_to(path)
         elif entry.is_dir():
@@ -136,12 +139,13 @@ def landlock_version() -> int:
 
 
 def ruleset(folders: Folders) -> int:
-    """Return Landlock's rules, which allow writes only to the writable folders. Raises OSError."""
-    rights = _RIGHTS[min(3, landlock_version())]
+    """Return a descriptor of Landlock's rules, which allow writes only to the writable folders. Raises OSError."""
+    newest_known_version = max(_RIGHTS)
+    rights = _RIGHTS[min(newest_known_version, landlock_version())]
     attributes = struct.pack("Q", rights)
     ruleset_fd = libc("syscall", _CREATE_RULESET, attributes, len(attributes), 0)
 
-    # A rule covers all below its folder. So if a project lies in /tmp, only its neighbours get one.
+    # A rule covers all below its folder. So if a project lies in /tmp, /tmp gets no rule, but its other entries do.
     above_protected = {parent for path in folders.private | folders.linked for parent in path.parents}
     queue = [*folders.temporary, *folders.may_write]
     for path in queue:  # The queue grows during the loop.

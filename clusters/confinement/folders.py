@@ -39,11 +39,13 @@ class Folders:
         main_project = real(projects[0])
         too_large = _too_large(temporary, main_project)
 
+        # Keep the given folders that exist, except / (which has no name) and those that programs may really write.
         given = [path for path in map(real, (*projects, *others)) if path.name and os.path.isdir(path)]  # noqa: PTH112
         given = [path for path in given if not is_within(path, self.may_write)]
         self.projects = outermost(
             path for path in map(real, projects) if path in given and path not in too_large
         )
+        # A temporary folder such as /tmp stays shared, unless it is the main project itself.
         self.private = {path for path in given if path not in temporary or path == main_project}
 
         # Projects are searched for links in all their depth, and the other private folders only at their top.

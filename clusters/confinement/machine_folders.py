@@ -51,10 +51,8 @@ def writable_folders(mounts: Mounts, handled: Collection[Path]) -> list[Path]:
             continue
         if os.access(top, os.W_OK):
             writable.add(top.path)
-        elif top.path in (
-            "/usr",
-            "/var",
-        ):  # Each folder in these gets a search of its own, later in this loop.
+        elif top.path in ("/usr", "/var"):
+            # Each folder in these gets a search of its own, later in this loop.
             tops += entries(top.path)
         else:
             writable.update(_search(top.path, skipped))
@@ -62,7 +60,10 @@ def writable_folders(mounts: Mounts, handled: Collection[Path]) -> list[Path]:
 
 
 def _search(top: str, skipped: Collection[str]) -> Iterator[str]:
-    """Yield the writable folders below a read-only one, the nearest first."""
+    """Yield the folders below a read-only one that are writable or hold a writable file, the nearest first.
+
+    The search ends after about MOST_READ entries.
+    """
     queue = [top]
     read_count = 0
     for folder in queue:  # The queue grows during the loop.

@@ -49,12 +49,15 @@ _MAX_COPIED_BYTES = 2**20
 
 
 def build(folders: Folders, tree: Path) -> list[int]:
-    """Move this process into a new view, whose changes go to `tree`. Return its namespaces. Raises OSError."""
+    """Move this process into a new view, whose changes go to `tree`. Raises OSError.
+
+    Return the descriptors of the view's namespaces, in the order in which another process must join them.
+    """
     is_admin = os.geteuid() == 0 and namespaces.has("sys_admin")
     namespaces.unshare(namespaces.MOUNTS | (0 if is_admin else namespaces.USERS))
     kinds = ["mnt"] if is_admin else ["user", "mnt"]
     namespace_fds = [os.open(f"/proc/self/ns/{kind}", os.O_RDONLY) for kind in kinds]
-    if ROOT in folders.may_write:
+    if ROOT in folders.may_write:  # The user allows writes everywhere, so nothing needs to be covered.
         return namespace_fds
 
     # Prepare {path: a detached mount} for all that stays writable: real folders and sockets, and the overlays.
@@ -151,7 +154,10 @@ class _Overlays:
         return mounts
 
     def _cover_file_systems(self) -> dict[Path, int]:
-        """Give each local file system one overlay, and show the other mounts read-only."""
+        """Give each local file system one overlay, and show the other mounts read-only.
+
+        Return {mount point: the descriptor of a detached mount}, which `build` attaches.
+        """
         if ROOT not in self._mounts.local:
             return {}
         mounts = {}
@@ -164,6 +170,7 @@ class _Overlays:
                     upper = self._make_upper(point)
                     self._mount(point, upper)
                     mounts[point] = _clone_mount(upper)
+            # What got no overlay is shown read-only. `build` does that for the root folder itself.
             if point not in mounts and point != ROOT:
                 with contextlib.suppress(OSError):  # another mount hides it
                     mounts[point] = _clone_read_only(point)
@@ -203,7 +210,7 @@ class _Overlays:
     def cover(self, folder: Path) -> None:
         """Make a private, writable version of a folder appear at its place in the tree. Raises OSError."""
         upper = self._make_upper(folder)
-        if folder not in self._above_mounts:
+        if folder not in self._above_mounts:  # Nothing is mounted below the folder, so one overlay is enough.
             self._mount(folder, upper)
             return
 
@@ -212,7 +219,7 @@ class _Overlays:
         for entry in entries(folder):
             copy = upper / entry.name
             if Path(entry) in self._private and not is_private:
-                continue  # it was covered before the machine's folders
+                continue  # `build` has covered this private folder already.
             try:
                 self._cover_entry(entry, copy)
             except OSError:
@@ -246,7 +253,8 @@ class _Overlays:
         """Mount an overlay of `folder` on `upper`. If that fails for a folder of no project, show it read-only."""
         work = Path(tempfile.mkdtemp(dir=self._tree.parent))
         layers = {"lowerdir": folder, "upperdir": upper, "workdir": work}
-        # Descriptors need no quoting. Without `volatile`, the end of the view would sync the whole disk.
+        # The options name the folders by descriptors, because a path might need quoting. Without `volatile`, the end
+        # of the view would sync the whole disk.
         layer_fds = {name: os.open(path, os.O_PATH) for name, path in layers.items()}
         options = [f"{name}=/proc/self/fd/{descriptor}" for name, descriptor in layer_fds.items()]
         options += ["volatile", "redirect_dir=on" if self._is_root else "userxattr"]

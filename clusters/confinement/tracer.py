@@ -65,6 +65,7 @@ def resume_all(held: Collection[int]) -> Iterator[tuple[int, int]]:
             elif ptrace_event == _EVENT_STOP and signal_number != signal.SIGTRAP:
                 libc("ptrace", _LISTEN, pid, 0, 0)  # The process was paused, as by SIGSTOP, and must stay so.
             else:
+                # Any other stop only reports an event, such as a fork.
                 libc("ptrace", _CONT, pid, 0, 0)
 
 

@@ -65,7 +65,8 @@ class View:
 
         changes = {}
         for path in sorted(old_versions.keys() | new_versions.keys()):
-            # An overlay also copies a file that is only opened for writing, so a new one is compared with the user's.
+            # An overlay also copies a file that is only opened for writing. So a file that appears in the tree for the
+            # first time is compared with the user's original, and counts only if it differs.
             old_version = old_versions.get(path) or _version(path)
             if new_versions.get(path) != old_version:
                 changes[Path(path)] = path not in old_versions and not os.path.lexists(path)

@@ -59,9 +59,8 @@ class Warden:
         self._noted = set[str]()
         self._poll = select.poll()
         self._handlers = dict[int, Callable[[int], object]]()
-        self._command_clients: dict[
-            int, socket.socket
-        ] = {}  # {pid of a command: the client that waits for its exit code}
+        # {pid of a command: the client that waits for its exit code}
+        self._command_clients: dict[int, socket.socket] = {}
         self._held_syscalls: set[int] = set()
         self._owner = os.getppid()
         self.lacks = dict[str, str]()
@@ -81,6 +80,7 @@ class Warden:
             if len(namespace_fds) > 1:  # A user namespace comes before the mount namespace.
                 self.users = f"/proc/{os.getpid()}/fd/{namespace_fds[0]}"
         else:
+            # The failed attempt may have left folders behind.
             _remove_contents(directory)
             copies.Copier(folders, tree).copy()
             (directory / "tmp").mkdir()
@@ -93,7 +93,11 @@ class Warden:
         self._watch(listener.fileno(), partial(self._accept, listener))
 
     def _try_in_child(self, ability: str, make: Callable[[], list[int]]) -> list[int]:
-        """Return the descriptors that `make` opens in a child process. If it fails, note the ability as lacking."""
+        """Return the descriptors that `make` opens in a child process.
+
+        A child does the work, because `make` may confine its process for good. If `make` fails, return [], and store
+        the reason in `lacks[ability]`.
+        """
         parent_socket, child_socket = socket.socketpair()
         child = os.fork()
         if child == 0:
@@ -116,7 +120,7 @@ class Warden:
         enter.libc("prctl", _SET_CHILD_SUBREAPER, 1, 0, 0, 0)
         # A handler for SIGCHLD would interrupt the warden's own system calls.
         signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGCHLD])
-        signal_set = struct.pack("Q120x", 1 << (signal.SIGCHLD - 1))
+        signal_set = struct.pack("Q120x", 1 << (signal.SIGCHLD - 1))  # a sigset_t that holds only SIGCHLD
         signals = enter.libc("signalfd", -1, signal_set, 0)
         self._watch(signals, partial(self._handle_children, signals))
 
@@ -150,7 +154,12 @@ class Warden:
         peer.close()
 
     def _answer(self, peer: socket.socket, request: Facts, descriptors: list[int]) -> None:
-        """Start a command, adopt a process that has installed its filter, or tell one how to enter."""
+        """Answer one of the three kinds of request.
+
+        - client.py asks to run a command.
+        - enter.py sends the descriptor of the seccomp filter that it has installed. The warden then traces it.
+        - enter.py, before that, asks for the view's descriptors and for the system calls that its filter must hold.
+        """
         policy = Policy(**json.loads(request["policy"]))
         if "command" in request:  # The descriptors are the command's standard streams.
             pid = os.fork()
@@ -193,15 +202,17 @@ class Warden:
             os.setsid()
             for number, stream in enumerate(streams):
                 os.dup2(stream, number)
+            # Close the warden's own descriptors, so that the command has only its three standard streams.
             os.closerange(3, max(*self._handlers, *streams) + 1)
             enter.enter(str(self._directory), request["policy"])
+            # The warden blocks SIGCHLD, but the command must not.
             signal.pthread_sigmask(signal.SIG_SETMASK, [])
             os.chdir(request["directory"])
             os.execvpe(request["command"][0], request["command"], request["env"])
         except OSError as error:
             os.write(2, os.fsencode(f"{request['command'][0]}: {error}\n"))
         finally:
-            os._exit(127)
+            os._exit(127)  # A shell uses this code for a command that it cannot run.
 
     def _handle_children(self, signals: int, events: int) -> None:
         """Resume the traced threads after SIGCHLD, and report the exit codes of the commands that have ended."""
@@ -213,7 +224,7 @@ class Warden:
                     peer.send(b"%d" % code)
 
     def _answer_call(self, reports: int, policy: Policy, events: int) -> None:
-        """Answer the next call that a seccomp filter reports."""
+        """Answer the next call that a seccomp filter reports. `reports` is the filter's descriptor."""
         if events & select.POLLHUP:  # All processes with this filter have ended.
             self._poll.unregister(reports)
             os.close(reports)
@@ -235,13 +246,14 @@ class Warden:
         uses_landlock = "overlay" in self.lacks and self._view_fds
         if call.number in WATCHED and uses_landlock:
             self._refused_writes.inspect(call, policy.name)
+            # The call goes on, unless its path must also be logged below.
             if not (policy.notes_writes and call.number in WRITES):
                 return None
         if call.number in WRITES:
             self._log_written_paths(call)
             return None
 
-        # Landlock lets these calls pass, so the warden refuses them itself.
+        # CHANGES are calls such as chmod. Landlock lets them pass, so the warden refuses them itself.
         if indices := CHANGES.get(call.number):
             flags = 0 if indices.flags is None else call.integer(indices.flags)
             path = call.file(indices, follows=not flags & AT_SYMLINK_NOFOLLOW)
@@ -249,6 +261,8 @@ class Warden:
                 return None
             self._refused_writes.note(path, policy.name)
             return errno.EACCES
+
+        # The only other call that is held is `connect`.
         return self._connections.decide(call, policy)
 
     def _log_written_paths(self, call: HeldCall) -> None:
@@ -275,7 +289,7 @@ class Warden:
 
 
 def _probe() -> list[int]:
-    """Try all that deciding a connection needs. Raises OSError."""
+    """Try all that deciding a connection needs, and return the descriptor of a trial filter. Raises OSError."""
     linux_version = [int(part) for part in os.uname().release.split(".")[:2] if part.isdigit()]
     if enter.CONNECT < 0 or linux_version < [5, 9]:
         raise OSError(errno.ENOSYS, "it needs Linux 5.9 on x86-64 or ARM64")
