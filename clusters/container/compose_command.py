@@ -33,7 +33,11 @@ async def run(
     within_s: float | None = None,
     keep_fds: Sequence[int] = (),
 ) -> None:
-    """Run `docker compose`, with `env` added to the environment. Raises ClusterError if it fails or takes too long."""
+    """Run `docker compose`, with `env` added to the environment. Raises ClusterError if it fails or takes too long.
+
+    within_s: the timeout; by default ANSWERS_WITHIN_S
+    keep_fds: descriptors that the command inherits
+    """
     within_s = within_s or ANSWERS_WITHIN_S
     log_command("compose", command(files, arguments))
     process = await asyncio.create_subprocess_exec(

@@ -94,6 +94,9 @@ def members(nodes: object, users: Facts) -> dict[str, Member]:
 
     A node is named after its service. If the service has several containers, a number is added, as in "web-2".
     Raises ClusterError if a node has no container, or if its network links cannot be cut.
+
+    nodes: the names that the user has given as nodes
+    users: the user's Compose file, as `read` returns it
     """
     counts = {name: count(service) for name, service in users["services"].items()}
     container_names = []
@@ -154,7 +157,8 @@ def make(
     for name, service in file["services"].items():
         service["labels"] = {**service.get("labels", {}), **labels}
         service.pop("profiles", None)  # Compose has left out the services of other profiles
-        service.setdefault("image", f"{users['name']}-{name}")  # as it is called if the user builds it
+        # This is the name that Compose gives to an image which the user builds.
+        service.setdefault("image", f"{users['name']}-{name}")
         _replace_name_by_aliases(service, name, users)
         _replace_container_references(service, users)
         if not keep_ports:
@@ -174,7 +178,8 @@ def make(
 def put_on_disks(made: Facts, nodes: Mapping[str, Member], disks: Mapping[str, Path]) -> None:
     """Bind each node's volumes to directories on its disk. Raises ClusterError if a node has no unshared volume.
 
-    made: the copy of the Compose file, which this function changes
+    made:  the copy of the Compose file, which this function changes
+    disks: {node: the directory at which its disk is mounted}
     """
     writable_volumes = {}  # {service: the named volumes that it may write to}
     container_counts: Counter[str] = Counter()  # {volume: the number of containers that may write to it}

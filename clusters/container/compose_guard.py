@@ -57,7 +57,8 @@ def _unsafe_mounts(service: Facts, user_file: Facts) -> Iterator[str]:
         source = mount.get("source", "")
         is_bind = mount["type"] == "bind"
         volume = user_file.get("volumes", {}).get(source, {}) if mount["type"] == "volume" else {}
-        # A volume may be backed by a path of the machine (`device`). Without one, it counts as a tmpfs.
+        # A volume may be backed by a path of the machine (`device`). Without such a path it holds nothing of the
+        # user's, just like a tmpfs, so "tmpfs" stands for both.
         host_path = source if is_bind else volume.get("driver_opts", {}).get("device", "tmpfs")
         belongs_to_user = is_bind or volume.get("external") or host_path != "tmpfs"
         if volume.get("driver", "local") != "local":
@@ -97,6 +98,7 @@ def _unsafe_devices(service: Facts, user_file: Facts) -> Iterator[str]:
 
 
 def _unsafe_namespaces(service: Facts, user_file: Facts) -> Iterator[str]:
+    """Yield the end of a sentence for each namespace or network that a service shares with something outside."""
     for setting in NAMESPACES:
         kind, _, container = (service.get(setting) or "none").partition(":")
         is_within_test = kind in ("none", "bridge", "default", "private", "shareable", "service")

@@ -1,4 +1,7 @@
-"""Classifies the services of a Compose file as stores, servers, workers, or jobs that run once."""
+"""Classifies the services of a Compose file as stores, servers, workers, or jobs that run once.
+
+A gap is a message about state that Crosswind can neither read nor reset, so that a result does not cover that state.
+"""
 
 from __future__ import annotations
 
@@ -140,7 +143,7 @@ def stack_of(
 
     corrections: the user's `services`, which overrides the kinds and logins that are guessed
     images:      returns the `Config` of a service's image
-    is_dry:      whether the stack is only to be shown. Then it has `refusals`, in place of an error for the first
+    is_dry:      whether the stack is only to be shown. Then unsafe settings go into `refusals`, and raise no error
     """
     if not isinstance(may_reach, list | tuple) or not all(isinstance(host, str) for host in may_reach):
         raise ClusterError('may_reach must be a list of hosts, such as ["mail.example.com"]')
@@ -165,6 +168,7 @@ def stack_of(
     # Change a copy of the file, so that running it touches none of the user's data.
     file = copy.deepcopy(user_file)
     for settings in all_settings:
+        # The census is our count of the messages in RabbitMQ's queues. It needs these variables in the broker.
         if services[settings.name].kind == "rabbitmq":
             environment = file["services"][settings.name].setdefault("environment", {})
             environment |= rabbitmq_census.variables("0.0.0.0", settings.get(rabbitmq_census.ARGUMENTS))
@@ -207,8 +211,8 @@ def _settings_of_services(user_file: Facts, images: Callable[[Facts], Facts]) ->
 def _classify(settings: Settings, correction: Mapping[str, Any]) -> Service:
     """Return a service with its kind, and with the gap that it causes if it is a store that Crosswind cannot handle."""
     service = _build_service(settings, correction)
-    if service.login:
-        # A store with replicas cannot be reset alone.
+    if service.login:  # Only a store whose protocol Crosswind knows has a login.
+        # A store with replicas cannot be reset alone, so it counts as unsupported.
         is_replicated = service.count > 1 or compose_stores.is_replica(settings)
         if not is_replicated:
             return replace(service, is_store=True)
@@ -261,17 +265,16 @@ def _build_service(settings: Settings, correction: Mapping[str, Any]) -> Service
     """Guess a service's kind, ports and login, and apply the user's correction of these."""
     published = _published_ports(settings)
     kind = _guess_kind(settings)
-    # A job often has a store's image for the sake of its client.
-    is_job_with_command = kind == "once" and (
-        settings.definition.get("command") or settings.definition.get("entrypoint")
-    )
+    # A job often uses a store's image only for the client program in it. Its image then does not make it a store.
+    has_command = settings.definition.get("command") or settings.definition.get("entrypoint")
+    is_job_with_command = kind == "once" and has_command
     if not is_job_with_command:
         kind = compose_stores.protocol_of(settings) or compose_stores.likely_protocol(settings) or kind
     kind = correction.get("kind", kind)
     service = Service(settings.name, kind, compose_copy.count(settings.definition), published=published)
 
     login_fields = {key: value for key, value in correction.items() if key != "kind"}
-    if kind in SIGNS:
+    if kind in SIGNS:  # It is a store that Crosswind can read.
         login = replace(compose_stores.login_of(settings, kind), **login_fields)
         return replace(service, login=login, ports=(login.port,))
     if login_fields.keys() - {"port"}:
@@ -279,7 +282,7 @@ def _build_service(settings: Settings, correction: Mapping[str, Any]) -> Service
             f"services.{settings.name} has credentials, but only data stores use them;"
             f" give it a kind, one of: {', '.join(SIGNS)}"
         )
-    if login_fields:
+    if login_fields:  # The user has given only the port.
         return replace(service, ports=(login_fields["port"],))
     if kind == "worker":
         return replace(service, ports=())
@@ -315,13 +318,12 @@ def _guess_kind(settings: Settings) -> str:
 
     # In a script such as `migrate && serve`, the last command tells the kind.
     last_command = " ".join(settings.commands[-1]) if settings.commands else ""
-    is_in_a_url = f"//{name}:" in str(all_services)
+    is_in_a_url = f"//{name}:" in str(all_services)  # Then another service calls it, so it is no mere worker.
     if _WORKER.search(f"{name} {last_command}") and not is_in_a_url:
         return "worker"
     looks_like_job = _JOB.fullmatch(name) or _JOB_COMMAND.search(f" {last_command}")
-    keeps_running = settings.definition.get("restart") in ("always", "unless-stopped") or re.match(
-        "sleep|tail", last_command
-    )
+    always_restarts = settings.definition.get("restart") in ("always", "unless-stopped")
+    keeps_running = always_restarts or re.match("sleep|tail", last_command)
     return "once" if looks_like_job and not keeps_running else ""
 
 

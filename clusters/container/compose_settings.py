@@ -106,15 +106,13 @@ class Settings:
         """
         for kind, folder in (("secrets", "/run/secrets"), ("configs", "/")):
             for reference in self.definition.get(kind, ()):
-                if PurePosixPath(folder, reference.get("target") or reference["source"]) == PurePosixPath(
-                    path
-                ):
+                target = PurePosixPath(folder, reference.get("target") or reference["source"])
+                if target == PurePosixPath(path):
                     source = self.user_file[kind][reference["source"]]
                     if "file" in source:
                         return read(Path(source["file"]))
-                    return _unescaped(source.get("content", "")) or os.getenv(
-                        source.get("environment", ""), ""
-                    )
+                    content = _unescaped(source.get("content", ""))
+                    return content or os.getenv(source.get("environment", ""), "")
         # The deepest mount hides the others, so it is tried first.
         for mount in sorted(self.definition.get("volumes", ()), key=lambda mount: -len(mount["target"])):
             if mount["type"] == "bind" and PurePosixPath(path).is_relative_to(mount["target"]):
@@ -125,9 +123,11 @@ class Settings:
         """Yield the argv of each command of a shell script, with its variables replaced as far as they are known."""
 
         def alternative(match: re.Match[str]) -> str:
+            """Expand ${NAME:+text}, which is the text if the variable is set."""
             return match["text"] if self.get(match["name"]) else ""
 
         def value(match: re.Match[str]) -> str:
+            """Expand one match of _VARIABLE: a file's content, or a variable with an optional default."""
             if match["path"]:
                 return self.text(match["path"]).rstrip("\n")
             return self.get(match["braced"] or match["bare"]) or match["default"] or ""
@@ -138,6 +138,7 @@ class Settings:
         # same. `$(cat PATH)` first becomes the made-up variable `${<PATH}`, so that it stays within one word.
         script = _FILE_CONTENT.sub(r"${<\1}", script)
 
+        # Split into words as a shell does, but keep the separators of commands, also the newline, as tokens.
         tokens = shlex.shlex(script, posix=True, punctuation_chars=_SEPARATORS)
         tokens.whitespace = " \t\r"
         tokens.whitespace_split = True
@@ -173,6 +174,7 @@ def image_of(service: Facts) -> Facts:
     stages: dict[str, Facts] = {}  # {the name of a stage, or else of its base image: its `Config`}
     stage: Facts = {"Name": service.get("image", "")}
     for instruction, rest in re.findall(r"(?im)^\s*(arg|from|env|cmd) +(.*\S)", dockerfile):
+        # Replace $NAME and ${NAME} by the build argument of that name. Other variables stay as they are.
         expanded = re.sub(r"\$\{?(\w+)\}?", lambda match: build_arguments.get(match[1], match[0]), rest)
         with contextlib.suppress(ValueError, IndexError):  # the build will say what is wrong with the line
             operands = [operand for operand in shlex.split(expanded) if not operand.startswith("--platform")]

@@ -123,9 +123,8 @@ def protocol_of(service: Settings) -> Protocol | None:
 
 def likely_protocol(service: Settings) -> Protocol | None:
     """Guess the protocol of a store with an unknown image from its port, variables, volume and healthcheck."""
-    if service.definition.get("depends_on") or is_tool(
-        service
-    ):  # an application has its store's variables too
+    # An application has its store's variables too, so a service that depends on another is not taken for a store.
+    if service.definition.get("depends_on") or is_tool(service):
         return None
     others = service.user_file["services"].keys() - {service.name}
     addresses = [
@@ -135,14 +134,14 @@ def likely_protocol(service: Settings) -> Protocol | None:
         hosts = re.findall(r"(?:^|@|//)([\w.-]+)(?:$|:\d|/)", address)
         if others & set(hosts):
             return None  # it calls another service, as a pooler does
+    # One sign alone, such as a port, may be a coincidence.
     return next((protocol for protocol, signs in SIGNS.items() if _count_signs(service, signs) >= 2), None)
 
 
 def other_store(service: Settings) -> str | None:
     """Return the name of a store that Crosswind cannot read, such as "kafka"."""
-    repository = re.sub(
-        r"(:[^/]*)?(@.*)?$", "", service.image.get("Name", "")
-    )  # without the tag and the digest
+    # Remove the tag and the digest.
+    repository = re.sub(r"(:[^/]*)?(@.*)?$", "", service.image.get("Name", ""))
     *owners, name = repository.split("/")
     if name == "server" and owners:  # as in mcr.microsoft.com/mssql/server
         name = owners[-1]
@@ -200,6 +199,7 @@ def login_of(service: Settings, protocol: Protocol) -> Login:
 
 
 def _postgres_login(service: Settings) -> Login:
+    """Return the login of a PostgreSQL service. If the superuser has a password of its own, that user is preferred."""
     get = partial(_variable, service)
     user = get("POSTGRES_USER", "POSTGRESQL_USERNAME", "POSTGRESQL_USER", "POSTGRES_USERNAME") or "postgres"
     password = get("POSTGRES_PASSWORD", "POSTGRESQL_PASSWORD")
@@ -219,6 +219,7 @@ def _postgres_login(service: Settings) -> Login:
 
 
 def _mysql_login(service: Settings) -> Login:
+    """Return the login of a MySQL or MariaDB service: root if that is possible, and otherwise the ordinary user."""
     get = partial(_variable, service)
     user = "root"
     password = get("MARIADB_ROOT_PASSWORD", "MYSQL_ROOT_PASSWORD")
@@ -268,6 +269,7 @@ def _s3_login(service: Settings) -> Login:
 
 
 def _redis_login(service: Settings) -> Login:
+    """Return the login of a Redis service, from its configuration files, its arguments and its variables."""
     get = partial(_variable, service)
     # Later options win, and those of a configuration file come first.
     options = _options_of_redis_config(service) + service.arguments
@@ -279,6 +281,7 @@ def _redis_login(service: Settings) -> Login:
         _is_bitnami(service) or any(program.endswith(".sh") for program in service.programs)
     ):
         password = get("REDIS_PASSWORD", "VALKEY_PASSWORD")
+    # A line of an ACL file, such as "user default on", means the same as the option `--user default on`.
     for line in service.text(_option(options, "--aclfile")).splitlines():
         options += _split(f"--{line.strip()}")
     user, password = redis_users.login(options, password)

@@ -27,7 +27,11 @@ _ROOTS_VARIABLES = (
 
 
 def with_stubs(stack: Stack, stubs: Mapping[str, Path]) -> Stack:
-    """Return the stack with a stub for each {"host" or "host:port": the folder of its replies}. Raises ClusterError."""
+    """Return the stack with a stub for each outside host. A stub is a small server that sends prepared replies.
+
+    stubs: {"host" or "host:port": the folder of its replies}
+    Raises ClusterError if a stub's name is taken.
+    """
     file = stack.file
     services = dict(stack.services)
     if lacks("trustme"):
@@ -35,6 +39,7 @@ def with_stubs(stack: Stack, stubs: Mapping[str, Path]) -> Stack:
             stack, notes=[*stack.notes, "the stubs serve no HTTPS; for that, install crosswind[tls]"]
         )
     else:
+        # The stubs get a certificate of a new authority, and the services get root certificates that include it.
         roots, certificate = _certificates([host for host, _ in map(split, stubs)])
         stack = replace(stack, certificate=certificate)
         for name, service in stack.services.items():

@@ -120,9 +120,14 @@ class Containers:
         return condition
 
     async def _note_exit(self, site: str, condition: Condition) -> str | None:
-        """Record a container's unexpected exit. If the cause lies outside the system under test, only return it."""
+        """Record a container's unexpected exit in `exits`, and return None.
+
+        If the cause lies outside the system under test, such as a full disk of the host, record nothing, and return
+        a description of that cause.
+        """
         if condition.runs:
             return None
+        # A node may exit after a fault has damaged its files or failed its disk. That is no crash.
         is_excused = site in self._damaged() or (self.disks and self.disks.excuses(site))
         await self._stop_expecting(site)
         if is_excused:

@@ -146,6 +146,10 @@ class Engine:
         exit_code.set_running_or_notify_cancel()  # From now on, a cancelled waiter cannot cancel this future.
 
         def follow(api: APIClient, frames: Any) -> None:
+            """Write the container's output to the files until it ends, and then set `exit_code`.
+
+            Each frame is (stdout's bytes, stderr's bytes), and one of the two is None.
+            """
             try:
                 with (
                     _explaining_errors(f"follow {name}"),

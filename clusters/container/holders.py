@@ -62,9 +62,8 @@ def containers_of(stack: Stack) -> dict[str, Service]:
                 " file"
             )
         role = role_of(service.name)
-        names = (
-            [role] if service.count == 1 else [f"{role}-{number}" for number in range(1, service.count + 1)]
-        )
+        numbered_names = [f"{role}-{number}" for number in range(1, service.count + 1)]
+        names = [role] if service.count == 1 else numbered_names
         for name in names:
             if name in containers:
                 raise ClusterError(f"two services have a container called {name}; rename one of them")
@@ -79,8 +78,9 @@ def with_holders(stack: Stack, image: str) -> Facts:
     image: the image of the side container, which the holders and the stubs use too
     """
     side = sidecar.service(image)
-    side["cap_add"] += ["KILL", "DAC_OVERRIDE"]  # the second for the stacks of services that are not root
-    side["cap_add"] += ["SYS_CHROOT", "CHOWN", "FOWNER", "LEASE"]  # to reset their files
+    # These let it signal the services, and read the stacks of those that are not root.
+    side["cap_add"] += ["KILL", "DAC_OVERRIDE"]
+    side["cap_add"] += ["SYS_CHROOT", "CHOWN", "FOWNER", "LEASE"]  # to reset the services' files
     side["cap_add"].append("NET_BIND_SERVICE")  # for the HTTPS of stubs
     file = compose_copy.make(stack.file, {}, (), keep_ports=False, side=side)
     containers = containers_of(stack)
@@ -97,6 +97,7 @@ def with_holders(stack: Stack, image: str) -> Facts:
 
     # Replace the services by one for each container, and one for its holder.
     services = {SIDE: side}
+    # {service: its first container}. The order is reversed, so that the first one overwrites the others.
     first_containers = {service.name: name for name, service in reversed(containers.items())}
     for name, service in containers.items():
         definition = _single_container(originals[service.name])
@@ -107,9 +108,8 @@ def with_holders(stack: Stack, image: str) -> Facts:
             _use_built_image(definition)
 
         mode = definition.get("network_mode", "")
-        if mode.startswith(
-            "service:"
-        ):  # It shares the network of another service, so it joins that one's holder.
+        if mode.startswith("service:"):
+            # It shares the network of another service, so it joins that one's holder.
             network_owner = first_containers[mode.removeprefix("service:")]
         else:
             network_owner = name
@@ -210,7 +210,8 @@ class Holders:
         file.write_text(json.dumps(self._copy, indent=2))
         options = ["--env-file", os.devnull, "-p", self._slot.project, "create", "--no-recreate"]
         assert self._janitor.stdin
-        # Compose may outlive this process. With this pipe open, the janitor waits for it.
+        # Compose may outlive this process. It inherits the pipe to the janitor, which cleans up only when that pipe
+        # has closed, and so after Compose has ended.
         keep_fds = [self._janitor.stdin.fileno()]
         await compose_command.run([file], options, {"COMPOSE_COMPATIBILITY": "0"}, CREATED_WITHIN_S, keep_fds)
 

@@ -28,6 +28,7 @@ def remove_abandoned(engine: Engine) -> list[str]:
     """
     removed = []
     projects = engine.projects(slots.OWNER)
+    # A slot is a numbered lock that a run holds while it uses the project with the same number.
     for number in slots.SLOTS:
         project = f"{slots.PROJECT}{number}"
         slot = slots.lease_number(number) if project in projects else None
@@ -73,7 +74,7 @@ def start_janitor(slot: slots.Slot) -> subprocess.Popen[bytes]:
         stdin=subprocess.PIPE,
         stdout=subprocess.DEVNULL,
         stderr=subprocess.DEVNULL,
-        pass_fds=[slot.lock_fd],
+        pass_fds=[slot.lock_fd],  # The slot stays locked until the janitor has ended.
         start_new_session=True,
     )
 

@@ -94,6 +94,7 @@ def replace_mounts(file: Facts, empty: Collection[Path]) -> dict[str, list[Copy]
             volume = f"private-{hashlib.sha256(os.fsencode(source)).hexdigest()[:8]}"
             file.setdefault("volumes", {})[volume] = {}
             mount.pop("bind", None)
+            # Without "nocopy", the engine would fill the volume with what the image has at that path.
             mount.update(type="volume", source=volume, volume={"nocopy": source not in empty})
             if source not in filled_sources and source.exists() and not mount.get("read_only"):
                 filled_sources.add(source)
@@ -146,9 +147,8 @@ def replace_contents(file: Facts) -> dict[str, list[Copy]]:
                 if isinstance(mode, str):
                     mode = int(mode, 8)
                 access = (mode, int(reference.get("uid", 0)), int(reference.get("gid", 0)))
-                content = (
-                    contents[reference["source"]].replace("$$", "$").encode()
-                )  # Compose has escaped each `$`.
+                # Compose has escaped each `$`.
+                content = contents[reference["source"]].replace("$$", "$").encode()
                 copies[name].append(Copy(Path(reference["source"]), target, content=content, access=access))
     return copies
 
@@ -156,8 +156,8 @@ def replace_contents(file: Facts) -> dict[str, list[Copy]]:
 def fill(api: APIClient, container: str, copies: Sequence[Copy]) -> None:
     """Put the copies into a container that has been created. Raises ClusterError."""
     for copy in copies:
-        # The engine keeps the owner and mode of the folder that it unpacks into. So the archive is unpacked at the
-        # container's root, unless only the target is writable.
+        # The engine does not change the owner and mode of the folder that it unpacks into. The target must get those
+        # of the source, so the archive is unpacked at the container's root, unless only the target is writable.
         unpack_into = PurePosixPath(copy.target if copy.at_target else "/")
         if copy.content is not None:  # The target is then a file.
             unpack_into = unpack_into.parent

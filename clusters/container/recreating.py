@@ -17,7 +17,11 @@ _TARGET = "/crosswind-hooks"
 
 
 def recreate(api: APIClient, container: str, copies: Sequence[Copy], folder: Path, preload: Preload) -> None:
-    """Replace a container by one with the same settings and named volumes, which also has a copy of `folder`."""
+    """Replace a container by one with the same settings and named volumes, which also has a copy of `folder`.
+
+    copies:  the private copies that the old container was filled with
+    preload: returns the variables to add, given the container's variables and the path of `folder` in it
+    """
     inspection = api.inspect_container(container)
     config = inspection["Config"]
     env = dict(assignment.split("=", 1) for assignment in config["Env"] or () if "=" in assignment)
@@ -26,7 +30,7 @@ def recreate(api: APIClient, container: str, copies: Sequence[Copy], folder: Pat
     # The folder gets a volume, since the rest of the container may be read-only.
     config["Volumes"] = {**(config["Volumes"] or {}), _TARGET: {}}
     config["HostConfig"] = inspection["HostConfig"]
-    # These settings belong to the container whose network it shares.
+    # The container shares the network of another one, to which these settings belong. So they are cleared.
     for setting in ("Hostname", "Domainname", "ExposedPorts"):
         config[setting] = None
 

@@ -125,7 +125,11 @@ async def start_shaper(python: Sequence[str], seed: int, ended: Callable[[Cluste
 async def start_supervisor(
     engine: Engine, container: str, log: Path, *, is_new: bool
 ) -> asyncio.subprocess.Process:
-    """Start the supervisor in the side container. With `is_new`, start that container first. Raises ClusterError."""
+    """Start the supervisor, the process that runs the proxies, in the side container. Raises ClusterError.
+
+    log:    the file to which the supervisor's errors are appended
+    is_new: whether the container must first be started, and be given the supervisor's code
+    """
     if is_new:
         await engine.start(container)
         code = await asyncio.to_thread(supervisor_code)
