@@ -132,7 +132,7 @@ class Content:
             )
             os.pwrite(self.fd, restored_page, page_start)
 
-        # Truncating the file and extending it again leaves zeros between the two offsets.
+        # Truncating the file and extending it again leaves zeros between `solid_bytes` and `safe_bytes`.
         os.ftruncate(self.fd, self.solid_bytes)
         os.ftruncate(self.fd, self.safe_bytes)
         self.size_bytes = self.safe_bytes
@@ -176,6 +176,7 @@ class Content:
         for page in pages:
             if page in self.undo:
                 continue
+            # A page of the hole at the end is saved as zeros without a read, unless it is the last, partial page.
             if hole_start <= page * PAGE_BYTES <= self.size_bytes - PAGE_BYTES:
                 self.undo[page] = _ZEROS
             else:

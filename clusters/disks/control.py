@@ -25,6 +25,7 @@ _PEER_CREDENTIALS = struct.Struct("3i")
 def ask(directory: Path, do: str, **arguments: Any) -> Any:
     """Send the command `do` (see daemon.Daemon) to the disk at `directory`. Return its result. Raises ClusterError."""
     with socket.socket(socket.AF_UNIX) as connection:
+        # A command with a `timeout_s` may block for that long before it answers.
         connection.settimeout(ANSWERED_WITHIN_S + arguments.get("timeout_s", 0))
         try:
             connection.connect(_address(directory))
@@ -115,7 +116,7 @@ def serve(server: socket.socket, carry_out: Callable[[str, dict[str, Any]], Any]
             if uid not in (0, os.geteuid()):
                 continue
             line = stream.readline()
-            if not line:
+            if not line:  # The caller has only checked that the disk answers (see `answers`).
                 continue
             command, arguments = json.loads(line)
             if "timeout_s" in arguments:

@@ -56,6 +56,7 @@ class Daemon:
     def copy(self, *paths: str) -> None:
         """Copy files onto the disk from the directory under the mount, and sync them. Raises ClusterError."""
         command = ["cp", "-a", "--", *paths, str(self._directory)]
+        # These writes are Crosswind's own, so they must not count as crash points.
         self._server.points.ignoring = True
         try:
             result = subprocess.run(
@@ -64,9 +65,9 @@ class Daemon:
         finally:
             self._server.points.ignoring = False
         if result.returncode != 0:
-            raise ClusterError(
-                result.stderr.replace(str(self._hidden_directory), str(self._directory)).partition("\n")[0]
-            )
+            # `cp` names the source by its path in /proc. The message shows the user's path in its place.
+            errors = result.stderr.replace(str(self._hidden_directory), str(self._directory))
+            raise ClusterError(errors.partition("\n")[0])
         with self._server.lock:
             self._server.tree.sync_all()
 
@@ -106,9 +107,8 @@ class Daemon:
     def on(self, torn: Torn = None) -> dict[str, int]:
         """Turn the power on again; return what was lost (tree.Lost)."""
         self._detach()
-        if (
-            self._server.tree.unsynced
-        ):  # `follow` was called, so `enter` may later ask for other crash states.
+        if self._server.tree.unsynced:
+            # `follow` was called, so `enter` may later ask for other crash states.
             self._crashed = Crashed(self._server.tree)
             self._current_state = NOTHING
             lost = self._crashed.lost
@@ -201,6 +201,7 @@ class Daemon:
         pick: a number from 0 up to 1 that chooses the bit
         Return {"file", "offset", "bit"}, or {} if the files contain only zeros.
         """
+        # The disk is unmounted meanwhile, so that the kernel does not keep the old byte in its cache.
         self._detach()
         try:
             chosen_byte = self._server.tree.find_byte(pick)
@@ -209,7 +210,9 @@ class Daemon:
             path, node, offset = chosen_byte
             bit = int(pick * 1000) % 8  # The same number also chooses one of the byte's eight bits.
             flipped = Flipped(node, offset, bit)  # The constructor flips the bit in the file.
-            self._server.watched = flipped
+            self._server.watched = (
+                flipped  # The server notes whether a program reads or overwrites this byte.
+            )
             return {"file": os.fsdecode(path), "offset": offset, "bit": flipped.bit}
         finally:
             self._attach()
@@ -297,16 +300,15 @@ def main() -> None:
     options = parser.parse_args()
 
     _, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(
-        resource.RLIMIT_NOFILE, (hard_limit, hard_limit)
-    )  # every file on the disk is an open file here
+    # Every file on the disk is an open file of this process, so allow as many as possible.
+    resource.setrlimit(resource.RLIMIT_NOFILE, (hard_limit, hard_limit))
     for signal_number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
         # Exit with an exception, so that the `finally` below unmounts the disk.
         signal.signal(signal_number, lambda *_: sys.exit())
 
     daemon = None
     try:
-        remove_dead(control.answers)
+        remove_dead(control.answers)  # Unmount the disks that killed processes have left behind.
         if not options.directory.is_dir():
             raise ClusterError(f"{options.directory}: no such directory; create it first")
         if any(Path(path).is_relative_to(options.directory) for path in NEEDED):

@@ -54,7 +54,9 @@ def damage(
 
     how:      "flip" or "cut"
     since_ns: files that were last written before this time are skipped, because they hold settings and not data
-    hit:      how often each kind of file has been damaged so far; this call updates the count
+    hit:      how often each kind of file has been damaged so far; this call updates the count. A kind is a pattern of
+              names, such as `wal/#.wal`
+    The result is (None, {}) if no file has such a byte.
     """
     draw = Random(seed)
     candidates = []

@@ -229,7 +229,8 @@ class Disk:
     ) -> None:
         """Stop the programs with SIGSTOP, call `when_stopped`, kill the programs, and wait until they have ended.
 
-        If the disk is blocked at a crash point, `when_stopped` is not called.
+        If the disk is blocked at a crash point, `when_stopped` is not called: such a disk makes nothing durable, and
+        the call at the crash point must stay pending until its program has died.
         """
         for program in programs:
             if program.poll() is None and os.getpgid(program.pid) != program.pid:
@@ -255,6 +256,7 @@ class Disk:
             if not is_blocked:
                 when_stopped()
         finally:
+            # If an error came before any process was stopped, the programs are killed all the same.
             send(stopped or self._processes(programs), signal.SIGKILL)
 
         deadline_s = time.monotonic() + SIGNAL_OBEYED_S

@@ -29,13 +29,12 @@ def kind_of(name: bytes, *, temporary: bool = False) -> str:
     text = "".join(
         character if character.isprintable() else "?" for character in name.decode(errors="replace")
     )
-    if _FAN_OUT.fullmatch(
-        text
-    ):  # A name of two hex digits spreads files over directories, as in .git/objects/.
+    # A name of two hex digits spreads files over directories, as in .git/objects/.
+    if _FAN_OUT.fullmatch(text):
         return "#"
     text = _UUID.sub("#", text)
     random_letters = _TEMPLATE if temporary else _TEMPORARY
-    text = random_letters.sub(r"\1#", text)
+    text = random_letters.sub(r"\1#", text)  # The prefix "tmp" stays, so "tmpx7Gh2k" becomes "tmp#".
     text = _TOKEN.sub(lambda token: "#" if _is_random(token[0]) else token[0], text)
     return _NUMBERS.sub("#", text)
 
@@ -68,4 +67,4 @@ class Kinds:
                 known_kinds.add(part)
                 self._count += 1
             path += f"{part}/"
-        return path[:-1] or "."
+        return path.removesuffix("/") or "."

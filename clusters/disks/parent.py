@@ -78,6 +78,7 @@ def _start(command: list[str], env: dict[str, str], directory: Path) -> None:
 
 def main(directory: Path, test: int) -> None:
     """Run the commands from stdin. `directory` holds their standard streams, and `test` is the pid of the test."""
+    # The orphans of the commands become children of this process, so that it can kill them.
     ctypes.CDLL(None).prctl(_PR_SET_CHILD_SUBREAPER, *map(ctypes.c_ulong, (1, 0, 0, 0)))
     for signal_number in (signal.SIGTERM, signal.SIGHUP):
         signal.signal(signal_number, lambda *_: sys.exit())
@@ -92,6 +93,7 @@ def main(directory: Path, test: int) -> None:
                 _start(command, env, directory)
     finally:
         _kill_all()
+    # The input has ended without LEAVE. So the test was killed, and cannot remove its directories itself.
     scratch.clear(scratch.UNMOUNTED_WITHIN_S, test)
 
 

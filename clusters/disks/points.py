@@ -95,7 +95,7 @@ class Points:
             # The disk is blocked, either by this call or by an earlier one.
             self._held.append(hold())
             self._held_count += 1
-            if self._call_at_point is None:
+            if self._call_at_point is None:  # This call is the one that has reached the crash point.
                 self._armed = None
                 self._call_at_point = self._held[0]
                 threading.Thread(target=self._watch, args=[self._call_at_point], daemon=True).start()
@@ -141,7 +141,7 @@ class Points:
         Return {"point": the crash point or None, "held": the number of calls that were blocked}.
         """
         with self._changed:
-            self._drop(_is_killed)
+            self._drop(_is_killed)  # The calls of killed threads are answered first, and must not continue.
             for held in self._held:
                 if fail and held is self._call_at_point:
                     held.refuse()

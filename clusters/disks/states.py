@@ -145,6 +145,7 @@ class Crashed:
     """
 
     def __init__(self, tree: Tree) -> None:
+        """Take the log of unsynced changes from the tree, and reduce the tree to its durable state."""
         assert tree.unsynced is not None
         changes = tree.unsynced.changes
         tree.unsynced = None
@@ -157,7 +158,7 @@ class Crashed:
             if isinstance(change, Journaled):
                 self._nodes.update(_nodes_of(change.step))
         self._owners = {node.content: node for node in self._nodes if node.content is not None}
-        # The tree has undone the writes only of those files that still have a name.
+        # The tree has undone the writes only of those files that still have a name, so undo the others' here.
         for content, node in self._owners.items():
             if not node.links:
                 content.lose_power(None)
@@ -174,8 +175,8 @@ class Crashed:
             CROSSWIND_TRIAL value from an older release still reproduces its failure
         """
         count = len(self.changes)
-        everything = State(0, count, count)
-        only_journal = State(0, 0, count)
+        everything = State(end=count, journal=count)
+        only_journal = State(end=0, journal=count)
         states = list(dict.fromkeys([NOTHING, everything, *self._states(), only_journal]))
         usual_order = self._sampling_order(states, most, seed)
 
@@ -186,7 +187,8 @@ class Crashed:
         Random(seed).shuffle(zeros_order)
         zeros_order.sort(key=lambda index: index != first_with_zeros)
 
-        # The sample is {digest: indices of the states that have this digest}.
+        # The sample is {digest: indices of the states that have this digest}. States with the same digest leave the
+        # same files, so only one of them needs a test.
         sample: dict[bytes, list[int]] = {}
         work_per_digest = count + sum(
             len(change.sectors) for change in self.changes if isinstance(change, Write)
@@ -194,7 +196,10 @@ class Crashed:
         digest_counter = itertools.count()
 
         def add_to_sample(candidates: list[int], limit: int) -> int:
-            """Add up to `limit` distinct states to the sample, and return how many were added."""
+            """Add up to `limit` distinct states to the sample, and return how many were added.
+
+            Digests take time. When _MAX_WORK is used up, each further state counts as distinct without one.
+            """
             size_before = len(sample)
             for index in candidates[: limit * _CANDIDATES_PER_STATE]:
                 if next(digest_counter) * work_per_digest < _MAX_WORK:
@@ -208,6 +213,7 @@ class Crashed:
             return len(sample) - size_before
 
         usual_count = add_to_sample(usual_order, most)
+        # The states with zeros get the places that are left, but at least their fixed share.
         zeros_count = add_to_sample(zeros_order, max(most - usual_count, most // _ZEROS_SHARE))
         groups = list(sample.values())
         if displace:  # Drop the last of the usual states, to make room for those with zeros.
@@ -229,8 +235,8 @@ class Crashed:
         the rest. Within each of these classes, the order is random.
         """
         count = len(self.changes)
-        everything = State(0, count, count)
-        only_journal = State(0, 0, count)
+        everything = State(end=count, journal=count)
+        only_journal = State(end=0, journal=count)
         order = list(range(len(states)))
         Random(seed).shuffle(order)
 
@@ -241,6 +247,7 @@ class Crashed:
             if states[index].start == 0 and states[index].end == count and not states[index].tear
         ]
         favoured = set(lacking_one[: sample_size * 2 // 3])
+        # False sorts before True, and the sort is stable, so each class keeps its random order.
         order.sort(
             key=lambda index: (
                 states[index] != NOTHING,
@@ -270,11 +277,10 @@ class Crashed:
             if isinstance(step, Xattr):
                 apply(replace(step, node=copies[step.node]))
             else:
-                apply(
-                    tuple(
-                        (copies[folder], name, copies[node] if node else None) for folder, name, node in step
-                    )
+                copied_entries = tuple(
+                    (copies[folder], name, copies[node] if node else None) for folder, name, node in step
                 )
+                apply(copied_entries)
 
         # Give each file that has a name its durable bytes, and the sectors that have reached the disk.
         for durable_content, node in self._owners.items():
@@ -284,7 +290,9 @@ class Crashed:
             copies[node].content = content
             durable_content.copy_to(content)
             if file := outcome.files.get(durable_content):
-                content.resize(file.solid_bytes)
+                content.resize(
+                    file.solid_bytes
+                )  # A truncation that has survived removes the durable bytes beyond.
                 for sector, data in file.sectors.items():
                     content.write(sector * SECTOR_BYTES, data)
                 content.resize(file.size_bytes)
@@ -323,6 +331,7 @@ class Crashed:
         has_partly_arrived = last_write in outcome.missing and last_write in outcome.arrived
         if state.tear and has_partly_arrived:
             torn = changes[last_write]
+            # The name of the tear would mislead for new blocks, since a block that lacks a sector may be lost whole.
             part = "only a part" if isinstance(torn, Write) and torn.new_pages else state.tear
             return f"`{torn}` was torn: {part} had reached the disk"
 
@@ -354,6 +363,7 @@ class Crashed:
         writes = {
             position: change for position, change in enumerate(self.changes) if isinstance(change, Write)
         }
+        # These are the changes that need the journal: all but the writes that only overwrite existing blocks.
         journal_positions = [
             position
             for position in range(count)
@@ -373,7 +383,9 @@ class Crashed:
         # Only one: a single write, without and with the journal up to it. Or only a prefix of the journal.
         for position in writes:
             yield State(start=position, end=position + 1, journal=0)
-            if journal_positions and journal_positions[0] <= position:
+            if (
+                journal_positions and journal_positions[0] <= position
+            ):  # Otherwise the journal makes no difference.
                 yield State(start=position, end=position + 1, journal=position + 1)
         for position in journal_positions:
             yield State(end=0, journal=position + 1)
@@ -431,7 +443,8 @@ class Crashed:
                         if change.sectors:
                             outcome.zeroed.append(position)
                     elif not arrives and change.sectors and file.size_bytes > size_before:
-                        # The write is missing, but it has still made the file longer (see Write.size_follows).
+                        # The write is missing, but the journal has made the file longer, as ext4 does after an append
+                        # to a block that is already on the disk.
                         outcome.zeroed.append(position)
             if arrives:
                 outcome.arrived.append(position)
@@ -475,6 +488,7 @@ class Crashed:
             digest.update(b"file %d %d %d;" % (node.number, file.size_bytes, file.solid_bytes))
             for sector, data in sorted(cut_off(file.sectors, file.size_bytes).items()):
                 (durable_data,) = read_sectors(content, range(sector, sector + 1))
+                # Beyond `solid_bytes`, the file reads as zeros in this state, whatever its durable bytes are.
                 durable_data = durable_data[: max(0, file.solid_bytes - sector * SECTOR_BYTES)]
                 if data != durable_data.ljust(SECTOR_BYTES, b"\0"):
                     digest.update(b"sector %d;%b" % (sector, data))
@@ -515,7 +529,8 @@ def _apply_write(file: _File, write: Write, state: State, position: int) -> tupl
     journaled = position < state.journal
     is_kept = state.start <= position < state.end and not is_left_out
 
-    # These effects occur even if none of the write's bytes arrive.
+    # These effects occur even if none of the write's bytes arrive: the journal may record a new size, a missing write
+    # keeps later ones from its sectors, and a new block is in place only if both the write and the journal arrive.
     if journaled:
         file.size_bytes = max(file.size_bytes, write.size_follows)
     if is_left_out:
@@ -548,7 +563,9 @@ def _apply_write(file: _File, write: Write, state: State, position: int) -> tupl
 
     # With the journal, the file grows up to the last sector that has arrived.
     has_all_sectors = len(sectors) == len(write.sectors)
-    if journaled and (sectors or has_all_sectors):
+    if journaled and (
+        sectors or has_all_sectors
+    ):  # An append of zeros changes no sector, but still grows the file.
         end_sector = (write.end + SECTOR_BYTES - 1) // SECTOR_BYTES if has_all_sectors else sectors[-1] + 1
         file.size_bytes = max(file.size_bytes, min(write.size_after, end_sector * SECTOR_BYTES))
     is_whole = has_all_sectors and file.size_bytes >= min(write.end, write.size_after)

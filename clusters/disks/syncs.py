@@ -91,6 +91,7 @@ def _filter_instructions(machine: str) -> list[tuple[int, int, int, int]]:
     An instruction is (opcode, instructions to skip if the test holds, instructions to skip if not, operand).
     """
     architecture, _, sync, syncfs = _CALLS[machine]
+    # {system call: the index of its flags}. A call with flags is reported only if they ask for writing.
     flags_indices = {syscall: flags_index for syscall, (_, _, flags_index) in _WRITES[machine].items()}
     flags_indices[sync] = None
     flags_indices[syncfs] = None
@@ -221,9 +222,8 @@ def main(directory: str, *words: str) -> None:
     child = os.fork()
     if child == 0:
         try:
-            if (
-                os.fork() == 0
-            ):  # The helper is a grandchild, so that the command has no child that it does not know.
+            # The helper is a grandchild, so that the command has no child that it does not know.
+            if os.fork() == 0:
                 os.chdir("/")
                 our_socket.close()
                 os.closerange(0, helper_socket.fileno())

@@ -226,7 +226,11 @@ class Tree:
             self.unsynced.journal_written()
 
     def lose_power(self, seed: Torn) -> Lost:
-        """Undo the unsynced changes, and return what was lost. With a `seed`, some of the changes may survive."""
+        """Undo the unsynced changes, and return what was lost.
+
+        seed: with None, no change survives. A number seeds the choice of a part that survives. With "zeros", all names
+            and lengths survive, but no unsynced bytes
+        """
         draw = Random(seed) if isinstance(seed, int) else None
         keeps_lengths = seed == "zeros"
         contents_before = self._contents()
@@ -308,6 +312,7 @@ class Tree:
 
         If an unsynced change, such as a rename, also affects other directories, make their entries durable too.
         """
+        # Collect the directories that share a step of the journal with this one, directly or through others.
         folders = {folder}
         while True:
             folders_of_steps = [_folders(step) for step in self._journal]

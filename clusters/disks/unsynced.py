@@ -84,7 +84,11 @@ class Unsynced:
 
     @contextlib.contextmanager
     def writing(self, content: Content, offset: int, end: int, size_follows: int) -> Iterator[None]:
-        """Log the write that happens inside this `with` block."""
+        """Log the write that happens inside this `with` block, unless it changes nothing.
+
+        offset, end:  the range that is written
+        size_follows: the size that the next journal commit makes durable even without the written bytes, or 0
+        """
         sector_numbers = range(offset // SECTOR_BYTES, (end + SECTOR_BYTES - 1) // SECTOR_BYTES)
         pages = range(offset // PAGE_BYTES, (end + PAGE_BYTES - 1) // PAGE_BYTES)
         new_pages = {page for page in pages if content.is_hole(page * PAGE_BYTES)}
@@ -141,7 +145,7 @@ class Unsynced:
                     smallest_sizes.get(change.content, size_bytes), size_bytes
                 )
             elif isinstance(change, Write):
-                change.size_follows = 0
+                change.size_follows = 0  # This commit has made that size durable.
                 if change.content in smallest_sizes:
                     change.size_after = min(change.size_after, smallest_sizes[change.content])
                     change.sectors = cut_off(change.sectors, change.size_after)

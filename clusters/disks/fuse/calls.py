@@ -37,7 +37,9 @@ CALLS: dict[int, tuple[str, int | None]] = {
 def name_call(op: int, node: Node, body: memoryview, kinds: Kinds) -> str | None:
     """Return a name such as `rename dump.tmp` for a FUSE request, or None if the request is not a crash point.
 
-    `op` must be a key of CALLS.
+    op:    a key of CALLS
+    node:  the file that the request is about, or the directory of the file that the body names
+    kinds: the patterns of paths that this disk has seen, such as `wal/#.wal`. The name has a pattern, not a real path
     """
     if op == Op.WRITE:
         _, _, _, write_flags, _, _, _ = protocol.WRITE.unpack_from(body)
@@ -45,7 +47,9 @@ def name_call(op: int, node: Node, body: memoryview, kinds: Kinds) -> str | None
             return None  # The kernel writes mapped pages back, which it also does for a killed program.
     if op == Op.SETATTR:
         changed_attributes = protocol.SETATTR.unpack_from(body)[0]
-        if not changed_attributes & Set.SIZE:
+        if (
+            not changed_attributes & Set.SIZE
+        ):  # Of the changes of attributes, only a truncation is a crash point.
             return None
     if op in (Op.SETXATTR, Op.REMOVEXATTR) and not xattrs.is_supported(op, body):
         return None
@@ -55,6 +59,7 @@ def name_call(op: int, node: Node, body: memoryview, kinds: Kinds) -> str | None
     parts = [kind_of(UNNAMED)] if op == Op.TMPFILE else []
     if name_offset is not None:  # `node` is the directory of the named file.
         name = protocol.names(body[name_offset:])[0]
+        # A name that mkstemp has made up is random, so more of it is replaced in the pattern.
         if op == Op.CREATE:
             temporary = is_mkstemp(body)
         else:

@@ -71,11 +71,13 @@ class Helped:
             raise ClusterError(f"{HELPER} is not installed; to install it: apt-get install fuse3")
 
     def mount(self, directory: Path) -> int:
+        """Mount the directory, and return the non-blocking descriptor from which the kernel's requests are read."""
         # fusermount3 opens the device, and sends its descriptor through the socket that _FUSE_COMMFD names.
         our_socket, helper_socket = socket.socketpair()
         with our_socket, helper_socket:
             env = {**os.environ, "_FUSE_COMMFD": str(helper_socket.fileno())}
-            options = f"default_permissions,subtype={KIND.partition('.')[2]},fsname=crosswind"
+            subtype = KIND.removeprefix("fuse.")
+            options = f"default_permissions,subtype={subtype},fsname=crosswind"
             try:
                 _run(HELPER, "-o", options, "--", str(directory), env=env, pass_fds=[helper_socket.fileno()])
             except ClusterError as error:
@@ -117,7 +119,7 @@ def find_way(directory: Path, *, private: bool) -> Way:
             return Direct(private=private)
     else:
         refusal = "only root mounts by itself"
-    if is_root:
+    if is_root:  # fusermount3 only lends root's rights, so it would fail too.
         raise ClusterError(
             f"mounting is not permitted, even for root ({refusal}); a Docker container needs {IN_DOCKER}"
         )
@@ -163,6 +165,7 @@ def remove_dead(lives: Callable[[Path], bool]) -> list[Path]:
         # The kernel writes some characters as octal escapes, for example a space as \040.
         path = Path(os.fsdecode(escaped_path.encode().decode("unicode_escape").encode("latin-1")))
         is_ours = uid == 0 or f",user_id={uid}," in options
+        # `lives` cannot reach a process in another network namespace, so `_is_served` asks the kernel too.
         if file_system == KIND and is_ours and not lives(path) and not _is_served(path):
             backend: Way = Direct(private=False) if uid == 0 else Helped()
             try:

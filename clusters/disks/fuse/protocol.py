@@ -160,7 +160,7 @@ FORGET_ONE = struct.Struct("<QQ")
 
 
 def initialised(request: memoryview) -> bytes:
-    """Return the answer to INIT."""
+    """Return the answer to INIT, the kernel's first request. It has the features that both sides support."""
     _, minor, readahead, flags = INIT.unpack_from(request)
     return INITIALISED.pack(
         VERSION,
@@ -172,8 +172,8 @@ def initialised(request: memoryview) -> bytes:
         MOST_BYTES,
         1,  # the granularity of timestamps, in ns
         MOST_BYTES // 4096,  # the maximum number of pages in a request
-        0,
-        0,
+        0,  # the alignment of mappings, which is unused
+        0,  # more flags, of which none is set
     )
 
 

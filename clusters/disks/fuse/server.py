@@ -128,6 +128,7 @@ class Server:
             try:
                 length = os.readv(device, [buffer])
             except BlockingIOError:
+                # No request is waiting. Sleep until one arrives, or until `stop` is readable.
                 if any(descriptor == stop for descriptor, _ in poll.poll()):
                     return
                 continue
@@ -169,7 +170,8 @@ class Server:
         _, op, request_id, node_id, uid, gid, thread, _ = protocol.HEADER.unpack_from(request)
         body = request[protocol.HEADER.size :]
 
-        # syncs.py sends its two messages by setting extended attributes with reserved names.
+        # syncs.py sends its two messages by setting extended attributes with reserved names. SYNC stands for a
+        # program's call of sync() or syncfs(), and LISTENING announces that such calls will be passed on.
         xattr_name = xattrs.name_in(op, body) if op == Op.SETXATTR else b""
         if xattr_name == syncs.SYNC:
             op = Op.SYNCFS
@@ -194,7 +196,8 @@ class Server:
             refuse = partial(_answer, device, request_id, errno.EIO)
             return Held(thread, carry_out, refuse)
 
-        # Only the requests in CALLS can be crash points.
+        # Only the requests in CALLS can be crash points. `holds` keeps the request if the disk must block, and
+        # answers it later.
         node = self._nodes.get(node_id) if op in CALLS and not self.is_off else None
         call = name_call(op, node, body, self._kinds) if node else None
         if call is None or not self.points.holds(call, hold):
@@ -209,7 +212,7 @@ class Server:
             _answer(device, request_id, self._execute(op, node_id, body, caller))
             return
         self._affected_requests += 1
-        if error == 0:
+        if error == 0:  # The fault is `slow`.
             # The request waits in its own thread, so that the requests for other files go on meanwhile.
             execute = partial(self._execute, op, node_id, memoryview(bytes(body)), caller)
             arguments = (self._fault_changed, self._delay_s, device, request_id, execute)
@@ -233,9 +236,8 @@ class Server:
         """Handle one request, and return its answer or an errno."""
         handler = self._handlers.get(op)
         if handler is None:
-            return (
-                errno.ENOSYS
-            )  # The kernel then manages without this kind of request, and does not send it again.
+            # The kernel then manages without this kind of request, and does not send it again.
+            return errno.ENOSYS
         with self.lock:
             if self.is_off:
                 return errno.EIO
@@ -252,7 +254,10 @@ class Server:
                 return errno.EIO
 
     def _forget(self, op: int, node_id: int, body: memoryview) -> None:
-        """Handle a FORGET request: drop the nodes to which the kernel no longer holds a reference."""
+        """Handle a request that gets no answer. An INTERRUPT is ignored.
+
+        FORGET and BATCH_FORGET release references. A node to which the kernel holds none any more is dropped.
+        """
         forgotten: Iterable[tuple[int, int]] = ()  # (node id, number of dropped references)
         if op == Op.FORGET:
             (lookups,) = protocol.FORGET.unpack_from(body)
@@ -348,7 +353,7 @@ class Server:
             raise FileExistsError(errno.EEXIST, "")
         elif existing_node is not None and existing_node.entries:
             raise OSError(errno.ENOTEMPTY, "")
-        elif existing_node is not node:
+        elif existing_node is not node:  # If both names are links to the same file, a rename does nothing.
             self.tree.change((folder, old_name, None), (new_folder, new_name, node))
         return b""
 
@@ -362,7 +367,7 @@ class Server:
     def _read_directory(self, folder: Node, body: memoryview, caller: Who) -> bytes:
         """Return as many entries as fit into the kernel's buffer. An offset is an index into the listing."""
         handle, offset, size_bytes = protocol.READ.unpack_from(body)
-        if offset == 0:
+        if offset == 0:  # A read from the start takes a new copy of the directory.
             listing = [(b".", folder.number, stat.S_IFDIR), (b"..", folder.number, stat.S_IFDIR)]
             listing += [(name, node.number, node.mode) for name, node in folder.entries.items()]
             self._listings[handle] = listing
