@@ -17,9 +17,8 @@ class Contents:
     def __init__(self) -> None:
         self._file = tempfile.TemporaryFile()  # noqa: SIM115
         self._size = 0
-        self._blocks: dict[
-            bytes, tuple[int, int]
-        ] = {}  # {hash of a block: (its length, its offset in the file)}
+        # {hash of a block: (its length, its offset in the file)}
+        self._blocks: dict[bytes, tuple[int, int]] = {}
         self._contents: dict[str, list[bytes]] = {}  # {digest of a content: the hashes of its blocks}
 
     def add(self, file: IO[bytes]) -> str:

@@ -44,10 +44,10 @@ def image_of(path: Path) -> bytes:
         )
     with _open(path) as database:
         database.execute("BEGIN")
-        database.execute(
-            "SELECT count(*) FROM sqlite_master"
-        )  # The transaction takes its snapshot at the first read.
+        # The transaction takes its snapshot at the first read.
+        database.execute("SELECT count(*) FROM sqlite_master")
         image = bytearray(database.serialize())
+    # Clear the header's counters, so that databases with equal data have equal images.
     for offset in _VOLATILE_FIELDS:
         image[offset : offset + 4] = bytes(4)
     return bytes(image)
@@ -73,7 +73,12 @@ def _attach(connection: sqlite3.Connection, name: str, image: bytes) -> None:
 
 
 def differences(old: bytes, new: bytes) -> Iterator[tuple[str, list[str], _Rows, tuple[int, int] | None]]:
-    """Yield each table that differs, its key, its gained or lost rows, and its `_next_key`. Raises sqlite3.Error."""
+    """Compare two images of a database. Raises sqlite3.Error.
+
+    For each table that differs, yield (its name, the columns of its primary key, its gained or lost rows, next keys).
+    The next keys are the least and the greatest key that SQLite may have drawn for the first new row. They are None
+    unless the primary key is the rowid.
+    """
     with closing(sqlite3.connect(":memory:")) as connection:
         connection.text_factory = lambda text: text.decode(errors="backslashreplace")
         tables: dict[str, dict[str, _Columns]] = {}  # {table: {"old" or "new": its columns there}}
@@ -102,6 +107,7 @@ def _changed_rows(connection: sqlite3.Connection, table: str, columns_by_side: d
     counts = Counter[tuple[tuple[str, Any], ...]]()
     for side, columns in columns_by_side.items():
         names = [name for name, _ in columns]
+        # A column's own collation, such as NOCASE, would let values that differ compare as equal.
         selected = ", ".join(f"{_quoted(name)} COLLATE BINARY" for name in names)
         if not _primary_key(columns):
             selected += ", _rowid_"  # The rowid keeps equal rows apart. It is left out of the result.
@@ -112,7 +118,8 @@ def _changed_rows(connection: sqlite3.Connection, table: str, columns_by_side: d
 
         for row in connection.execute(query):
             values = (f"\\x{value.hex()}" if isinstance(value, bytes) else value for value in row)
-            counts[tuple(zip(names, values, strict=False))] += 1 if side == "new" else -1
+            named_values = tuple(zip(names, values, strict=False))  # This drops the rowid, which has no name.
+            counts[named_values] += 1 if side == "new" else -1
     return [(dict(row), count) for row, count in counts.items() if count]
 
 

@@ -74,8 +74,11 @@ class Keeper:
     def look(self, thoroughly: bool) -> tuple[list[object], list[object], list[object]]:
         """Look for changes, and return three lists.
 
-        They hold (tree, path, first version, version now) of the changed files, (tree, path, why) of the gaps, and
-        (tree, path, mode) of the new folders.
+        1. (tree, path, first version, version now) of each changed file or folder
+        2. (tree, path, reason) of each gap, which is a file that can be neither read nor reset
+        3. (tree, path, mode) of each new folder
+
+        thoroughly: whether to look at every file, and not only at those that the kernel has reported as changed
         """
         changed = list[object]()
         gaps = list[object]()

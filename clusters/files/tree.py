@@ -136,7 +136,10 @@ class Tree:
         return "/"
 
     def restore(self, wanted: Mapping[str, Version | None]) -> list[str]:
-        """Give files these versions. Return the databases for which their programs must be restarted."""
+        """Give files these versions. Return the databases for which their programs must be restarted.
+
+        wanted: {path: version}. A path that ends with a slash is a folder, and None removes a file
+        """
         busy_databases = []
         files = {path: version for path, version in wanted.items() if not path.endswith("/")}
         with self._in_programs_root():
@@ -144,9 +147,8 @@ class Tree:
             for path in sorted(files, key=lambda path: files[path] is not None):
                 if path in self.unreadable or files[path] == self.changed[path]:
                     continue
-                self._stamps[path] = (
-                    "reset"  # No real stamp equals this, so the next look reads the file again.
-                )
+                # No real stamp equals this, so the next look reads the file again.
+                self._stamps[path] = "reset"
                 if not self._write(self._path(path), self.changed[path], files[path]):
                     busy_databases.append(path)
         self._restore_folders(wanted)
@@ -167,7 +169,10 @@ class Tree:
                     self._path(path).chmod(version.mode)
 
     def _touched_paths(self, *, thoroughly: bool) -> set[str]:
-        """Return the paths whose stamps have changed, and all below the folders that were removed or replaced."""
+        """Return the paths whose stamps have changed, and all below the folders that were removed or replaced.
+
+        A stamp is a cheap value that changes whenever a file does. This method also stores the new stamps.
+        """
         candidates, is_complete = self._watcher.changed(thoroughly=thoroughly)
         candidates = candidates | self.changed.keys()
         if is_complete:  # A complete listing does not name the paths that were removed.
@@ -187,6 +192,7 @@ class Tree:
             if was_folder:
                 known_paths = self._stamps.keys() | self.changed.keys()
                 touched |= {known for known in known_paths if known.startswith(f"{path}/")}
+            # In an overlay, anything but a plain folder hides what the lower layers have below the same path.
             if stamp != _FOLDER and self.layers.root is not None:
                 touched |= self._paths_in_other_layers(path, is_replaced_folder=stamp == _REPLACED_FOLDER)
 
@@ -264,9 +270,13 @@ class Tree:
         return versions
 
     def _read(self, file: Path, *, is_ours: bool) -> Version | None:
-        """Keep a file's content, and return its version. is_ours: whether SQLite may write beside the file"""
+        """Store a file's content, and return its version, or None if there is no file or link at this path.
+
+        is_ours: whether SQLite may create its journals beside the file. If not, a database is read from a copy
+        """
         with contextlib.suppress(FileNotFoundError, NotADirectoryError):
             status = file.lstat()
+            # Only root can restore an owner. For chown, -1 means that the owner stays as it is.
             owner = (status.st_uid, status.st_gid) if os.geteuid() == 0 else (-1, -1)
             access = (stat.S_IMODE(status.st_mode), *owner)
             if stat.S_ISLNK(status.st_mode):
@@ -280,7 +290,10 @@ class Tree:
         return None
 
     def _write(self, file: Path, current: Version | None, wanted: Version | None) -> bool:
-        """Give a file a version, in place if it exists. Return False if a program holds on to the old one."""
+        """Change a file from its current version to the wanted one, in place if possible. None is a missing file.
+
+        Return False if a program still uses the old version of a database, so that it must be restarted.
+        """
         if not _has_no_link(file.parent):
             raise OSError(f"a link has replaced a folder of {file}")
         current_kind = current.kind if current else None
@@ -299,6 +312,7 @@ class Tree:
             os.truncate(file, 0)
             return True
 
+        # A database that appears or disappears must not meet the journals of another one.
         is_held_open = False
         if "sqlite" in (current_kind, wanted_kind):
             is_held_open = _is_open(file)
@@ -349,7 +363,7 @@ def _has_no_link(folder: Path) -> bool:
 
 
 def _stamp(path: str) -> object:
-    """Return a value that changes whenever the file does."""
+    """Return a value that changes whenever the file does, or None if it is missing. A folder gives only its kind."""
     with contextlib.suppress(OSError):
         status = os.lstat(path)
         if stat.S_ISDIR(status.st_mode):
@@ -357,10 +371,12 @@ def _stamp(path: str) -> object:
                 name.endswith((".overlay.opaque", ".overlay.redirect")) for name in os.listxattr(path)
             )
             return _REPLACED_FOLDER if is_replaced else _FOLDER
+        # Within one tick of the kernel's clock, the file may change again without getting a new time.
         if time.time_ns() - status.st_ctime_ns < _TICK_NS:
             return object()  # This equals no other stamp, so the next look reads the file again.
         if stat.S_ISREG(status.st_mode) and os.access(f"{path}-shm", os.R_OK):
-            # In WAL mode, a commit counts once this index says so, and SQLite writes it through mmap.
+            # In WAL mode, a commit counts once the index in the "-shm" file says so. SQLite writes that through mmap,
+            # which need not change any time, so the index's header is part of the stamp.
             with contextlib.suppress(OSError), Path(f"{path}-shm").open("rb") as index:
                 return status.st_ino, status.st_size, status.st_ctime_ns, index.read(_WAL_INDEX_HEADER_BYTES)
         return status.st_ino, status.st_size, status.st_ctime_ns

@@ -33,7 +33,10 @@ class Watcher:
             self._inotify_fd = libc("inotify_init1", os.O_NONBLOCK)
 
     def changed(self, *, thoroughly: bool) -> tuple[set[str], bool]:
-        """Return the paths to look at, and whether they are all that exist."""
+        """Return (the paths that may have changed, whether these are all paths that exist below the folder).
+
+        thoroughly: whether to list all paths. That is also done if events may be missing, or if the folder is small
+        """
         paths = set()
         for watch, mask, name in self._read():
             if mask & _OVERFLOW:
